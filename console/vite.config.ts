@@ -6,7 +6,7 @@ import { promisify } from 'node:util'
 import zlib from 'node:zlib'
 import tailwind from '@tailwindcss/vite'
 import react from '@vitejs/plugin-react'
-import type { Plugin } from 'vite'
+import type { Plugin, Rollup } from 'vite'
 import { defineConfig } from 'vitest/config'
 
 const api = process.env.NOVACRON_API ?? 'http://127.0.0.1:7600'
@@ -16,7 +16,10 @@ export default defineConfig({
   build: {
     target: 'es2023',
     assetsInlineLimit: 0, // the content security policy allows no data: URLs for scripts and styles
-    chunkSizeWarningLimit: 500,
+    chunkSizeWarningLimit: 550,
+    minify: 'terser',
+    terserOptions: { ecma: 2020, compress: { passes: 2 } },
+    rollupOptions: { output: { manualChunks: chunkOf, onlyExplicitManualChunks: true } },
   },
   server: {
     proxy: {
@@ -26,6 +29,21 @@ export default defineConfig({
   },
   test: { include: ['src/**/*.test.ts'] },
 })
+
+/**
+ * What the first paint does without comes as one file: dozens of small ones compress badly. Apart from it stay the large
+ * libraries, each with what uses it.
+ */
+function chunkOf(id: string, { getModuleInfo }: Rollup.ManualChunkMeta) {
+  const large = /node_modules\/(@xterm|@novnc|uplot|js-yaml)\//
+  const reach = (way: 'importers' | 'importedIds') => {
+    const found = new Set([id])
+    for (const each of found) getModuleInfo(each)?.[way].forEach((next) => found.add(next))
+    return [...found]
+  }
+  if (reach('importers').some((each) => getModuleInfo(each)?.isEntry)) return 'index'
+  return reach('importedIds').some((each) => large.test(each)) ? undefined : 'pages'
+}
 
 /** Compresses the text files of the build. */
 function precompress(): Plugin {

@@ -1,9 +1,11 @@
-// The console's pages and their URLs. Pages beyond the lists are loaded when they are first needed.
+// The console's pages and their URLs. All but those that a visit begins with are loaded when one of them is first needed.
 import { createRootRoute, createRoute, createRouter, lazyRouteComponent, Outlet, redirect } from '@tanstack/react-router'
 import { fetchList, keys, queryClient } from '../api/cache'
 import { asProblem } from '../api/client'
 import { sessionQuery, systemQuery } from '../api/queries'
 import { readListSearch } from '../components/table/listState'
+import { OverviewPage } from '../pages/overview/OverviewPage'
+import { SignInPage } from '../pages/signin/SignInPage'
 import { VmsPage } from '../pages/vms/VmsPage'
 import { Frame } from './frame/Frame'
 import { lastProject } from './project'
@@ -15,7 +17,7 @@ const signIn = createRoute({
   getParentRoute: () => root,
   path: '/signin',
   validateSearch: (search): { ended?: string } => (search.ended ? { ended: '1' } : {}),
-  component: lazyRouteComponent(() => import('../pages/signin/SignInPage'), 'SignInPage'),
+  component: SignInPage,
 })
 
 /** Everything behind the sign-in. */
@@ -64,7 +66,7 @@ const routes = root.addChildren([
   frame.addChildren([
     home,
     project.addChildren([
-      page('/', lazyRouteComponent(() => import('../pages/overview/OverviewPage'), 'OverviewPage')),
+      page('/', OverviewPage),
       page('/vms', VmsPage),
       page('/vms/$name', vm),
       page('/vms/$name/$tab', vm),
