@@ -112,6 +112,26 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/cluster/activate": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Activates the newest version of the cluster.
+         * @description Refused until every member knows it. Older programs take no part from then on.
+         */
+        post: operations["activate_cluster"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/cluster/balance": {
         parameters: {
             query?: never;
@@ -2418,6 +2438,23 @@ export interface components {
             ssh_keys?: string[] | null;
             user_data?: (string | null) | null;
         };
+        /** @description The version of what members write and say to each other. */
+        ClusterVersion: {
+            /**
+             * Format: int32
+             * @description In use: a program that does not know it takes no part.
+             */
+            active: number;
+            /** @description Members that have to be upgraded before that can be activated. */
+            behind: string[];
+            /**
+             * Format: int32
+             * @description The newest that any member knows.
+             */
+            newest: number;
+            /** @description All of this in a sentence. */
+            summary: string;
+        };
         /** @description `GET /v1/cluster`, as the node that answers sees it. */
         ClusterView: {
             /**
@@ -2441,6 +2478,7 @@ export interface components {
              * @description How many more voters may be lost before the cluster stops.
              */
             tolerates: number;
+            version?: components["schemas"]["ClusterVersion"] | null;
             /**
              * Format: int64
              * @description How many vote.
@@ -3213,6 +3251,12 @@ export interface components {
         /** @description What is live stands in [`crate::cluster::ClusterView`]. */
         MemberStatus: {
             awaited?: components["schemas"]["Awaited"] | null;
+            /**
+             * Format: int32
+             * @description The newest version of the cluster that its program knows; absent: the first. Writer: the member when it
+             *     starts, a worker through its voter.
+             */
+            version?: number | null;
         };
         MemberView: {
             address?: string;
@@ -5080,6 +5124,31 @@ export interface operations {
             401: components["responses"]["Unauthenticated"];
             403: components["responses"]["Denied"];
             406: components["responses"]["NotAcceptable"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
+    activate_cluster: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description It is active, or was already. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["ClusterVersion"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            409: components["responses"]["Conflict"];
             503: components["responses"]["Unavailable"];
         };
     };

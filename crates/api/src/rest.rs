@@ -16,6 +16,7 @@ pub mod sessions;
 pub mod streams;
 pub mod system;
 pub mod uploads;
+pub mod version;
 pub mod watch;
 
 use std::sync::Arc;
@@ -45,6 +46,7 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/v1/nodes/{name}/what-if-drained", get(placement::drained))
         .route("/v1/watch", get(watch::watch))
         .route("/v1/cluster", get(system::cluster))
+        .route("/v1/cluster/activate", post(version::activate))
         .route("/v1/cluster/balance", get(placement::balance).post(placement::apply_balance))
         .route("/v1/system", get(system::system))
         .route("/v1/catalogue", get(system::catalogue))

@@ -45,6 +45,8 @@ pub enum ClusterCommand {
     Demote(Names),
     /// Remove members with their nodes
     Remove(RemoveArgs),
+    /// Use the newest version once all members are upgraded; there is no way back
+    Activate,
     /// Propose moves of VMs that bring nodes closer together
     Balance(balance::BalanceArgs),
     /// Write the whole state into a file, with the key that opens its secrets
@@ -101,12 +103,18 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
             let args = DeleteArgs { chosen, yes, force, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }
+        ClusterCommand::Activate => activate(session).await,
         ClusterCommand::Balance(args) => balance::run(session, &args).await,
         ClusterCommand::Backup { file } => state::run(session, StateCommand::Backup { file }).await,
         ClusterCommand::Restore(_) | ClusterCommand::Recover(_) => {
             Err(Failure::usage("this works on this machine's disk, without an API"))
         }
     }
+}
+
+async fn activate(session: &Session) -> Result<()> {
+    let answer = session.client.call(Call::post("/v1/cluster/activate", &json!({}))).await?;
+    session.report(&text(&answer.value, "/summary"), &answer.value)
 }
 
 async fn each(session: &Session, names: &[String], verb: &str) -> Result<()> {

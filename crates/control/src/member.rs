@@ -13,6 +13,7 @@ mod join;
 mod recover;
 mod remove;
 mod roll;
+pub mod version;
 mod voters;
 
 pub use join::{Joined, Joining, join};
@@ -25,6 +26,7 @@ pub(crate) use recover::await_no_more;
 use novacron_model::member::{MemberRole, MemberSpec, MemberStatus, check_address};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time};
+use novacron_store::version::KNOWN;
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -117,6 +119,7 @@ fn first(
     let mut txn = Txn::new();
     if object::list::<Member>(at, None).is_empty() {
         roll::enter(&mut txn, at, number)?;
+        version::raise(&mut txn, KNOWN)?;
     } else {
         roll::leap(&mut txn, at)?;
     }

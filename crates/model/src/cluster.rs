@@ -25,6 +25,36 @@ pub struct ClusterView {
     pub tolerates: u64,
     /// What may be lost and what to do about it, in a sentence.
     pub summary: String,
+    /// Absent: not known here.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<ClusterVersion>,
+}
+
+/// The version of what members write and say to each other.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ClusterVersion {
+    /// In use: a program that does not know it takes no part.
+    pub active: u32,
+    /// The newest that any member knows.
+    pub newest: u32,
+    /// Members that have to be upgraded before that can be activated.
+    pub behind: Vec<String>,
+    /// All of this in a sentence.
+    pub summary: String,
+}
+
+impl ClusterVersion {
+    pub fn of(active: u32, newest: u32, behind: Vec<String>) -> Self {
+        let next = match behind.as_slice() {
+            _ if newest == active => String::new(),
+            [] => format!("; every member is ready for version {newest}"),
+            [one] => format!("; version {newest} waits for node \"{one}\""),
+            [one, more @ ..] => {
+                format!("; version {newest} waits for node \"{one}\" and {} more", more.len())
+            }
+        };
+        Self { active, newest, behind, summary: format!("version {active} is active{next}") }
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -61,6 +91,7 @@ impl ClusterView {
             tolerates: quorum.spare().unwrap_or(0) as u64,
             summary: after_recovery(&members, summary(&members)),
             members,
+            version: None,
         }
     }
 }

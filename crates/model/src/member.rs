@@ -74,6 +74,10 @@ pub struct MemberStatus {
     /// takes it away.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaited: Option<Awaited>,
+    /// The newest version of the cluster that its program knows; absent: the first. Writer: the member when it
+    /// starts, a worker through its voter.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<u32>,
 }
 
 /// As long as a member is awaited, no VM of the cluster starts.

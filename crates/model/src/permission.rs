@@ -42,7 +42,7 @@ pub const ALL: [Permitted; 22] = [
     permitted("join-token", MACHINES, &["read", "create", "delete"]),
     permitted("pool", MACHINES, KEPT),
     permitted("quota", MACHINES, KEPT),
-    permitted("cluster", MACHINES, &["read", "balance"]),
+    permitted("cluster", MACHINES, &["read", "balance", "activate"]),
     permitted("system", MACHINES, &["backup", "metrics"]),
 ];
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use novacron_store::hub::Touched;
-use novacron_store::{Hub, State};
+use novacron_store::{Hub, State, version};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
 use tokio::sync::Notify;
@@ -163,6 +163,8 @@ impl RaftStateMachine<TypeConfig> for Machine {
                     Outcomes::default()
                 }
                 EntryPayload::Normal(batch) => {
+                    check_version(&state)
+                        .map_err(|error| StorageIOError::apply(entry.log_id, &error))?;
                     self.bytes += batch.bytes();
                     Self::apply_batch(&mut state, &batch, &mut touched)
                 }
@@ -291,6 +293,18 @@ impl Builder {
         *lock(&self.shared.snapshot) = Some(self.meta.clone());
         Ok(())
     }
+}
+
+/// What is written under a version that this program does not know may mean anything.
+fn check_version(state: &State) -> std::io::Result<()> {
+    let (active, known) = (version::active(state), version::KNOWN);
+    if active <= known {
+        return Ok(());
+    }
+    Err(std::io::Error::other(format!(
+        "version {active} of the cluster is active, and this program knows only {known}; install what \
+         the other nodes run"
+    )))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {

@@ -170,7 +170,12 @@ impl RaftStore {
 
     /// Waits until nothing can be written any more, and says why.
     pub async fn failed(&self) -> String {
-        self.log.failed().await;
+        // Its sender goes with Raft's core, and says little until then.
+        let mut core = self.raft.server_metrics();
+        tokio::select! {
+            () = self.log.failed() => {}
+            _ = core.wait_for(|_| false) => {}
+        }
         self.health().failed.unwrap_or_default()
     }
 

@@ -27,6 +27,7 @@ pub mod share;
 pub mod snapshot;
 pub mod state;
 pub mod txn;
+pub mod version;
 pub mod watch;
 
 #[cfg(feature = "contract")]

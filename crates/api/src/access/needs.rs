@@ -74,6 +74,7 @@ const FURTHER: &[Further] = &[
     ("GET /v1/nodes/{name}/what-if-down", "whatIfNodeDown", System, "node:read"),
     ("GET /v1/nodes/{name}/what-if-drained", "whatIfNodeDrained", System, "node:read"),
     ("GET /v1/cluster", "cluster", System, "cluster:read"),
+    ("POST /v1/cluster/activate", "activateCluster", System, "cluster:activate"),
     ("GET /v1/cluster/balance", "balance", System, "cluster:read"),
     ("POST /v1/cluster/balance", "applyBalance", System, "cluster:balance"),
     ("GET /v1/system/backup", "-", System, "system:backup"),

@@ -14,7 +14,7 @@ use super::{account, api, caller, failed, placement};
 use crate::openapi::schemas::{created_name, object_name, patch_name};
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Target};
-use crate::rest::{consoles, guests, objects};
+use crate::rest::{consoles, guests, objects, version};
 use crate::table::{self, Answer, Row, Verb};
 use crate::{auth, verbs};
 
@@ -39,7 +39,16 @@ pub(super) fn root(types: &Types) -> Object {
     }
     let root = root.field(exec(components.clone())).field(ticket(components.clone()));
     let root = account::changes(&components).into_iter().fold(root, Object::field);
-    root.field(sign_in_link()).field(placement::apply_balance())
+    root.field(sign_in_link()).field(placement::apply_balance()).field(activate_cluster())
+}
+
+fn activate_cluster() -> Field {
+    Field::new("activateCluster", TypeRef::named_nn("ClusterVersion"), |ctx| {
+        FieldFuture::new(async move {
+            let version = version::activated(api(&ctx)?, caller(&ctx)?).await.map_err(failed)?;
+            Ok(Some(FieldValue::owned_any(serde_json::to_value(version)?)))
+        })
+    })
 }
 
 /// What a creation answers: for each kind the object, and the task that makes it.

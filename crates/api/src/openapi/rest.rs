@@ -35,6 +35,11 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .json_answer(200, "The cluster.", "ClusterView")
         .problems(&[406])
         .at(paths, "get", "/v1/cluster");
+    Operation::new("members", "activate_cluster", "Activates the newest version of the cluster.")
+        .describe("Refused until every member knows it. Older programs take no part from then on.")
+        .json_answer(200, "It is active, or was already.", "ClusterVersion")
+        .problems(&[409])
+        .at(paths, "post", "/v1/cluster/activate");
     probes(paths);
 }
 

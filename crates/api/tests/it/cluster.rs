@@ -236,3 +236,21 @@ async fn a_consistent_read_is_refused_where_nobody_knows_the_newest_state() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_version_is_activated_when_the_last_member_knows_it() {
+    let (server, _cluster) = meeting().await;
+    two_members(&server).await;
+    let upgrade = async |name: &str| {
+        let txn = member::version::tell(&server.store.snapshot(), &Name::new(name).unwrap(), 99);
+        server.store.commit(txn.unwrap()).await.unwrap();
+    };
+    upgrade("a").await;
+    server.post("/v1/cluster/activate", json!({})).await.problem(409, "");
+    upgrade("b").await;
+    let query = json!({ "query": "mutation { activateCluster { active newest behind summary } }" });
+    let first = server.post("/graphql", query).await.expect(StatusCode::OK);
+    let again = server.post("/v1/cluster/activate", json!({})).await.expect(StatusCode::OK);
+    assert_eq!(first["data"]["activateCluster"], again);
+    assert_eq!(again["summary"], "version 99 is active");
+}

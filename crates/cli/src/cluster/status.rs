@@ -23,7 +23,11 @@ pub async fn show(session: &Session) -> Result<()> {
 
 fn written(view: &Value) -> String {
     let members = view["members"].as_array().map(Vec::as_slice).unwrap_or_default();
-    format!("{}\n\n{}", text(view, "/summary"), table::list(MEMBERS, members, now()))
+    let mut said = vec![text(view, "/summary")];
+    if view["version"]["newest"] != view["version"]["active"] {
+        said.push(text(view, "/version/summary"));
+    }
+    format!("{}\n\n{}", said.join("\n"), table::list(MEMBERS, members, now()))
 }
 
 fn state(member: &Value) -> &'static str {

@@ -1,7 +1,7 @@
 //! Nodes join, vote, and leave.
 
 use expect_test::expect;
-use novacron_control::member::{self, Joining};
+use novacron_control::member::{self, Joining, version};
 use novacron_control::{Admitted, join_token};
 use novacron_model::join_token::JoinTokenSpec;
 use novacron_model::member::MemberRole;
@@ -11,6 +11,7 @@ use novacron_model::{
     Bytes, Error, Image, JoinToken, Member, Name, Node, Result, Seconds, Time, Vm, Volume,
 };
 use novacron_store::CommitError;
+use novacron_store::version::KNOWN;
 use serde_json::json;
 
 use super::world::{World, says};
@@ -401,4 +402,43 @@ fn after_a_recovery_the_others_are_awaited_and_what_they_have_decided_since_is_o
     assert_eq!(placement.node.unwrap().as_str(), "n2", "whom nobody waits for");
     remove(&mut world, "n1", true).unwrap();
     assert_eq!(awaited(&world), ["n3"], "an operator knows that it is dead");
+}
+
+fn tell(world: &mut World, names: &[&str], knows: u32) -> Result<()> {
+    for name in names {
+        let txn = version::tell(&world.at(), &Name::new(*name)?, knows)?;
+        world.commit(&txn).unwrap();
+    }
+    Ok(())
+}
+
+fn activation(world: &mut World) -> Result<Admitted> {
+    world.admit(|request| Ok(version::activate(request)?.0))
+}
+
+#[test]
+fn a_version_is_activated_once_every_member_knows_it_and_older_ones_stay_out() {
+    let mut world = three();
+    assert!(activation(&mut world).unwrap().txn.is_empty(), "a cluster begins with the newest");
+    tell(&mut world, &["n1"], KNOWN + 1).unwrap();
+    assert!(says(activation(&mut world)).contains(r#"waits for node "n2" and 1 more"#));
+    tell(&mut world, &["n2", "n3"], KNOWN + 1).unwrap();
+    let txn = activation(&mut world).unwrap().txn;
+    world.commit(&txn).unwrap();
+    assert_eq!(version::of(&world.at(), &world.list()).active, KNOWN + 1);
+    assert!(says(tell(&mut world, &["n2"], KNOWN)).contains(r#"node "n2" knows only"#));
+}
+
+#[test]
+fn no_member_falls_behind_in_the_moment_of_an_activation() {
+    let mut world = three();
+    tell(&mut world, &["n1", "n2", "n3"], KNOWN + 1).unwrap();
+    let up = activation(&mut world).unwrap().txn;
+    let back = version::tell(&world.at(), &Name::new("n3").unwrap(), KNOWN).unwrap();
+    for [first, second] in [[&up, &back], [&back, &up]] {
+        assert!(world.at().after(first).unwrap().after(second).is_err());
+    }
+    invite(&mut world, "cc", JoinTokenSpec::default()).unwrap();
+    join(&mut world, "cc", "n4").unwrap();
+    assert!(world.commit(&up).is_err(), "nobody has asked the new one");
 }

@@ -133,7 +133,7 @@ impl Door {
             key: key.fingerprint(),
             remote: asked.remote,
         };
-        let joined = self.enlist(&asked.secret, &joining).await?;
+        let joined = self.enlist(&asked.secret, &joining, asked.knows).await?;
         info!(name = %asked.name, number = joined.number, version = %asked.version, "a node joins");
         let keys = || Keys {
             ca_key: self.member.authority.key_pem(),
@@ -151,7 +151,7 @@ impl Door {
     }
 
     /// Makes the node a member; decided anew when the world has changed in between.
-    async fn enlist(&self, secret: &str, joining: &Joining) -> Result<Joined> {
+    async fn enlist(&self, secret: &str, joining: &Joining, knows: u32) -> Result<Joined> {
         let store = self.member.store()?;
         let hash = novacron_api::sha256_hex(secret);
         loop {
@@ -168,6 +168,7 @@ impl Door {
                 published: Published::default(),
             };
             let joined = member::join(&mut request, &hash, joining)?;
+            member::version::check(&at, &joining.name, knows)?;
             if joined.txn.is_empty() {
                 return Ok(joined);
             }

@@ -117,6 +117,7 @@ pub async fn ask(
         key: to_text(key.public().as_bytes()),
         version: env!("CARGO_PKG_VERSION").to_owned(),
         remote: true,
+        knows: novacron_store::version::KNOWN,
     };
     let there = &invitation.address;
     let unreachable = || {

@@ -3,9 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
-use novacron_control::member::{register, start_over};
+use novacron_control::member::{register, start_over, version};
 use novacron_control::refusal;
 use novacron_model::{Name, Result};
+use novacron_store::version::KNOWN;
 use novacron_store::{CommitError, Snapshot, Store, Txn};
 
 use super::{Member, Membership};
@@ -17,15 +18,16 @@ const PAUSE: Duration = Duration::from_millis(50);
 impl Member {
     /// Stands in the list of members under its own name, number and address.
     pub async fn register(&self) -> Result<()> {
-        self.enter(&self.name, self.number, &self.port.address().await).await
+        self.enter(&self.name, self.number, &self.port.address().await, KNOWN).await
     }
 
-    /// Sees to it that a member stands in the list under its name, number and address.
-    pub async fn enter(&self, name: &Name, number: u64, address: &str) -> Result<()> {
+    /// Sees to it that a member stands in the list under its name, number and address, with the version it knows.
+    pub async fn enter(&self, name: &Name, number: u64, address: &str, knows: u32) -> Result<()> {
         let register = |at: &Snapshot| {
             register(at, clock::now(), identity::fresh_uid(), name, number, address)
         };
-        self.until_settled(register).await
+        self.until_settled(register).await?;
+        self.until_settled(|at| version::tell(at, name, knows)).await
     }
 
     /// Makes a restored state this node's own.

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use novacron_model::member::MemberRole;
 use novacron_model::{Name, Secret};
 use novacron_store::share::Known;
-use novacron_store::{Key, Revision, Txn};
+use novacron_store::{Key, Revision, Txn, version};
 use serde::{Deserialize, Serialize};
 
 /// Where a node asks to join.
@@ -26,6 +26,13 @@ pub struct JoinRequest {
     /// It can do without a copy of the state.
     #[serde(default)]
     pub remote: bool,
+    /// The newest version of the cluster that it knows.
+    #[serde(default = "first")]
+    pub knows: u32,
+}
+
+fn first() -> u32 {
+    version::FIRST
 }
 
 /// What it is told. It travels, and lies on its disk, for members' eyes only.
@@ -96,6 +103,9 @@ pub struct Follow {
     pub known: Known,
     /// Uids of guests that may run there.
     pub guests: Vec<String>,
+    /// The newest version of the cluster that it knows.
+    #[serde(default = "first")]
+    pub knows: u32,
 }
 
 #[derive(Serialize, Deserialize)]

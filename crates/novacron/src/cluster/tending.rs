@@ -124,8 +124,8 @@ async fn follow(member: &Member, number: u64, body: &[u8]) -> Result<Response<Bo
     if !store.catch_up().await {
         return Err(Error::unavailable("this member does not know what the others have"));
     }
-    let (node, Follow { address, known, guests }) = asked(member, number, body)?;
-    member.enter(&node, number, &address).await?;
+    let (node, Follow { address, known, guests, knows }) = asked(member, number, body)?;
+    member.enter(&node, number, &address, knows).await?;
     let registered = nodes::register(&*store, &node).await;
     registered.map_err(|error| Error::unavailable(format!("{error:#}")))?;
     let patches = shares(member)?.follow(node.as_str(), known, guests);

@@ -20,7 +20,7 @@ use novacron_pki::member_name;
 use novacron_raft::wire::{Links, Service, full};
 use novacron_raft::{CallError, Peer};
 use novacron_store::share::{Committed, Known, Patch};
-use novacron_store::{CommitError, Key, Revision, Txn, Voters};
+use novacron_store::{CommitError, Key, Revision, Txn, Voters, version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
@@ -168,7 +168,7 @@ impl Uplink {
         known: &Known,
     ) -> std::result::Result<BoxStream<'static, Patch>, CallError> {
         let (address, guests) = (self.address.clone(), (self.guests)());
-        let follow = Follow { address, known: known.clone(), guests };
+        let follow = Follow { address, known: known.clone(), guests, knows: version::KNOWN };
         let late = |_| CallError::NotSent(format!("{peer} does not answer in time"));
         let answer = timeout(SILENCE, self.post(peer, FOLLOW, &follow)).await.map_err(late)??;
         let body = StreamReader::new(

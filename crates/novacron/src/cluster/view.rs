@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_api::cluster::{Cluster, Invite};
+use novacron_control::member::version;
 use novacron_model::cluster::MemberView;
 use novacron_model::node::NodeState;
 use novacron_model::{ClusterView, Error, Member as Listed, Node, Object, Result};
@@ -30,7 +31,8 @@ impl Cluster for Door {
             let seen = seen.iter().find(|seen| seen.number == number);
             view(&at, member, seen, voters.contains(&number))
         });
-        ClusterView::of(None, store.term(), members.collect())
+        let version = Some(version::of(&at, &listed));
+        ClusterView { version, ..ClusterView::of(None, store.term(), members.collect()) }
     }
 
     async fn invite(&self, loopback: bool) -> Result<Invite> {

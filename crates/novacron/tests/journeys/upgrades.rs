@@ -3,7 +3,11 @@
 use std::fs;
 use std::path::Path;
 
+use novacron_raft::{Options, RaftStore};
+use novacron_store::version::{ACTIVE, FIRST, KNOWN};
+use novacron_store::{Put, Store, Txn};
 use serde_json::Value;
+use serde_json::value::to_raw_value;
 
 use crate::daemon::{Daemon, alive, pid_of, state_of};
 
@@ -54,4 +58,37 @@ fn a_guest_runs_on_while_the_store_of_the_version_before_is_converted() {
     daemon.run(&["snapshot", "restore", "web", "before", "--yes", "--stop"]);
     assert!(!alive(pid));
     assert_eq!(daemon.sh("web", "head -n 1 /dev/vda"), "before\n");
+}
+
+/// Leaves the store of a daemon that has ended as a program would under which this version is active.
+#[tokio::main]
+async fn as_version(daemon: &Daemon, version: u32) {
+    let store = RaftStore::open(&daemon.data().join("store"), Options::default()).await.unwrap();
+    let put = Put { key: ACTIVE.into(), value: to_raw_value(&version).unwrap(), index: Vec::new() };
+    let txn = Txn { puts: vec![put], ..Txn::new() };
+    let revision = store.commit(txn.clone()).await.unwrap();
+    if version > KNOWN {
+        store.commit(txn).await.unwrap_err();
+        store.failed().await;
+        assert_eq!(store.snapshot().revision(), revision, "nothing is applied under it");
+    }
+    store.shutdown().await;
+}
+
+#[test]
+fn a_newer_version_waits_for_its_activation_and_an_unknown_one_stops_the_node() {
+    let mut daemon = Daemon::start();
+    daemon.stop();
+    as_version(&daemon, FIRST);
+    daemon.up();
+    let said = daemon.run(&["cluster", "status"]);
+    assert!(said.contains("version 1 is active; every member is ready for version"), "{said}");
+    daemon.run(&["cluster", "activate"]);
+    assert_eq!(daemon.json(&["cluster", "status"])["version"]["active"], KNOWN);
+
+    daemon.stop();
+    as_version(&daemon, KNOWN + 1);
+    daemon.spawn();
+    let said = daemon.ended();
+    assert!(said.contains(&format!("knows only {KNOWN}")), "{said}");
 }

@@ -1,0 +1,27 @@
+//! The activation of a newer version of the cluster.
+
+use axum::Json;
+use axum::response::{IntoResponse, Response};
+use novacron_control::Request;
+use novacron_control::member::version;
+use novacron_model::Scope;
+use novacron_model::cluster::ClusterVersion;
+
+use super::call::Call;
+use crate::audit::Deed;
+use crate::auth::Caller;
+use crate::problem::Answer;
+use crate::resource::commit;
+use crate::state::Api;
+
+pub async fn activate(call: Call) -> Answer<Response> {
+    call.params(&[])?;
+    Ok(Json(activated(&call.api, &call.caller).await?).into_response())
+}
+
+/// Activates what every member knows; gives how the cluster stands then.
+pub async fn activated(api: &Api, caller: &Caller) -> Answer<ClusterVersion> {
+    let admit = |request: &mut Request<'_>| Ok(version::activate(request)?);
+    let deed = Deed { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };
+    Ok(commit::admitted(api, caller, deed, None, admit).await?.0)
+}
