@@ -72,7 +72,8 @@ impl Rankings {
 
 impl Ranking {
     fn new(sites: &[Site], wish: &Wish<'_>, seen: usize) -> Self {
-        let ties = Ties { on: wish.ties.on.clone(), policy: wish.ties.policy, ..Ties::default() };
+        let (on, holders) = (wish.ties.on.clone(), wish.ties.holders.clone());
+        let ties = Ties { on, holders, policy: wish.ties.policy, ..Ties::default() };
         let (size, parts) = (wish.size, wish.parts.clone());
         let (cells, points) = (wish.cells, Tournament::default());
         let mut ranking = Self { size, parts, ties, cells, seen, points };
@@ -86,6 +87,7 @@ impl Ranking {
             && self.ties.policy == wish.ties.policy
             && self.parts == wish.parts
             && self.ties.on == wish.ties.on
+            && self.ties.holders == wish.ties.holders
     }
 
     fn follow(&mut self, sites: &[Site], changes: &[usize]) {

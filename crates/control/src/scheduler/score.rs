@@ -3,6 +3,7 @@
 
 mod balance;
 mod groups;
+mod images;
 mod numa;
 mod on;
 mod room;
@@ -17,12 +18,13 @@ pub(super) struct Score {
     pub points: fn(&Site, &Wish<'_>) -> u32,
 }
 
-pub(super) static SCORES: [Score; 5] = [
+pub(super) static SCORES: [Score; 6] = [
     Score { name: "room", most: room::MOST, points: room::points },
     Score { name: "balance", most: balance::MOST, points: balance::points },
     Score { name: "numa", most: numa::MOST, points: numa::points },
     Score { name: "groups", most: groups::MOST, points: groups::points },
     Score { name: "preference", most: on::MOST, points: on::points },
+    Score { name: "images", most: images::MOST, points: images::points },
 ];
 
 pub(super) fn sum(site: &Site, wish: &Wish<'_>) -> u32 {

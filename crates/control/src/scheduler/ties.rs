@@ -1,5 +1,7 @@
 //! What ties a VM to nodes: its files, its networks, what its machine has, what its owner said.
 
+use std::collections::BTreeSet;
+
 use novacron_model::catalogue::ImageName;
 use novacron_model::network::NetworkKind;
 use novacron_model::project::PlacementPolicy;
@@ -26,6 +28,8 @@ pub(crate) struct Ties {
     pub(super) follow: Vec<String>,
     /// The shared pools of all these.
     pub(super) pools: Vec<Object<Pool>>,
+    /// For each image that other nodes would have to fetch, those that have it.
+    pub(super) holders: Vec<BTreeSet<Name>>,
     /// Those that not every node has.
     pub(super) networks: Vec<Object<Network>>,
     /// What the machine has that some nodes cannot give, as they report it.
@@ -124,10 +128,19 @@ pub(crate) fn ties(at: &Snapshot, home: &Home, vm: &Object<Vm>) -> Result<Ties> 
     for name in images {
         // One on a pool of a single node comes to whoever needs it.
         if let Some(image) = object::get::<Image>(at, Some(home.uid), name.as_str())? {
-            ties.pools.extend(placing::shared(at, &image.spec.pool)?);
+            match placing::shared(at, &image.spec.pool)? {
+                Some(pool) => ties.pools.push(pool),
+                None => ties.holders.push(holders(image)),
+            }
         }
     }
     Ok(ties)
+}
+
+fn holders(image: Object<Image>) -> BTreeSet<Name> {
+    let copies = image.status.copies.into_iter().filter(|copy| copy.ready.is_some());
+    let first = image.status.location.map(|location| location.node);
+    copies.map(|copy| copy.node).chain(first).collect()
 }
 
 /// Something of the VM may be there still, which would be taken for its guest.

@@ -195,3 +195,14 @@ fn a_rehearsal_places_one_after_the_other_and_changes_nothing() {
     check_without(&world, "n2", &expect![[r#"no VM is on node "n2""#]]);
     assert_eq!(world.show(), before);
 }
+
+#[test]
+fn of_equal_nodes_the_one_that_has_the_image_is_taken_and_not_filled() {
+    let mut world = World::new(&[("n2", 8, 64)]);
+    world.image("debian", Some(2));
+    world.add_node("n1", 8, Bytes::gib(64));
+    for (vm, node) in [("a", "n2"), ("b", "n1")] {
+        create(&mut world, vm, &json!({"image": "debian"}));
+        assert_eq!(world.get::<Vm>(vm).status.placement.unwrap().node.unwrap().as_str(), node);
+    }
+}

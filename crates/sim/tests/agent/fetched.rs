@@ -120,6 +120,9 @@ async fn far() -> Stage {
     assert_eq!(stage.outcome(task.unwrap()).await, TaskState::Succeeded);
     import(&stage).await;
     assert_eq!(image(&stage).status.location.unwrap().node.as_str(), "n2");
+    // It goes to the image, and leaves n1 more memory.
+    launch(&stage, "first", 9).await;
+    stage.wait_state("first", VmState::Running).await;
     stage
 }
 
