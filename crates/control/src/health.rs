@@ -23,7 +23,7 @@ use std::time::Duration;
 use novacron_model::lease::{LEASE, SUSPICION, outlasted};
 use novacron_model::node::{Health, NodeState};
 use novacron_model::{Error, Level, Member, Node, Object, Result, Time, key};
-use novacron_store::{Key, Precondition, Put, Revision, Snapshot, Txn, object};
+use novacron_store::{Key, Precondition, Put, Record, Revision, Snapshot, Txn, object};
 use serde_json::value::to_raw_value;
 
 use crate::admission::unchanged_record;
@@ -94,16 +94,40 @@ impl Roster {
     pub fn ask(&mut self, at: &Snapshot, node: &str, now: Duration) -> Option<u64> {
         let heard = self.nodes.entry(node.to_owned()).or_default();
         heard.last = Some(now);
-        let health = object::get::<Node>(at, None, node).ok()??.status.health;
+        let family = key::object::<Node>(None, node);
+        at.get(&family)?;
+        let health: Option<Health> = object::section(at, &family, HEALTH).ok()?;
         let lost = health.as_ref().is_some_and(|health| health.state == NodeState::Lost);
         (!lost && !heard.condemned).then(|| health.map_or(0, |health| health.losses))
     }
 
     /// What has to be said of the nodes now. `own`: the leader's, which is there as long as it leads.
     pub fn judge(&mut self, at: &Snapshot, own: &str, now: Duration, time: Time) -> Vec<Verdict> {
-        let nodes = object::list::<Node>(at, None);
+        let prefix = key::prefix::<Node>(None);
+        let records: Vec<&Record> = at.scan(&prefix, &prefix).collect();
+        let nodes: Vec<Object<Node>> = records
+            .chunk_by(|one, next| one.key.family() == next.key.family())
+            .filter(|family| {
+                !self.is_well(at, &family[0].key.family()[prefix.len()..], family, now)
+            })
+            .filter_map(|family| object::assemble(family).ok()?)
+            .collect();
         let reported = nodes.iter().filter(|node| node.status.report.is_some());
         reported.filter_map(|node| self.verdict(at, node, own, now, time)).collect()
+    }
+
+    /// Whether a member is ready and has just asked, as nearly all of a thousand: nobody need read its reports.
+    fn is_well(&self, at: &Snapshot, node: &str, family: &[&Record], now: Duration) -> bool {
+        let last =
+            self.nodes.get(node).filter(|heard| !heard.condemned).and_then(|heard| heard.last);
+        let is_calm = |record: &&Record| match record.key.section() {
+            Some(HEALTH) => serde_json::from_str::<Health>(record.value.get())
+                .is_ok_and(|health| health.state == NodeState::Ready),
+            section => section != Some(ABSENCE),
+        };
+        last.is_some_and(|last| now.saturating_sub(last) < SUSPICION)
+            && family.iter().all(is_calm)
+            && at.get(&key::object::<Member>(None, node)).is_some()
     }
 
     fn verdict(

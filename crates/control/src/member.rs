@@ -48,7 +48,10 @@ pub fn register(
     if !address.is_empty() {
         check_address("address", address)?;
     }
-    let members = object::list::<Member>(at, None);
+    // A thousand come at once when their voter is lost; only for a stranger are all looked at.
+    let known = object::get::<Member>(at, None, name.as_str())?;
+    let known = known.filter(|member| member.spec.number == number);
+    let members = known.map_or_else(|| object::list(at, None), |known| vec![known]);
     if members.is_empty() {
         return first(at, now, uid, name, number, address);
     }

@@ -38,8 +38,9 @@ pub(crate) fn reaches(pool: &Object<Pool>, node: &str) -> bool {
 
 /// Whether a pool's files are the same for all nodes that reach it.
 pub(crate) fn shared(at: &Snapshot, pool: &Name) -> Result<Option<Object<Pool>>> {
-    let pool = object::get::<Pool>(at, None, pool.as_str())?;
-    Ok(pool.filter(|pool| pool.spec.shared))
+    let family = key::object::<Pool>(None, pool.as_str());
+    let is_shared = object::bare::<Pool>(at, &family)?.is_some_and(|pool| pool.spec.shared);
+    if is_shared { object::by_key(at, &family) } else { Ok(None) }
 }
 
 /// The ready node that holds the least, by number of VMs and files; the first by name among equals.

@@ -116,7 +116,6 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
             let node = name.rsplit('/').next().unwrap_or_default();
             related.extend(at.indexed(index::NODE, node, ""));
             related.extend(at.indexed(index::PENDING, OPEN, ""));
-            related.extend(placing::families_without::<Vm>(at, vm::PLACEMENT));
             related.extend(placing::families_without::<Volume>(at, LOCATION));
             related.extend(placing::families_without::<Image>(at, LOCATION));
             related.extend(at.indexed(index::LOST, OPEN, ""));
@@ -126,7 +125,7 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
         // It may be reached from more nodes than before.
         Pool::KIND => {
             related.extend(at.indexed(index::LOST, OPEN, ""));
-            let pool = object::by_key::<Pool>(at, name).ok().flatten();
+            let pool = object::bare::<Pool>(at, name).ok().flatten();
             if let Some(pool) = pool.filter(|pool| pool.spec.shared) {
                 related.extend(at.indexed(index::PENDING, OPEN, ""));
                 related.extend(at.indexed(index::POOL, pool.name(), ""));

@@ -78,6 +78,16 @@ pub fn by_key<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>>
     assemble(&at.family(family))
 }
 
+/// Likewise without its status sections, of which a pool has one for each node.
+pub fn bare<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
+    assemble(at.get(family).as_slice())
+}
+
+/// One status section, without the rest of its object.
+pub fn section<T: DeserializeOwned>(at: &Snapshot, family: &str, name: &str) -> Result<Option<T>> {
+    at.get(&key::section(family, name)).map(decode).transpose()
+}
+
 /// All objects of a kind in a project (or everywhere), in name order. Records that cannot be
 /// decoded are skipped with a warning.
 pub fn list<K: Kind>(at: &Snapshot, project: Option<Uuid>) -> Vec<Object<K>> {

@@ -14,7 +14,7 @@ const KEY: &str = "members/roll";
 /// More numbers than anybody gives between two backups.
 const LEAP: u64 = 1000;
 
-#[derive(Debug, Default, Serialize, Deserialize)]
+#[derive(Debug, Serialize, Deserialize)]
 struct Roll {
     /// Also of members that are gone.
     last: u64,
@@ -49,10 +49,10 @@ pub(super) fn touch(txn: &mut Txn, at: &Snapshot) -> Result<()> {
 fn read(at: &Snapshot) -> Result<Roll> {
     let wrong = |error: serde_json::Error| Error::internal(format!("record {KEY}: {error}"));
     let noted = at.get(KEY).map(|record| serde_json::from_str(record.value.get()).map_err(wrong));
-    let noted: Roll = noted.transpose()?.unwrap_or_default();
-    let there = object::list::<Member>(at, None);
-    let there = there.iter().map(|member| member.spec.number).max().unwrap_or(0);
-    Ok(Roll { last: noted.last.max(there) })
+    noted.unwrap_or_else(|| {
+        let there = object::list::<Member>(at, None);
+        Ok(Roll { last: there.iter().map(|member| member.spec.number).max().unwrap_or(0) })
+    })
 }
 
 fn write(txn: &mut Txn, at: &Snapshot, roll: &Roll) -> Result<()> {
