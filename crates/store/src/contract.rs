@@ -71,6 +71,7 @@ macro_rules! contract_tests {
             a_watch_of_an_index_sees_objects_enter_and_leave
             a_watch_of_a_stream_sees_its_entries
             a_watch_behind_the_history_is_told_so
+            a_watch_outlasts_a_thousand_writers_of_one_family
             a_watch_ends_when_the_store_closes
             deleting_what_is_not_there_tells_nobody
             many_writers_lose_nothing

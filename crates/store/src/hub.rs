@@ -14,8 +14,12 @@ use crate::watch::{Change, Compacted, Selection, Watch};
 /// How many transactions are kept for watches that start in the past or fall behind.
 const HISTORY: usize = 4096;
 
-/// How many bytes of records and entries the kept transactions may hold on to, roughly.
+/// How many bytes of records and entries the kept transactions may have written, roughly.
 const HISTORY_BYTES: usize = 4 << 20;
+
+/// How many records their families may have in all. Those that were not written share their content with the state,
+/// and a family may have one for each of a thousand nodes, which all write at once.
+const HISTORY_RECORDS: usize = 1 << 20;
 
 /// What one transaction touched.
 #[derive(Debug, Clone)]
@@ -56,25 +60,36 @@ struct History {
     oldest: Revision,
     touched: VecDeque<Arc<Touched>>,
     bytes: usize,
+    records: usize,
 }
 
 impl History {
     fn push(&mut self, touched: Touched) {
         self.bytes += touched.bytes();
+        self.records += touched.records().count();
         self.touched.push_back(Arc::new(touched));
-        while self.touched.len() > HISTORY || (self.bytes > HISTORY_BYTES && self.touched.len() > 1)
-        {
+        while self.is_too_long() {
             let Some(dropped) = self.touched.pop_front() else { break };
             self.bytes -= dropped.bytes();
+            self.records -= dropped.records().count();
             self.oldest = dropped.revision;
         }
+    }
+
+    fn is_too_long(&self) -> bool {
+        let is_heavy = self.bytes > HISTORY_BYTES || self.records > HISTORY_RECORDS;
+        self.touched.len() > HISTORY || (is_heavy && self.touched.len() > 1)
     }
 }
 
 impl Touched {
-    /// What it keeps in memory, roughly.
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.families.iter().flat_map(|change| change.records.iter())
+    }
+
+    /// What it has written, roughly.
     fn bytes(&self) -> usize {
-        let records = self.families.iter().flat_map(|change| change.records.iter());
+        let records = self.records().filter(|record| record.revision == self.revision);
         let records: usize = records.map(|record| record.value.get().len() + 128).sum();
         let entries: usize =
             self.entries.iter().map(|(_, entry)| entry.value.get().len() + 128).sum();
@@ -85,7 +100,12 @@ impl Touched {
 impl Hub {
     /// A hub whose history starts at `revision`.
     pub fn new(revision: Revision) -> Arc<Self> {
-        let history = Mutex::new(History { oldest: revision, touched: VecDeque::new(), bytes: 0 });
+        let history = Mutex::new(History {
+            oldest: revision,
+            touched: VecDeque::new(),
+            bytes: 0,
+            records: 0,
+        });
         let head = watch::Sender::new(Head { revision, closed: false });
         Arc::new(Self { history, head })
     }
@@ -110,6 +130,7 @@ impl Hub {
         history.oldest = revision;
         history.touched.clear();
         history.bytes = 0;
+        history.records = 0;
         drop(history);
         self.head.send_modify(|head| head.revision = revision);
     }

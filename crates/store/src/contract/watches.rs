@@ -128,6 +128,16 @@ pub async fn a_watch_behind_the_history_is_told_so(fixture: &impl Fixture) {
     assert!(!next(&mut again).await.is_empty());
 }
 
+pub async fn a_watch_outlasts_a_thousand_writers_of_one_family(fixture: &impl Fixture) {
+    let store = fixture.store();
+    let mut watch = store.watch(prefix("pool/"), store.snapshot().revision());
+    let batch = futures::future::join_all(
+        (0..1000).map(|n| store.commit(put(&format!("pool/a#nodes/{n}"), n, &[]))),
+    );
+    assert!(batch.await.iter().all(Result::is_ok));
+    assert!(!next(&mut watch).await.is_empty());
+}
+
 pub async fn a_watch_ends_when_the_store_closes(fixture: &impl Fixture) {
     let store = fixture.store();
     let mut watch = store.watch(prefix(""), store.snapshot().revision());
