@@ -62,3 +62,19 @@ test('one of three may be lost; the page names it, and sees it come back', async
   await nodes.c.startServer()
   await says('Any one of 3 voters may be lost.')
 })
+
+test('a member loses its vote, gets it back, and is removed', async () => {
+  const choose = async (name) => {
+    await main().getByRole('button', { name: 'More for c' }).click()
+    await page.getByRole('menuitem', { name }).click()
+  }
+  await main().getByText(/^Version \d+ is active\.$/).waitFor()
+  await choose('Demote to worker')
+  await state('c', 'no')
+  await choose('Promote to voter')
+  await state('c', 'voter')
+  await says('Any one of 3 voters may be lost.')
+  await choose('Remove …')
+  await page.getByRole('dialog').getByRole('button', { name: 'Remove', exact: true }).click()
+  await main().locator('tr[data-member=c]').waitFor({ state: 'detached' })
+})

@@ -152,6 +152,13 @@ export const drainNode = (node: Node, how: DrainRequest) => ofNode(node, 'drain'
 /** VMs may come again, and those that have left come back. */
 export const restoreNode = (node: Node) => ofNode(node, 'restore', {})
 
+export const changeVote = (member: string, verb: 'promote' | 'demote') => request<unknown>('POST', `/v1/members/${member}/${verb}`, { body: {} })
+
+/** `force`: also with what lies on its node. */
+export const removeMember = (member: string, force: boolean) => request<unknown>('DELETE', `/v1/members/${member}?force=${force}`)
+
+export const activateVersion = () => request<unknown>('POST', '/v1/cluster/activate')
+
 /** Has the moves made that the server proposes. */
 export async function applyBalance(): Promise<void> {
   noteTask(await request<Task>('POST', '/v1/cluster/balance', { body: {} }))

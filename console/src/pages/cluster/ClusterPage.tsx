@@ -11,6 +11,8 @@ import { Loaded, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
 import { StateMark } from '../../components/StateMark'
 import { AddNode } from './AddNode'
+import { MemberMenu } from './MemberMenu'
+import { Version } from './Version'
 
 /** That a member is there or not nobody tells this page of. */
 const EVERY_MS = 3000
@@ -53,6 +55,9 @@ function Members({ view }: { view: ClusterView }) {
               Behind
             </th>
             <th className="w-full py-1 font-medium max-md:hidden">Address</th>
+            <th>
+              <span className="sr-only">Actions</span>
+            </th>
           </tr>
         </thead>
         <tbody className="divide-y divide-line">
@@ -61,6 +66,7 @@ function Members({ view }: { view: ClusterView }) {
           ))}
         </tbody>
       </table>
+      {view.version && <Version version={view.version} />}
       <CommandLine text="novacron cluster status" />
     </Panel>
   )
@@ -86,6 +92,9 @@ function Line({ member, hasNode }: { member: MemberView; hasNode: boolean }) {
       <td className="py-1.5 pr-4 max-md:hidden">{role}</td>
       <td className="py-1.5 pr-4 text-right tabular-nums">{leader || lag == null ? <Dash /> : lag}</td>
       <td className="py-1.5 max-md:hidden">{address || <Dash />}</td>
+      <td>
+        <MemberMenu member={member} />
+      </td>
     </tr>
   )
 }

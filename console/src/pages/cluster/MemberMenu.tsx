@@ -1,0 +1,54 @@
+// What can be done with a member: it gets a vote, loses it, or goes.
+import { Ellipsis } from 'lucide-react'
+import { useState } from 'react'
+import { changeVote, removeMember } from '../../api/actions'
+import type { MemberView } from '../../api/types'
+import { CommandLine } from '../../components/Copy'
+import { FormDialog } from '../../components/FormDialog'
+import { Menu } from '../../components/Menu'
+import { notify, notifyError } from '../../components/notices'
+
+export function MemberMenu({ member: { name, role } }: { member: MemberView }) {
+  const [removing, setRemoving] = useState(false)
+  const vote = (verb: 'promote' | 'demote') => () => {
+    changeVote(name, verb).then(
+      () => notify({ tone: 'ok', title: `${name} is ${verb}d` }),
+      (error: unknown) => notifyError(`Cannot ${verb} ${name}`, error),
+    )
+  }
+  return (
+    <>
+      <Menu
+        label={`More for ${name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />}
+        items={[
+          { label: 'Promote to voter', disabled: role === 'voter', onSelect: vote('promote') },
+          { label: 'Demote to worker', disabled: role === 'worker', onSelect: vote('demote') },
+          { label: 'Remove …', danger: true, onSelect: () => setRemoving(true) },
+        ]}
+      />
+      {removing && <RemoveMember name={name} onClose={() => setRemoving(false)} />}
+    </>
+  )
+}
+
+function RemoveMember({ name, onClose }: { name: string; onClose: () => void }) {
+  const [force, setForce] = useState(false)
+  const submit = async () => {
+    await removeMember(name, force)
+    notify({ tone: 'ok', title: `${name} is removed` })
+  }
+  return (
+    <FormDialog title={`Remove ${name}?`} submit="Remove" danger onSubmit={submit} onClose={onClose}>
+      {() => (
+        <>
+          <p>Drain its node first. Its daemon stops, and can only join anew with an empty data directory.</p>
+          <label className="flex items-start gap-2">
+            <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
+            <span>The machine is off for good: remove it although VMs or files lie on it.</span>
+          </label>
+          <CommandLine text={`novacron cluster remove ${name}${force ? ' --force' : ''}`} stacked />
+        </>
+      )}
+    </FormDialog>
+  )
+}

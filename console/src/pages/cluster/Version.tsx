@@ -1,0 +1,36 @@
+// Which version of the cluster is active, and the step to the next once all members are upgraded.
+import { useState } from 'react'
+import { activateVersion } from '../../api/actions'
+import type { ClusterVersion } from '../../api/types'
+import { CommandLine } from '../../components/Copy'
+import { FormDialog } from '../../components/FormDialog'
+import { notify } from '../../components/notices'
+import { sentence } from '../../components/Problem'
+
+export function Version({ version: { active, newest, behind, summary } }: { version: ClusterVersion }) {
+  const [asked, setAsked] = useState(false)
+  const submit = async () => {
+    await activateVersion()
+    notify({ tone: 'ok', title: `Version ${newest} is active` })
+  }
+  return (
+    <div className="mb-4 flex flex-wrap items-center gap-3">
+      <p className="text-dim">{sentence(summary)}</p>
+      {newest > active && (
+        <button type="button" className="btn" disabled={behind.length > 0} onClick={() => setAsked(true)}>
+          Activate …
+        </button>
+      )}
+      {asked && (
+        <FormDialog title={`Activate version ${newest}?`} submit="Activate" onSubmit={submit} onClose={() => setAsked(false)}>
+          {() => (
+            <>
+              <p>From then on no node can go back to an older program.</p>
+              <CommandLine text="novacron cluster activate" stacked />
+            </>
+          )}
+        </FormDialog>
+      )}
+    </div>
+  )
+}
