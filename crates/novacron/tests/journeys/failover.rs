@@ -3,8 +3,10 @@
 use rustix::process::Signal;
 use serde_json::Value;
 
-use crate::clusters::three;
-use crate::daemon::{Daemon, alive, eventually, pid_of, processes, signal};
+use crate::bad_days::leader;
+use crate::clusters::{server, three, token};
+use crate::daemon::{Daemon, PATIENCE, alive, eventually, pid_of, processes, signal};
+use crate::ground::Ground;
 
 /// A VM that may move, and one on each node that may not.
 fn launch(on: &Daemon) -> Value {
@@ -12,6 +14,10 @@ fn launch(on: &Daemon) -> Value {
         on.run(&["vm", "create", name, "--cpus", "1", "--memory", "64MiB"]);
     }
     on.run(&["vm", "create", "web", "--cpus", "1", "--memory", "64MiB", "--ha", "restart"]);
+    start(on)
+}
+
+fn start(on: &Daemon) -> Value {
     on.run(&["start", "web"]);
     on.vm_until("web", "running under the lease", |vm| {
         vm["status"]["state"] == "running" && vm["status"]["runtime"]["leased"] == true
@@ -106,4 +112,62 @@ fn a_planned_restart_that_is_longer_than_the_lease_ends_no_guest() {
     state(&nodes[0], home(&web), "ready");
     let after = restarted.vm_until("web", "adopted", |vm| vm["status"]["state"] == "running");
     assert!(alive(pid_of(&web)) && pid_of(&after) == pid_of(&web), "{after:#}");
+}
+
+#[test]
+fn a_deposed_leader_keeps_no_guest_alive_on_the_worker_beside_it() {
+    let mut ground = Ground::three();
+    let a = ground.node("a");
+    let joining = a.run(&["cluster", "token", "create", "--role", "worker"]).trim().to_owned();
+    ground.lab().add("w").unwrap();
+    ground.lab().start_with("w", &["--join".to_owned(), joining]).unwrap();
+    ground.lab().ready("w").unwrap();
+    a.succeeds(PATIENCE, &["node", "set", "w", "--zone", "far"]);
+    a.run(&[
+        "vm",
+        "create",
+        "web",
+        "--cpus",
+        "1",
+        "--memory",
+        "64MiB",
+        "--zone",
+        "far",
+        "--no-wait",
+    ]);
+    a.vm_until("web", "on the worker", |vm| vm["status"]["placement"]["node"] == "w");
+    a.run(&["set", "web", "--anywhere", "--ha", "restart"]);
+    let web = start(&a);
+
+    let status = a.until(&["cluster", "status"], "a leader", |status| !leader(status).is_empty());
+    let old = leader(&status);
+    let majority = ground.node(if old == "a" { "b" } else { "a" });
+    ground.lab().cut(&[old, "w"]).unwrap();
+    let next = moved(&majority, &web);
+    assert_ne!(home(&next), old);
+    ground.lab().heal().unwrap();
+    for node in [old, "w"] {
+        state(&majority, node, "ready");
+    }
+    let uid = web["meta"]["uid"].as_str().unwrap();
+    eventually("one guest", || processes(&["qemu-system", uid]).len() == 1);
+}
+
+#[test]
+fn a_witness_runs_nothing_and_lets_one_of_two_nodes_go_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut a = server(dir.path(), "a", &[]);
+    a.up();
+    let [b, witness] = [("b", "voter"), ("c", "witness")].map(|(name, role)| {
+        let mut joined = server(dir.path(), name, &["--join", &token(&a, &["--role", role])]);
+        joined.up();
+        joined
+    });
+    a.until(&["cluster", "status"], "three voters", |status| status["voters"] == 3);
+    let web = launch(&a);
+    let mut nodes = vec![a, b];
+    take_home(&mut nodes, &web).lose_power();
+    moved(&witness, &web);
+    let all = witness.json(&["vm", "list"]);
+    assert!(all.as_array().unwrap().iter().all(|vm| home(vm) != "c"), "{all:#}");
 }
