@@ -2,6 +2,7 @@
 //! shows there. The workers' machines are simulated, in processes of their own; their certificates, connections,
 //! stores, leases and agents are real.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -9,8 +10,8 @@ use std::process::{Child, ChildStdin, Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, anyhow};
-use serde_json::json;
+use anyhow::{Context, Result, anyhow, ensure};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::daemon::{Daemon, binary};
@@ -28,6 +29,7 @@ const WINDOW: Duration = Duration::from_mins(1);
 /// Between two looks whether the voter has come to rest, and by what it may still differ.
 const LOOK: Duration = Duration::from_secs(10);
 const STEADY: f64 = 0.05;
+const WATCH: &str = "/v1/projects/default/vms?watch=true";
 
 pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
@@ -36,12 +38,17 @@ pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
     stored::fill(&daemon, workers * (VMS - RUNNING))?;
     let spec = json!({"cpus": 1, "memory": 64 << 20, "run": "running"});
     stored::add(&daemon, "up", workers * RUNNING, &spec)?;
+    all_run(&daemon, workers * RUNNING)?;
     let quiet = at_rest(&daemon)?;
     let share = CHANGES / f64::from(u32::try_from(fleets.len())?);
     for fleet in &mut fleets {
         fleet.change(share)?;
     }
     let (busy, mut delays) = observe(&daemon)?;
+    // The voter is a node, too, and its few guests are real.
+    daemon.cli(&["node", "stop-guests", "--force", "--timeout", "1s", "--yes"])?;
+    let rate = f64::from(u32::try_from(delays.len())?) / WINDOW.as_secs_f64();
+    ensure!(rate > 0.95 * CHANGES, "only {rate:.0} changes a second have come to the voter");
     let beside = format!(
         "{workers} workers, {} VMs, {} changes in a minute; {quiet:.2} without changes",
         workers * VMS,
@@ -78,9 +85,9 @@ impl Drop for Fleet {
 }
 
 fn fleets(daemon: &Daemon, workers: usize) -> Result<Vec<Fleet>> {
-    let mut client = daemon.client()?;
     let mut fleets = Vec::new();
     for first in (0..workers).step_by(EACH) {
+        let mut client = daemon.client()?;
         let keys = tempfile::tempdir()?;
         let mut tokens = String::new();
         for number in first..workers.min(first + EACH) {
@@ -112,6 +119,18 @@ fn fleets(daemon: &Daemon, workers: usize) -> Result<Vec<Fleet>> {
     Ok(fleets)
 }
 
+/// Waits until so many guests run: those that start later would never change.
+fn all_run(daemon: &Daemon, count: usize) -> Result<()> {
+    let mut running = BTreeSet::new();
+    daemon.client()?.watch(WATCH, |vm| {
+        let vm: Value = serde_json::from_str(vm).unwrap_or_default();
+        if vm["status"]["state"] == "running" {
+            running.insert(vm["meta"]["name"].to_string());
+        }
+        running.len() == count
+    })
+}
+
 /// Cores that the daemon uses within a time.
 fn cores(daemon: &Daemon, window: Duration) -> Result<f64> {
     let before = memory::cpu_ticks(daemon)?;
@@ -134,19 +153,20 @@ fn at_rest(daemon: &Daemon) -> Result<f64> {
 
 /// Cores in use, and how long each change took to show, in milliseconds.
 fn observe(daemon: &Daemon) -> Result<(f64, Vec<f64>)> {
-    let over = AtomicBool::new(false);
+    let (begun, over) = (AtomicBool::new(false), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let watching = scope.spawn(|| {
             let mut delays = Vec::new();
             let client = daemon.client()?;
-            client.watch("/v1/projects/default/vms?watch=true", |vm| {
-                delays.extend(age(vm));
+            client.watch(WATCH, |vm| {
+                delays.extend(age(vm).filter(|_| begun.load(Ordering::Relaxed)));
                 over.load(Ordering::Relaxed)
             })?;
             Ok::<_, anyhow::Error>(delays)
         });
         // The watch begins with all VMs.
         std::thread::sleep(LOOK);
+        begun.store(true, Ordering::Relaxed);
         let busy = cores(daemon, WINDOW);
         over.store(true, Ordering::Relaxed);
         let delays = watching.join().map_err(|_| anyhow!("the watcher panicked"))??;
