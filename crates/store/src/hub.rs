@@ -36,8 +36,8 @@ pub struct FamilyChange {
     pub family: Key,
     /// After; empty when the family is gone.
     pub records: Arc<[Record]>,
-    pub before: Vec<(String, String)>,
-    pub after: Vec<(String, String)>,
+    /// Index rows of the records that were replaced or deleted.
+    pub lost: Vec<(String, String)>,
 }
 
 /// Recent history plus the head that watches wait on.
@@ -194,8 +194,9 @@ fn select(touched: &Touched, what: &Selection) -> Vec<Change> {
             let families = touched.families.iter();
             let under = families.filter(|change| change.family.as_str().starts_with(prefix));
             under
-                .filter(|change| carries(&change.before) || carries(&change.after))
-                .map(|change| family_change(revision, change, carries(&change.after)))
+                .map(|change| (change, change.records.iter().any(|record| carries(&record.index))))
+                .filter(|(change, inside)| *inside || carries(&change.lost))
+                .map(|(change, inside)| family_change(revision, change, inside))
                 .collect()
         }
     }

@@ -2,6 +2,7 @@
 //!
 //! All maps are persistent (`imbl`), so a clone is O(1) and snapshots cost nothing to readers.
 
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -56,6 +57,9 @@ pub enum Item {
     Stream { name: String, next: u64, hash: Hash },
     Entry(String, StreamEntry),
 }
+
+/// The families that a transaction touches, each with the index rows of the records that it has replaced or deleted.
+type Lost = BTreeMap<Key, Vec<(String, String)>>;
 
 impl State {
     pub fn revision(&self) -> Revision {
@@ -125,54 +129,42 @@ impl State {
     pub fn apply(&mut self, txn: &Txn) -> Result<Touched, CommitError> {
         self.check(txn)?;
         let revision = self.revision + 1;
-        let deleted = txn.deletes.iter().filter(|key| self.records.contains_key(*key));
-        let families = families_of(txn.puts.iter().map(|put| &put.key).chain(deleted));
-        Ok(self.touch(revision, families, |state| {
-            for key in &txn.deletes {
-                state.remove(key);
-            }
-            for put in &txn.puts {
-                state.put(revision, put);
-            }
-            for add in &txn.counters {
-                state.add(add);
-            }
-            txn.appends.iter().map(|append| state.append(revision, append)).collect()
-        }))
+        let mut lost = Lost::new();
+        for key in &txn.deletes {
+            self.remove(key, &mut lost);
+        }
+        for put in &txn.puts {
+            self.put(record(revision, put), &mut lost);
+        }
+        for add in &txn.counters {
+            self.add(add);
+        }
+        let entries = txn.appends.iter().map(|append| self.append(revision, append)).collect();
+        self.revision = revision;
+        Ok(Touched { revision, families: self.changes(lost), entries })
     }
 
     /// Takes over a part of another state, as that is at the patch's revision.
     pub fn adopt(&mut self, patch: Patch) -> Touched {
-        let keys = patch.records.iter().map(|record| &record.key).chain(&patch.gone);
-        let families = families_of(keys);
-        self.touch(patch.revision, families, |state| {
-            for key in &patch.gone {
-                state.remove(key);
-            }
-            for record in patch.records {
-                state.insert(record);
-            }
-            Vec::new()
-        })
+        let mut lost = Lost::new();
+        for key in &patch.gone {
+            self.remove(key, &mut lost);
+        }
+        for record in patch.records {
+            self.put(record, &mut lost);
+        }
+        self.revision = patch.revision;
+        Touched { revision: patch.revision, families: self.changes(lost), entries: Vec::new() }
     }
 
-    /// Changes records of these families; `change` returns what it has appended to streams.
-    fn touch(
-        &mut self,
-        revision: Revision,
-        families: Vec<Key>,
-        change: impl FnOnce(&mut Self) -> Vec<(String, StreamEntry)>,
-    ) -> Touched {
-        self.revision = revision;
-        let before: Vec<_> = families.iter().map(|family| self.index_rows(family)).collect();
-        let entries = change(self);
-        let families = families.into_iter().zip(before).map(|(family, before)| {
-            let records: Arc<[Record]> =
-                self.family(family.as_str()).into_iter().cloned().collect();
-            let after = records.iter().flat_map(|record| record.index.iter().cloned()).collect();
-            FamilyChange { family, records, before, after }
-        });
-        Touched { revision, families: families.collect(), entries }
+    fn changes(&self, lost: Lost) -> Vec<FamilyChange> {
+        let change = |(family, lost): (Key, _)| {
+            let records = self.family(family.as_str()).into_iter().cloned().collect();
+            FamilyChange { family, records, lost }
+        };
+        let mut changes = Vec::with_capacity(lost.len());
+        changes.extend(lost.into_iter().map(change));
+        changes
     }
 
     fn check(&self, txn: &Txn) -> Result<(), CommitError> {
@@ -205,14 +197,10 @@ impl State {
         Ok(())
     }
 
-    fn index_rows(&self, family: &Key) -> Vec<(String, String)> {
-        let records = self.family(family.as_str());
-        records.iter().flat_map(|record| record.index.iter().cloned()).collect()
-    }
-
-    fn remove(&mut self, key: &Key) {
+    fn remove(&mut self, key: &Key, lost: &mut Lost) {
         if let Some(record) = self.records.remove(key) {
             self.remove_rows(&record);
+            lost.entry(family_of(key)).or_default().extend_from_slice(&record.index);
         }
     }
 
@@ -222,23 +210,27 @@ impl State {
         }
     }
 
-    fn put(&mut self, revision: Revision, put: &Put) {
-        self.insert(Record {
-            key: put.key.clone(),
-            value: put.value.clone().into(),
-            revision,
-            index: put.index.clone().into(),
-        });
+    fn put(&mut self, record: Record, lost: &mut Lost) {
+        let lost = lost.entry(family_of(&record.key)).or_default();
+        // Rows that came and went in one transaction nobody has seen.
+        if let Some(former) = self.insert(record).filter(|it| it.revision <= self.revision) {
+            lost.extend_from_slice(&former.index);
+        }
     }
 
-    fn insert(&mut self, record: Record) {
+    /// Gives the record that was there.
+    fn insert(&mut self, record: Record) -> Option<Record> {
         let (key, index) = (record.key.clone(), record.index.clone());
-        if let Some(former) = self.records.insert(key.clone(), record) {
-            self.remove_rows(&former);
+        let former = self.records.insert(key.clone(), record);
+        match &former {
+            Some(same) if same.index == index => return former,
+            Some(former) => self.remove_rows(former),
+            None => {}
         }
         for (name, value) in index.iter() {
             self.index.insert((name.clone(), value.clone(), key.clone()));
         }
+        former
     }
 
     fn add(&mut self, add: &CounterAdd) {
@@ -283,7 +275,7 @@ impl State {
         let mut state = Self { revision, ..Self::default() };
         for item in items {
             match item {
-                Item::Record(record) => state.insert(record),
+                Item::Record(record) => drop(state.insert(record)),
                 Item::Counter(name, value) => {
                     state.counters.insert(name, value);
                 }
@@ -300,16 +292,16 @@ impl State {
     }
 }
 
-/// The families of records, each once, in order.
-fn families_of<'a>(keys: impl Iterator<Item = &'a Key>) -> Vec<Key> {
-    let family = |key: &Key| match key.section() {
+fn record(revision: Revision, put: &Put) -> Record {
+    let (value, index) = (put.value.clone().into(), put.index.as_slice().into());
+    Record { key: put.key.clone(), value, revision, index }
+}
+
+fn family_of(key: &Key) -> Key {
+    match key.section() {
         None => key.clone(),
         Some(_) => Key::new(key.family()),
-    };
-    let mut families: Vec<Key> = keys.map(family).collect();
-    families.sort();
-    families.dedup();
-    families
+    }
 }
 
 /// The range of everything at or after `start`.
