@@ -44,7 +44,7 @@ use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, PublicKey, Purpos
 use novacron_raft::wire::Links;
 use novacron_raft::{Options, RaftStore};
 use novacron_store::{Shares, Store, object};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tracing::warn;
 
 use crate::config::Config;
@@ -78,6 +78,8 @@ pub struct Member {
     pub around: Arc<Around>,
     inside: Inside,
     port: Port,
+    /// Held while a node is let in: of those that are decided on the same state all but one would be decided anew.
+    enlisting: Mutex<()>,
     store: OnceLock<Arc<RaftStore>>,
     /// For members without a copy.
     shares: OnceLock<Arc<Shares>>,
@@ -106,6 +108,7 @@ impl Member {
             around: Around::new(links),
             inside: Inside::default(),
             port: Port::new(config),
+            enlisting: Mutex::default(),
             store: OnceLock::new(),
             shares: OnceLock::new(),
             beats: watch::Sender::new(()),

@@ -154,6 +154,7 @@ impl Door {
     async fn enlist(&self, secret: &str, joining: &Joining, knows: u32) -> Result<Joined> {
         let store = self.member.store()?;
         let hash = novacron_api::sha256_hex(secret);
+        let _turn = self.member.enlisting.lock().await;
         loop {
             let at = store.snapshot();
             let mut fresh_uid = identity::fresh_uid;
