@@ -164,6 +164,10 @@ fn a_shared_pool_is_one_directory_on_all_nodes() {
     ground.lab().kill(&node).unwrap();
     let left = ground.node("c");
     left.succeeds(PATIENCE, &["cluster", "remove", &node, "--yes", "--force"]);
+    left.until(&["cluster", "status"], "led by the one of two that votes", |status| {
+        let leads = |member: &Value| member["leader"] == true && member["voter"] == true;
+        status["voters"] == 1 && status["members"].as_array().unwrap().iter().any(leads)
+    });
     left.run(&["volume", "delete", "data", "--yes"]);
     assert_eq!(listed(&path.join("volumes")).len(), 1);
     left.run(&["volume", "delete", "kept", "--yes"]);
