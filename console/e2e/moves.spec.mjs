@@ -58,6 +58,22 @@ test('a VM is migrated, and its task shows how far it is, what was expected and 
   await main.getByRole('link', { name: 'n2' }).first().waitFor()
 })
 
+test('a VM goes ahead of its memory when that is asked for', async () => {
+  await page.goto(`${world.base}/p/default/vms/goes`)
+  await page.getByRole('button', { name: 'More for goes' }).click()
+  await page.getByRole('menuitem', { name: 'Migrate …' }).click()
+  await dialog().getByLabel('To node').selectOption('n3')
+  await dialog().getByLabel('Mode').selectOption('post_copy')
+  await dialog().getByRole('button', { name: 'Migrate' }).click()
+  await drawer().getByRole('progressbar', { name: 'fetching the rest of its memory' }).waitFor()
+  assert.equal(await nodeOf('goes'), 'n3')
+  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: 'Tasks' }).click()
+  await page.getByRole('link', { name: 'migrate' }).first().click()
+  await page.getByRole('main').getByText('post-copy', { exact: true }).waitFor()
+  await page.getByRole('main').getByText('Measured').waitFor()
+  await picture(page, 'post-copy')
+})
+
 test('a node that cannot take the VM is refused at its field, with the reason', async () => {
   world.expected = [/status of 409/]
   await page.goto(`${world.base}/p/default/vms/stays`)

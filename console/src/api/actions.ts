@@ -25,7 +25,7 @@ export function cloneVm(vm: Vm, name: string, snapshot: string | undefined, star
 }
 
 /** Without `to` the scheduler chooses the node, and without `pool` disks come into pools of the same names. */
-export function migrateVm(vm: Vm, wish: { to?: string; pool?: string; max_downtime_ms?: number }): Promise<Task> {
+export function migrateVm(vm: Vm, wish: { to?: string; pool?: string; max_downtime_ms?: number; deadline?: number; mode?: string; bandwidth?: number }): Promise<Task> {
   return begin(vm, 'migrate', wish)
 }
 

@@ -3310,12 +3310,14 @@ export interface components {
         };
         /** @description Body of `migrate`. */
         MigrateRequest: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
             deadline?: components["schemas"]["Seconds"] | null;
             /**
              * Format: int64
              * @description For how long the guest may stand still; 300 unless said.
              */
             max_downtime_ms?: number | null;
+            mode?: components["schemas"]["MigrationMode"] | null;
             pool?: components["schemas"]["Name"] | null;
             to?: components["schemas"]["Name"] | null;
         };
@@ -3324,10 +3326,12 @@ export interface components {
             forecast?: components["schemas"]["Passage"] | null;
             from: components["schemas"]["Name"];
             measured?: components["schemas"]["Passage"] | null;
+            method?: components["schemas"]["MigrationMethod"] | null;
             to: components["schemas"]["Name"];
         };
         /** @description There as long as a migration is under way. Writer: the migration controller; admission begins it. */
         Migration: {
+            bandwidth?: components["schemas"]["Bytes"] | null;
             began: components["schemas"]["Time"];
             /** @description The guest changes so little that it need not be slowed down for the copy to come to an end. */
             calm?: boolean;
@@ -3348,12 +3352,18 @@ export interface components {
              */
             max_downtime_ms: number;
             memory: components["schemas"]["Bytes"];
+            /** @description Chosen with the forecast. */
+            method?: components["schemas"]["MigrationMethod"];
+            /** @description What was wished for, as far as both nodes can do it. */
+            mode?: components["schemas"]["MigrationMode"];
             /**
              * Format: int64
              * @description For how long the guest is to stand still for the last of its memory; longer only if that does not suffice.
              */
             pause_ms?: number | null;
             pool?: components["schemas"]["Name"] | null;
+            /** @description It has come to step `post_copy`: the guest may need both nodes, and is lost with either. */
+            split?: boolean;
             step: components["schemas"]["MigrationStep"];
             /** @description No guest runs: its disks go alone, and nothing else takes time. */
             still?: boolean;
@@ -3364,6 +3374,23 @@ export interface components {
             task: string;
             to: components["schemas"]["Name"];
         };
+        /** @description How a guest's memory travels. */
+        MigrationMethod: {
+            /**
+             * Format: int32
+             * @description Connections that carry pages side by side (multifd); with none, pages go with the rest of the guest.
+             */
+            channels: number;
+            /** @description Channels are compressed with zstd. */
+            compressed: boolean;
+            /** @description The guest goes on at the target, which fetches what it lacks. */
+            post_copy: boolean;
+        };
+        /**
+         * @description Whether a guest may go on before all of its memory has arrived.
+         * @enum {string}
+         */
+        MigrationMode: "auto" | "pre_copy" | "post_copy";
         /** @description How far one side has come. Writer: the agent of that side's node. */
         MigrationSide: {
             error?: components["schemas"]["Error"] | null;
@@ -3377,7 +3404,7 @@ export interface components {
             task: string;
         };
         /** @enum {string} */
-        MigrationStep: "prepare" | "copy" | "resume" | "undo" | "release";
+        MigrationStep: "prepare" | "snapshots" | "copy" | "post_copy" | "resume" | "undo" | "release";
         /**
          * Format: int64
          * @description Thousandths of a CPU.
@@ -3410,6 +3437,8 @@ export interface components {
             image?: string | null;
             /** @description Where it lies on `from`. */
             pool: components["schemas"]["Name"];
+            /** @description It holds snapshots, which its guest does not see: its file goes ahead of that. */
+            snapshots?: boolean;
             /** Format: uuid */
             uid: string;
             volume: components["schemas"]["Name"];
@@ -4265,7 +4294,7 @@ export interface components {
             refresh: string;
         };
         /** @enum {string} */
-        SideState: "ready" | "done" | "back";
+        SideState: "ready" | "seeded" | "behind" | "done" | "whole" | "back";
         /** @description Body of `POST /v1/session`: a name and a password, or the code of a link. */
         SignIn: {
             /** @description The one-time code of a sign-in link or of an invitation. */

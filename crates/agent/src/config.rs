@@ -59,6 +59,11 @@ pub trait Neighbours: Send + Sync + 'static {
 
     /// A line to another node, whose agent [hears](crate::AgentHandle::hear) it and knows who calls.
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>>;
+
+    /// The same for many bytes. It may never notice that the other side has gone silent.
+    async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
+        self.call(node).await
+    }
 }
 
 /// Opens what lies sealed in the store.

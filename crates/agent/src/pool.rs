@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_host::hypervisor::Boot;
-use novacron_host::storage::Base;
+use novacron_host::storage::{Adopt, Base};
 pub use novacron_host::storage::{Claim, Original};
 use novacron_model::image::{ImageContent, Uploaded};
 use novacron_model::pool::{PoolSpec, PoolUsage};
@@ -81,11 +81,12 @@ pub trait Pool: Send + Sync + 'static {
     /// Bytes that it takes.
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes>;
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
-    /// A volume's whole file, with its snapshots, for another node. Nobody may write meanwhile.
+    /// A volume's whole file, with its snapshots, for another node. No snapshot may come or go meanwhile.
     async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream>;
     /// Makes a volume of what [`Pool::ship_volume`] gives on another node, also in place of one that exists.
     /// Dropped before, it leaves that.
-    async fn adopt_volume(&self, volume: &VolumeOrder, file: ByteStream) -> Result<()>;
+    async fn adopt_volume(&self, volume: &VolumeOrder, file: ByteStream, keep: Adopt)
+    -> Result<()>;
     /// Makes way for a volume that a migration brings here. Refused where there is a file of it that has not come
     /// so; one that this migration has brought before is removed.
     async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;

@@ -30,6 +30,7 @@ pub const NOUN: Noun = Noun::of::<Task>(&[
     Column::new("Age", |task, now| age(task, "/meta/created", now)).right(),
     Column::detail("Took", |task, _| took(task)),
     Column::detail("By", |task, _| text(task, "/meta/owner")),
+    Column::detail("Method", |task, _| method(&task["status"]["migration"]["method"])),
     Column::detail("Expected", |task, _| of_migration(task, "forecast")),
     Column::detail("Measured", |task, _| of_migration(task, "measured")),
     Column::detail("Balance", |task, _| text(task, "/status/balance/summary")),
@@ -173,6 +174,17 @@ fn log(task: &Value) -> String {
         .map(|line| format!("{}  {}", seconds(&text(line, "/time")), text(line, "/text")))
         .collect();
     shown.join("\n")
+}
+
+/// `pre-copy on 4 channels, compressed`
+fn method(method: &Value) -> String {
+    let compressed = if method["compressed"] == true { ", compressed" } else { "" };
+    match method["channels"].as_u64() {
+        None => NONE.to_owned(),
+        _ if method["post_copy"] == true => "post-copy".to_owned(),
+        Some(0 | 1) => format!("pre-copy{compressed}"),
+        Some(channels) => format!("pre-copy on {channels} channels{compressed}"),
+    }
 }
 
 fn of_migration(task: &Value, which: &str) -> String {

@@ -1,6 +1,6 @@
 //! The way of a running VM to another node, step by step.
 //!
-//! Both nodes' agents tell how far they are; here follows the next step, which is stored before
+//! Both nodes' agents tell how far they are; from that follows the [`next()`] step, which is stored before
 //! either acts on it.
 //!
 //! ```text
@@ -13,55 +13,37 @@
 //! made while the memory is still being copied. The target commits it in the moment in which it
 //! may, and this is the only commit while the guest stands still. Where it has gone stale, or where
 //! a daemon died in between, both sides say that they are done, and it is made anew here.
+//!
+//! In a post-copy the switch comes before the last of the memory, and the migration lasts until the target has that.
+//! A guest that loses either of its halves meanwhile starts anew from its disks, in a further epoch.
 
 mod forecast;
+mod method;
+mod next;
 
-use novacron_model::node::NodeState;
 use novacron_model::task::{Migrated, Outcome, TaskState};
 use novacron_model::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
 use novacron_model::vm::{
-    Left, LeftFile, Migration, MigrationSide, MigrationStep, Placement, SideState,
+    Left, LeftFile, Migration, MigrationMethod, MigrationSide, MigrationStep, Placement, SideState,
 };
-use novacron_model::{Code, Error, Level, Name, Node, Object, Result, Task, Time, Vm, key};
+use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 
+use self::next::{Next, Seen, next};
 use crate::admission::{Home, Request, unchanged, unchanged_record};
 use crate::capacity::Share;
 use crate::index::{self, Row, row};
 use crate::journal::{self, CONTROL, Note, called};
 use crate::plan::Plan;
 use crate::scheduler::Berth;
+use crate::vm::PLACEMENT;
 use crate::{capacity, fence, refusal, scheduler, task};
+
+pub(crate) use self::method::channels;
 
 /// Status section with the step, and all sections that go with it.
 pub(crate) const MIGRATION: &str = "migration";
 const SECTIONS: [&str; 4] = [MIGRATION, DEPARTURE, ARRIVAL, SWITCH];
-
-/// What the next step follows from.
-struct Seen<'a> {
-    vm: &'a Object<Vm>,
-    migration: &'a Migration,
-    source: Option<&'a MigrationSide>,
-    target: Option<&'a MigrationSide>,
-    /// Nodes that say nothing, for now or for good.
-    source_lost: bool,
-    target_lost: bool,
-    /// The node that shuts its guests down, if one of the two does.
-    held: Option<&'a Name>,
-    cancelled: bool,
-    now: Time,
-}
-
-#[derive(Debug, PartialEq)]
-enum Next {
-    Wait,
-    /// Both sides are ready.
-    SetOut,
-    Step(MigrationStep),
-    Undo(Error),
-    Switch,
-    Over,
-}
 
 pub(crate) fn plan(
     at: &Snapshot,
@@ -71,31 +53,19 @@ pub(crate) fn plan(
     now: Time,
 ) -> Result<Plan> {
     let home = Home::of(at, vm)?;
-    let own = |side: &&MigrationSide| side.task == migration.task;
-    let task = object::get::<Task>(at, Some(home.uid), &migration.task.to_string())?;
-    let seen = Seen {
-        vm,
-        migration,
-        source: vm.status.departure.as_ref().filter(own),
-        target: vm.status.arrival.as_ref().filter(own),
-        source_lost: is_lost(at, &migration.from),
-        target_lost: is_lost(at, &migration.to),
-        held: [&migration.from, &migration.to].into_iter().find(|node| is_held(at, node)),
-        cancelled: task.is_none_or(|task| task.spec.cancel),
-        now,
-    };
+    let seen = Seen::of(at, &home, vm, migration, now)?;
+    let copies = matches!(migration.step, MigrationStep::Copy | MigrationStep::PostCopy);
     let txn = match next(&seen) {
-        Next::Wait if migration.step == MigrationStep::Copy && !migration.still => {
-            prepare_switch(at, family, &seen)?
-        }
+        Next::Wait if copies && !migration.still => prepare_switch(at, family, &seen)?,
         Next::Wait => Txn::new(),
         Next::SetOut => begin_copy(at, family, &home, &seen)?,
         Next::Step(step) => enter(at, family, &home, &Migration { step, ..migration.clone() })?,
         Next::Undo(error) => undo(at, family, &home, migration, error)?,
-        Next::Switch => {
+        next @ (Next::Split | Next::Switch) => {
             let switch = switch(at, family, &home, &seen)?;
             // Whatever speaks against it now does so for good: another VM of a group, or the node's room.
             match at.after(&switch) {
+                Ok(_) if next == Next::Split => split(at, family, &home, migration)?,
                 Ok(_) => switch,
                 Err(why) => undo(at, family, &home, migration, refusal(&why))?,
             }
@@ -103,7 +73,7 @@ pub(crate) fn plan(
         Next::Over => end(at, family, &home, &seen)?,
     };
     let due = migration.began.plus(migration.deadline);
-    let wake = (before_switch(migration) && due > now).then_some(due);
+    let wake = (due > now).then_some(due);
     Ok(Plan { wake, ..Plan::commit(txn) })
 }
 
@@ -118,37 +88,10 @@ fn undo(
     enter(at, family, home, &Migration { step, failure, ..migration.clone() })
 }
 
-fn next(seen: &Seen<'_>) -> Next {
-    let is = |side: Option<&MigrationSide>, state| side.is_some_and(|side| side.state == state);
-    let both = |state| is(seen.source, state) && is(seen.target, state);
-    let still = seen.migration.still;
-    match seen.migration.step {
-        MigrationStep::Prepare | MigrationStep::Copy => match obstacle(seen) {
-            Some(error) => Next::Undo(error),
-            None if seen.migration.step == MigrationStep::Prepare && both(SideState::Ready) => {
-                Next::SetOut
-            }
-            None if both(SideState::Done) => Next::Switch,
-            None if still && is(seen.source, SideState::Done) => Next::Switch,
-            None => Next::Wait,
-        },
-        MigrationStep::Resume if seen.target_lost || has_arrived(seen.vm) => Next::Over,
-        // The target's process must be seen gone before the source may go on, or be one that nobody
-        // can let run any more: that took the transaction which is void since this step.
-        MigrationStep::Undo if seen.target_lost || is(seen.target, SideState::Back) => {
-            Next::Step(MigrationStep::Release)
-        }
-        // A source that is back later finds that the guest is its own still.
-        MigrationStep::Release if seen.source_lost || is(seen.source, SideState::Back) => {
-            Next::Over
-        }
-        _ => Next::Wait,
-    }
-}
-
 /// Has the task tell what is to be expected, too.
 fn begin_copy(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn> {
-    let sets_out = set_out(seen);
+    let pace = seen.source.and_then(|side| side.pace);
+    let sets_out = method::set_out(seen.migration, pace, seen.now);
     let mut txn = enter(at, family, home, &sets_out)?;
     if sets_out.forecast.is_some() {
         task::note_migration(&mut txn, at, home, sets_out.task, &migrated(&sets_out))?;
@@ -156,68 +99,19 @@ fn begin_copy(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Resu
     Ok(txn)
 }
 
-/// The copy, unless it is known by now that the goal cannot be met.
-fn set_out(seen: &Seen<'_>) -> Migration {
-    let migration = seen.migration.clone();
-    let Some(pace) = seen.source.and_then(|side| side.pace) else {
-        return Migration { step: MigrationStep::Copy, ..migration };
-    };
-    let forecast = forecast::of(&migration, &pace);
-    let failure = forecast::against(&migration, &pace, forecast, seen.now);
-    let step = if failure.is_some() { MigrationStep::Undo } else { MigrationStep::Copy };
-    let calm = forecast::is_calm(&pace, migration.max_downtime_ms);
-    let pause_ms = Some(forecast::pause(&pace, migration.max_downtime_ms));
-    Migration { step, forecast, calm, pause_ms, failure, ..migration }
-}
-
-/// Why it cannot go on, if it cannot.
-fn obstacle(seen: &Seen<'_>) -> Option<Error> {
-    let Migration { from, to, began, deadline, .. } = seen.migration;
-    if seen.cancelled {
-        return Some(Error::conflict("the migration was cancelled"));
-    }
-    for (lost, node) in [(seen.source_lost, from), (seen.target_lost, to)] {
-        if lost {
-            return Some(Error::unavailable(format!("node \"{node}\" is lost")));
-        }
-    }
-    if let Some(node) = seen.held {
-        return Some(Error::conflict(format!("node \"{node}\" shuts its guests down")));
-    }
-    let told = |side: Option<&MigrationSide>| side.and_then(|side| side.error.clone());
-    told(seen.source).or_else(|| told(seen.target)).or_else(|| {
-        let message = format!("the guest did not arrive on node \"{to}\" within {} s", deadline.0);
-        let hint = "give it more time with --deadline, or let it stand still longer";
-        let late = seen.now >= began.plus(*deadline);
-        late.then(|| Error::new(Code::Timeout, message).hint(hint))
-    })
-}
-
-/// The target's agent speaks for the VM: what the source said last was of a live process there.
-fn has_arrived(vm: &Object<Vm>) -> bool {
-    let epoch = vm.status.placement.as_ref().map(|placement| placement.epoch);
-    let runtime = vm.status.runtime.as_ref();
-    runtime.is_some_and(|runtime| runtime.handle.is_none() || Some(runtime.epoch) == epoch)
+/// Lets the guest halt for good, once a switch lies ready for this step.
+fn split(at: &Snapshot, family: &str, home: &Home, migration: &Migration) -> Result<Txn> {
+    let split = Migration { step: MigrationStep::PostCopy, split: true, ..migration.clone() };
+    let mut txn = enter(at, family, home, &split)?;
+    // Who cancels in this moment is the first, or is refused.
+    let task = key::object::<Task>(Some(home.uid), &migration.task.to_string());
+    unchanged_record(&mut txn, at, &task);
+    Ok(txn.delete(key::section(family, SWITCH)))
 }
 
 /// Until then the guest is the source's, whatever the target holds.
 pub(crate) fn before_switch(migration: &Migration) -> bool {
     migration.step != MigrationStep::Resume
-}
-
-/// Nobody hears of this node now: it is lost, or belongs to a cluster that a backup was made of.
-fn is_lost(at: &Snapshot, node: &Name) -> bool {
-    let silent = |node: Object<Node>| {
-        let health = node.status.health.map(|health| health.state);
-        matches!(health, Some(NodeState::Lost | NodeState::Unknown))
-    };
-    let node = object::get::<Node>(at, None, node.as_str());
-    node.is_ok_and(|node| node.is_none_or(silent))
-}
-
-fn is_held(at: &Snapshot, node: &Name) -> bool {
-    let node = object::get::<Node>(at, None, node.as_str()).ok().flatten();
-    node.is_some_and(|node| node.status.held().is_some())
 }
 
 /// Nobody will ever hear of this node again.
@@ -320,7 +214,8 @@ pub(crate) fn note_arrival(
 
 fn migrated(migration: &Migration) -> Migrated {
     let Migration { from, to, forecast, .. } = migration.clone();
-    Migrated { from, to, forecast, measured: None }
+    let travels = !migration.still && migration.failure.is_none();
+    Migrated { from, to, forecast, measured: None, method: travels.then_some(migration.method) }
 }
 
 /// Nothing is left of the migration but what its task tells.
@@ -337,7 +232,11 @@ fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn>
             leave(&mut txn, at, family, &migration.to, migration.copies())?;
         }
     }
-    let error = migration.failure.clone();
+    let mut error = seen.failure();
+    if let Some(why) = error.as_mut().filter(|_| seen.is_torn()) {
+        why.message.push_str("; the guest's memory is lost, and it starts anew from its disks");
+        start_anew(&mut txn, at, family, seen)?;
+    }
     let state = match &error {
         None => TaskState::Succeeded,
         Some(_) if seen.cancelled => TaskState::Cancelled,
@@ -347,10 +246,25 @@ fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn>
     let told = |side: Option<&MigrationSide>| side.and_then(|side| side.passage);
     let measured = told(seen.target).or(told(seen.source));
     let measured = measured.filter(|_| state == TaskState::Succeeded);
-    let migrated = Migrated { measured, ..migrated(migration) };
+    let mut migrated = Migrated { measured, ..migrated(migration) };
+    // It may have been done before it came to that.
+    migrated.method =
+        migrated.method.map(|it| MigrationMethod { post_copy: migration.split, ..it });
     let outcome = Outcome { state, finished: seen.now, error };
     txn.merge(task::conclude(at, home, migration.task, &outcome, &migrated)?);
     Ok(txn)
+}
+
+/// What is left of the guest has no rights any more; its node starts another one, whatever the restart policy says.
+fn start_anew(txn: &mut Txn, at: &Snapshot, family: &str, seen: &Seen<'_>) -> Result<()> {
+    let mut placement = seen.vm.status.placement.clone().unwrap_or_default();
+    placement.epoch += 1;
+    unchanged_record(txn, at, &key::section(family, PLACEMENT));
+    object::put_section(txn, at, family, PLACEMENT, &placement, scheduler::rows_of(at, family))?;
+    let about = seen.vm.reference();
+    let text = format!("{} has lost its memory in a post-copy, and starts anew", called(&about));
+    let (level, kind, object) = (Level::Warning, "vm.torn", Some(about));
+    journal::note(txn, seen.now, Note { actor: CONTROL, level, kind, object, text })
 }
 
 /// Also what was written after an earlier one was over.
@@ -396,7 +310,8 @@ pub(crate) fn forget_lost(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Optio
 
 /// Lets its task be cancelled for as long as there is a way back; the planner then undoes it.
 pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, vm: Option<Object<Vm>>) -> Result<()> {
-    let under_way = vm.filter(|vm| vm.status.migration.as_ref().is_some_and(before_switch));
+    let has_way_back = |migration: &Migration| before_switch(migration) && !migration.split;
+    let under_way = vm.filter(|vm| vm.status.migration.as_ref().is_some_and(has_way_back));
     let Some(vm) = under_way else {
         return Err(Error::conflict("the migration cannot be cancelled any more"));
     };

@@ -7,6 +7,7 @@
 #[cfg(feature = "contract")]
 pub mod contract;
 pub mod freeze;
+mod migration;
 pub mod qemu;
 pub mod sim;
 
@@ -15,12 +16,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures::future::BoxFuture;
 use futures::stream::{BoxStream, StreamExt};
 use novacron_model::figures::Totals;
 use novacron_model::units::{Bytes, Time};
 use novacron_model::vm::{
-    Cpu, DiskBus, Firmware, GuestAgent, NicModel, NumaPolicy, Passage, Preset, Protocol,
+    Cpu, DiskBus, Firmware, GuestAgent, NicModel, NumaPolicy, Preset, Protocol,
 };
 use novacron_model::volume::{DiskFormat, IoLimits};
 use novacron_model::{Code, CpuSet, Error, Result};
@@ -30,6 +30,7 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use uuid::Uuid;
 
 pub use freeze::{Freeze, Frozen, while_frozen};
+pub use migration::{Migration, Mirror, PostCopy, Sending, Streams, Transfer, TransferState};
 
 /// What a driver on this machine offers; for the scheduler and for honest errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -184,6 +185,16 @@ pub struct Observed {
     pub agent: Option<GuestAgent>,
     /// Of a guest that is being sent to another machine, or was since its start.
     pub transfer: Option<Transfer>,
+    /// It comes by post-copy, and some of its memory is not here yet. While its hypervisor waits for that, and does not
+    /// answer, it counts as [`Phase::Arriving`].
+    pub partial: bool,
+}
+
+impl Observed {
+    fn absent(reason: Option<String>) -> Self {
+        let phase = Phase::Absent;
+        Self { phase, started: None, reason, agent: None, transfer: None, partial: false }
+    }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,6 +214,8 @@ pub enum Phase {
     Arriving,
     /// The guest was sent whole to another machine. It goes on here only if it is taken back.
     Sent,
+    /// The guest has halted for a post-copy, and never goes on here. The process serves its memory.
+    Serving,
 }
 
 /// How to end a guest.
@@ -301,6 +314,11 @@ pub trait Hypervisor: Send + Sync + 'static {
 
     /// Without it a live guest stays on its machine.
     fn migration(&self) -> Option<&dyn Migration> {
+        None
+    }
+
+    /// Without it a guest goes on here only when all of its memory has come.
+    fn post_copy(&self) -> Option<&dyn PostCopy> {
         None
     }
 
@@ -444,83 +462,6 @@ pub trait Figures: Send + Sync {
     /// Counted since the guest's process was started; `None` once it is gone. Answers soon: what
     /// the guest's hypervisor does not tell in time is absent.
     async fn totals(&self, handle: &Handle) -> Result<Option<Totals>>;
-}
-
-/// Power `migration`: a live guest goes to another machine. Its memory leaves as a stream of bytes and
-/// enters as one; who carries them is the caller's matter. Disks that the other machine does not reach
-/// are mirrored there before.
-#[async_trait]
-pub trait Migration: Send + Sync {
-    /// How much of its memory the guest changes within a second. It may be watched for as long.
-    async fn changes(&self, handle: &Handle) -> Result<Bytes>;
-
-    /// Has another machine follow what the disk with the file at `path` holds: all that there is, then what
-    /// the guest writes. The other side lends an empty disk that lies over the same image. `id` is that of
-    /// the [`Sending`] which comes after this, once all disks are [alike](TransferState::Disks).
-    async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror>;
-
-    /// The way into a disk of a process that waits for its guest, for what [`Migration::mirror`] sends.
-    async fn lend(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>>;
-
-    /// Begins to send a guest. It runs on until little is left and halts then; when the other side has
-    /// all, it is [`Phase::Sent`], and mirrored disks hold the same on both sides. A stream that breaks
-    /// before leaves it as it was.
-    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Box<dyn Duplex>>;
-
-    /// The way into a process that was started with [`Machine::incoming`]. It halts when it has all;
-    /// one that got only a part of a guest ends.
-    async fn receive(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
-
-    /// Keeps a guest that is being sent, or was, and its disks to itself. To be called only once nobody
-    /// else can let it run. With `paused` it stays halted.
-    async fn take_back(&self, handle: &Handle, paused: bool) -> Result<()>;
-}
-
-/// A disk on its way to another machine.
-pub struct Mirror {
-    /// To be carried from here on.
-    pub line: Box<dyn Duplex>,
-    /// Ends when the other side has answered on the line, or has not.
-    pub begun: BoxFuture<'static, Result<()>>,
-}
-
-/// How a guest is to be sent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sending {
-    /// Tells this time from any other.
-    pub id: Uuid,
-    /// For how long the guest is to stand still for the last of its memory,
-    pub pause: Duration,
-    /// and for how long it may, should it be too busy for that.
-    pub longest_pause: Duration,
-    /// It may be slowed down, should it change its memory faster than that can be sent.
-    pub slow_down: bool,
-}
-
-/// How far a guest has been sent.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transfer {
-    /// Of the [`Sending`].
-    pub id: Uuid,
-    pub state: TransferState,
-    pub passage: Passage,
-    /// Bytes that have yet to go, as far as is known.
-    pub left: Bytes,
-    /// Disks that are mirrored just now.
-    pub mirrors: usize,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum TransferState {
-    /// Its memory has yet to go. Its disks are `alike` on both sides, or on their way.
-    Disks {
-        alike: bool,
-    },
-    Active,
-    /// The other side has all.
-    Done,
-    /// Why, as a sentence. The guest goes on here.
-    Failed(String),
 }
 
 /// Power `affinity`: guests whose memory and CPUs have a place on the host. `ensure` gives them theirs

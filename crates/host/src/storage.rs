@@ -58,6 +58,14 @@ pub struct Claim {
 /// A file on its way from machine to machine.
 pub type Shipped = BoxStream<'static, Result<bytes::Bytes>>;
 
+/// What counts of a file that comes from another machine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Adopt {
+    All,
+    /// A guest wrote to it while it was read: the volume is as if nobody ever had, and has the snapshots.
+    Snapshots,
+}
+
 /// Told how many per cent are done.
 pub type Percent<'a> = &'a mut (dyn FnMut(u64) + Send);
 
@@ -118,12 +126,17 @@ pub trait Pool: Send + Sync + 'static {
     /// Bytes that a volume takes in the pool.
     async fn volume_usage(&self, uid: Uuid) -> Result<Bytes>;
 
-    /// The whole file of a volume, with its snapshots, for another machine. Nobody may write meanwhile.
+    /// The whole file of a volume, with its snapshots, for another machine. No snapshot may come or go meanwhile.
     async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped>;
 
     /// Makes a volume of what [`Pool::ship_volume`] gives on another machine, over the same base, and
     /// returns where. It takes the place of one that exists. Dropped before, it changes nothing.
-    async fn adopt_volume(&self, wanted: &VolumeWanted, file: Shipped) -> Result<PathBuf>;
+    async fn adopt_volume(
+        &self,
+        wanted: &VolumeWanted,
+        file: Shipped,
+        keep: Adopt,
+    ) -> Result<PathBuf>;
 
     /// Makes way for a volume that a migration brings from another machine. Refused where there is a file of it
     /// that has not come so; one that this migration has brought before is removed.

@@ -9,7 +9,7 @@ use crate::meta::{Kind, Meta, ObjectRef};
 use crate::name::Name;
 use crate::token::TokenSpec;
 use crate::units::{Bytes, Seconds, Time};
-use crate::vm::{DiskBus, Protocol, Run};
+use crate::vm::{DiskBus, MigrationMode, Protocol, Run};
 
 /// What a client sends to create an object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -99,6 +99,12 @@ pub struct MigrateRequest {
     /// along.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Seconds>,
+    /// `auto` unless said.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mode: Option<MigrationMode>,
+    /// How much of the line memory may take within a second; all of it unless said.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
 }
 
 /// Body of `drain`.

@@ -8,7 +8,7 @@ use crate::error::Error;
 use crate::meta::{Kind, NameRule, ObjectRef, Scope};
 use crate::name::Name;
 use crate::units::Time;
-use crate::vm::Passage;
+use crate::vm::{MigrationMethod, Passage};
 
 /// Name of the store's stream of tasks that have ended, each as the API shows it.
 pub const STREAM: &str = "tasks";
@@ -110,6 +110,9 @@ pub struct Migrated {
     /// Absent when it was undone, or when the VM was stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<Passage>,
+    /// Absent when it was undone, or when the VM was stopped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub method: Option<MigrationMethod>,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -183,9 +186,11 @@ pub mod step {
     pub const CONVERT: &str = "converting";
     pub const UNPACK: &str = "unpacking";
     pub const PREPARE_NODES: &str = "preparing both nodes";
+    pub const COPY_SNAPSHOTS: &str = "copying snapshots";
     pub const COPY_DISKS: &str = "copying disks";
     pub const COPY_MEMORY: &str = "copying memory";
     pub const HAND_OVER: &str = "handing the guest over";
+    pub const FETCH_MEMORY: &str = "fetching the rest of its memory";
     pub const TAKE_BACK: &str = "undoing it";
 }
 
@@ -209,7 +214,8 @@ impl TaskSpec {
             step::RECEIVE => step::DOWNLOAD,
             step::UNPACK => step::CONVERT,
             step::COPY_DISK => step::WAIT_FOR_DISKS,
-            step::COPY_DISKS => step::COPY_MEMORY,
+            step::COPY_SNAPSHOTS | step::COPY_DISKS => step::COPY_MEMORY,
+            step::FETCH_MEMORY => step::HAND_OVER,
             other => other,
         };
         let steps = self.steps();

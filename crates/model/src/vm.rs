@@ -39,7 +39,8 @@ pub use device::{Disk, Nic, PortForward, Protocol};
 pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
 pub use live::{BegunChange, LiveChange};
 pub use migration::{
-    Left, LeftFile, Migration, MigrationSide, MigrationStep, MovingDisk, Passage, SideState,
+    Left, LeftFile, Migration, MigrationMethod, MigrationMode, MigrationSide, MigrationStep,
+    MovingDisk, Passage, SideState,
 };
 pub use numa::{CellShare, NumaPolicy};
 pub use runtime::{

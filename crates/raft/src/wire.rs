@@ -22,6 +22,9 @@ use hyper::body::Frame;
 pub use links::{Links, Tunnel, connect_pinned};
 pub use serve::{Caller, Handler, refuse, serve};
 
+/// What [`Links::pipe`] speaks: after its `CONNECT` there are no frames.
+const PIPE: &[u8] = b"http/1.1";
+
 /// Whom a tunnel leads to: the port that its request names, and nothing that anybody listens on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Service {

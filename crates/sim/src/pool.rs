@@ -16,7 +16,7 @@ use novacron_agent::{Pool, Pools};
 use novacron_host::hypervisor::Boot;
 use novacron_host::hypervisor::sim::{SimDisk, SimWorld};
 use novacron_host::image::machine_in;
-use novacron_host::storage::Base;
+use novacron_host::storage::{Adopt, Base};
 use novacron_model::image::{ImageContent, ImageFormat, ImageKind, Uploaded};
 use novacron_model::pool::PoolUsage;
 use novacron_model::task::{Live, step as steps};
@@ -362,7 +362,12 @@ impl Pool for SimPool {
         Ok(futures::stream::iter([Ok(parcel.into())]).boxed())
     }
 
-    async fn adopt_volume(&self, volume: &VolumeOrder, mut file: ByteStream) -> Result<()> {
+    async fn adopt_volume(
+        &self,
+        volume: &VolumeOrder,
+        mut file: ByteStream,
+        keep: Adopt,
+    ) -> Result<()> {
         let mut parcel = Vec::new();
         while let Some(piece) = file.next().await {
             parcel.extend_from_slice(&piece?);
@@ -373,6 +378,7 @@ impl Pool for SimPool {
         }
         let cut = |_| Error::unavailable("the stream of the volume's file ended early");
         let (size, disk): Parcel = serde_json::from_slice(&parcel).map_err(cut)?;
+        let disk = if keep == Adopt::All { disk } else { SimDisk { written: 0, ..disk } };
         self.all.lock().volumes.insert(volume.uid, size);
         if let Some(world) = &self.all.world {
             world.put_disk(&self.path_of(volume.uid, volume.format), Some(disk));

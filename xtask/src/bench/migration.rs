@@ -41,17 +41,20 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let mut lab = Lab::create(&dir.path().join("lab"), "novacron-move", &binary(), false)?;
     let measured = rounds(&mut lab, &image);
     lab.down()?;
-    let [ours, theirs] =
+    let [ours, theirs, encrypted] =
         measured?.map(|mut times| (median(&mut times.total), median(&mut times.stalls)));
-    let beside = format!("{:.0} ms against {:.0} ms", ours.0, theirs.0);
-    report.at_most("migration, of the same by hand", ours.0 / theirs.0, 1.15, "×", &beside);
-    let beside = format!("{:.0} ms against {:.0} ms", ours.1, theirs.1);
-    let what = "guest pause of a migration, over the same by hand";
-    report.at_most(what, ours.1 - theirs.1, 10.0, "ms", &beside);
+    for (theirs, how) in [(encrypted, "with TLS"), (theirs, "without TLS")] {
+        let beside = format!("{:.0} ms against {:.0} ms", ours.0, theirs.0);
+        let what = format!("migration, of the same by hand {how}");
+        report.at_most(&what, ours.0 / theirs.0, 1.15, "×", &beside);
+        let beside = format!("{:.0} ms against {:.0} ms", ours.1, theirs.1);
+        let what = format!("guest pause of a migration, over the same by hand {how}");
+        report.at_most(&what, ours.1 - theirs.1, 10.0, "ms", &beside);
+    }
     report.calibrate()
 }
 
-fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 2]> {
+fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {
     lab.form(2)?;
     lab.run("a", &["image", "import", text(image)?, "--name", "micro"])?;
     lab.run("a", &["vm", "create", VM, "--image", "micro", "--memory", "512MiB", "--cpus", "1"])?;
@@ -69,7 +72,7 @@ fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 2]> {
     if show(lab)?["status"]["placement"]["node"] != "a" {
         lab.run("a", &["migrate", VM, "--to", "a"])?;
     }
-    let (mut ours, mut theirs) = (Times::default(), Times::default());
+    let [mut ours, mut theirs, mut encrypted] = <[Times; 3]>::default();
     for _ in 0..ROUNDS {
         for to in ["b", "a"] {
             ours.add(&logs(lab)?, || {
@@ -77,10 +80,11 @@ fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 2]> {
             })?;
         }
         for _ in 0..2 {
-            by_hand(lab, &mut theirs)?;
+            by_hand(lab, &mut theirs, false)?;
+            by_hand(lab, &mut encrypted, true)?;
         }
     }
-    Ok([ours, theirs])
+    Ok([ours, theirs, encrypted])
 }
 
 impl Times {
@@ -113,7 +117,7 @@ fn logs(lab: &Lab) -> Result<[PathBuf; 2]> {
 
 /// The guest goes from its process to one that is started for it, while node `a` has no daemon. After that the
 /// first one goes on, for nobody else has its disks.
-fn by_hand(lab: &mut Lab, times: &mut Times) -> Result<()> {
+fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     let (run, vm) = (run_dir(lab, "a")?, show(lab)?);
     let pid = vm["status"]["runtime"]["pid"].as_u64().context("no pid")?;
     let words = without_arrival(by_hand::words(pid)?);
@@ -123,12 +127,15 @@ fn by_hand(lab: &mut Lab, times: &mut Times) -> Result<()> {
     let mut source = Qmp::connect(&run.join("qmp.sock"))?;
     let line = format!("unix:{}", dir.path().join("line").display());
     let logs = [run.join("serial.live"), dir.path().join("serial.live")];
+    std::fs::write(dir.path().join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
+    let keys = tls.then_some(dir.path());
     let mut guest = None;
     let moved = times.add(&logs, || {
         guest = Some(own.spawn(&words, &["-incoming", "defer"])?);
         let mut target = own.qmp()?;
+        set_up(&mut target, "server", keys)?;
+        set_up(&mut source, "client", keys)?;
         target.call("migrate-incoming", &json!({"uri": line}))?;
-        source.call("migrate-set-parameters", &json!({"max-bandwidth": 100_u64 << 30}))?;
         source.call("migrate", &json!({"uri": line}))?;
         source.until("query-migrate", "completed")?;
         target.until_running()
@@ -139,18 +146,39 @@ fn by_hand(lab: &mut Lab, times: &mut Times) -> Result<()> {
     }
     moved?;
     source.call("cont", &json!({}))?;
+    if tls {
+        source.call("migrate-set-parameters", &json!({"tls-creds": ""}))?;
+        source.call("object-del", &json!({"id": "tls"}))?;
+    }
     drop(source);
     lab.start("a")?;
     Ok(lab.ready("a")?)
 }
 
+/// One channel and all of the line, as between daemons on two cores; TLS with the keys in this folder.
+fn set_up(qemu: &mut Qmp, endpoint: &str, keys: Option<&Path>) -> Result<()> {
+    let multifd = json!({"capabilities": [{"capability": "multifd", "state": true}]});
+    qemu.call("migrate-set-capabilities", &multifd)?;
+    let mut parameters = json!({
+        "max-bandwidth": 100_u64 << 30, "multifd-channels": 1, "multifd-compression": "none",
+    });
+    if let Some(dir) = keys {
+        let keys =
+            json!({"qom-type": "tls-creds-psk", "id": "tls", "endpoint": endpoint, "dir": dir});
+        qemu.call("object-add", &keys)?;
+        parameters["tls-creds"] = "tls".into();
+    }
+    qemu.call("migrate-set-parameters", &parameters).map(drop)
+}
+
 /// The words with which a guest is started that comes from nowhere.
 fn without_arrival(words: Vec<String>) -> Vec<String> {
-    let mut words = words.into_iter();
+    let mut words = words.into_iter().peekable();
     let mut rest = Vec::new();
     while let Some(word) = words.next() {
         match word.as_str() {
             "-incoming" => drop(words.next()),
+            _ if words.next_if(|value| value.contains("=rescue,")).is_some() => {}
             "-S" => {}
             _ => rest.push(word),
         }

@@ -43,10 +43,15 @@ export function TaskDetails({ task }: { task: Task }) {
   )
 }
 
-/** What a migration was expected to take, and what it took. */
+/** How a migration goes, what it was expected to take, and what it took. */
 function passages(task: Task): Fact[] {
-  const { forecast, measured } = task.status.migration ?? {}
-  return [...when(forecast, ['Expected', forecast && passage(forecast)]), ...when(measured, ['Measured', measured && passage(measured)])]
+  const { method, forecast, measured } = task.status.migration ?? {}
+  const channels = method && method.channels > 1 ? ` on ${method.channels} channels` : ''
+  return [
+    ...when(method, ['Method', method?.post_copy ? 'post-copy' : `pre-copy${channels}${method?.compressed ? ', compressed' : ''}`]),
+    ...when(forecast, ['Expected', forecast && passage(forecast)]),
+    ...when(measured, ['Measured', measured && passage(measured)]),
+  ]
 }
 
 function when(holds: unknown, fact: Fact): Fact[] {

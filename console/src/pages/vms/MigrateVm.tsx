@@ -8,6 +8,11 @@ import { errorAt, FormDialog } from '../../components/FormDialog'
 
 /** For how long a guest stands still at most, unless said. */
 const DOWNTIME = 300
+const MODES = [
+  { value: 'auto', label: 'Post-copy only if the goal needs it' },
+  { value: 'pre_copy', label: 'Pre-copy' },
+  { value: 'post_copy', label: 'Post-copy' },
+]
 
 export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const here = vm.status.placement?.node
@@ -19,11 +24,15 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [to, setTo] = useState('')
   const [pool, setPool] = useState('')
   const [downtime, setDowntime] = useState(String(DOWNTIME))
+  const [deadline, setDeadline] = useState('')
+  const [mode, setMode] = useState('auto')
+  const [bandwidth, setBandwidth] = useState('')
   const runs = ['running', 'paused'].includes(vm.status.state)
+  const live = { max_downtime_ms: Number(downtime), mode, bandwidth: bandwidth ? Math.round(Number(bandwidth) * 2 ** 20) : undefined }
   return (
     <FormDialog
       title={`Migrate ${vm.meta.name}`} submit="Migrate" disabled={nodes.length === 0} onClose={onClose}
-      onSubmit={() => migrateVm(vm, { to: to || undefined, pool: pool || undefined, max_downtime_ms: runs ? Number(downtime) : undefined })}
+      onSubmit={() => migrateVm(vm, { to: to || undefined, pool: pool || undefined, deadline: deadline ? Number(deadline) : undefined, ...(runs && live) })}
     >
       {(problem) => (
         <>
@@ -39,11 +48,25 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
               options={[{ value: '', label: 'Of the same name' }, ...pools.map((name) => ({ value: name, label: name }))]}
             />
           )}
+          <TextField
+            label="Deadline (s)" type="number" min={1} value={deadline} error={errorAt(problem, 'deadline')}
+            onChange={(e) => setDeadline(e.target.value)} hint="Ten minutes unless said, and more for disks"
+          />
           {runs && (
-            <TextField
-              label="Longest standstill (ms)" type="number" min={1} value={downtime} error={errorAt(problem, 'max_downtime_ms')}
-              onChange={(e) => setDowntime(e.target.value)} hint="The guest runs on while its memory is copied, and halts for the last of it"
-            />
+            <>
+              <TextField
+                label="Longest standstill (ms)" type="number" min={1} value={downtime} error={errorAt(problem, 'max_downtime_ms')}
+                onChange={(e) => setDowntime(e.target.value)} hint="The guest runs on while its memory is copied, and halts for the last of it"
+              />
+              <SelectField
+                label="Mode" value={mode} options={MODES} onChange={(e) => setMode(e.target.value)}
+                hint="In a post-copy the guest goes ahead of its memory, and starts anew if either node is lost meanwhile"
+              />
+              <TextField
+                label="Bandwidth (MiB/s)" type="number" min={1} value={bandwidth} error={errorAt(problem, 'bandwidth')}
+                onChange={(e) => setBandwidth(e.target.value)} hint="For its memory; all of the line unless said"
+              />
+            </>
           )}
         </>
       )}

@@ -5,6 +5,8 @@
 //!                 until the guest halts for the last of its memory
 //!  no guest runs  the file goes as it is, with its snapshots ─▶ the target says that it has it all
 //! ```
+//!
+//! A guest does not see snapshots. A file that has any goes ahead, and the disk is then mirrored into it.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -14,16 +16,16 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use novacron_host::hypervisor::{Duplex as GuestStream, Mirror, TransferState};
 use novacron_host::{Handle, Hypervisor};
-use novacron_model::vm::{Migration, MigrationStep, Passage};
+use novacron_model::vm::{Migration, Passage, SideState};
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm};
 use novacron_store::{Key, object};
 use tokio::io::{self, AsyncWriteExt};
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
 use uuid::Uuid;
 
 use super::frame::{read_json, write_json};
-use super::{ANSWER, Answer, Carriage, Order, PIECE, Way, awaited, unheard, waiting};
+use super::{Answer, Cargo, Carriage, Order, PIECE, Way, answer, awaited, waiting};
 use crate::access::Duplex;
 use crate::node::Node;
 use crate::vm::luggage::{self, DiskFile};
@@ -90,11 +92,11 @@ async fn carry(one: &mut Box<dyn GuestStream>, other: &mut Box<dyn Duplex>) -> i
     io::copy_bidirectional_with_sizes(one, other, PIECE, PIECE).await.map(drop)
 }
 
-fn millis(since: Instant) -> u64 {
+pub(super) fn millis(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Brings the disks of a VM without a guest to the target, one after the other.
+/// Brings the files of disks to the target, one after the other.
 pub(crate) fn copy_out(
     node: &Node,
     family: &Key,
@@ -116,7 +118,7 @@ async fn copy(carriage: &Carriage, way: &Way, files: &[DiskFile]) -> Result<Pass
         Error::unavailable(format!("the stream to node \"{}\" broke: {error}", way.to))
     };
     for file in files {
-        let mut line = way.ask(&Order { disk: Some(file.uid), ..way.order() }).await?;
+        let mut line = way.ask(Cargo::File(file.uid)).await?;
         let mut content = file.pool.ship_volume(file.uid, file.format).await?;
         while let Some(piece) = content.next().await {
             let piece = piece?;
@@ -141,22 +143,9 @@ pub(super) async fn take(
     disk: Uuid,
     mut line: Box<dyn Duplex>,
 ) -> io::Result<()> {
-    let vm = timeout(ANSWER, awaited(node, from, order)).await.unwrap_or_else(|_| Err(unheard()));
-    let lent = match &vm {
-        Ok(vm) if is_still(vm) => Ok(None),
-        Ok(vm) => lend(node, &order.vm, vm, disk).await.map(Some),
-        Err(error) => Err(error.clone()),
-    };
-    write_json(&mut line, &Answer { refused: lent.as_ref().err().cloned() }).await?;
-    match (vm, lent) {
-        (_, Ok(Some(mut lent))) => carry(&mut lent, &mut line).await,
-        (Ok(vm), Ok(None)) => adopt(node, order, &vm, disk, line).await,
-        _ => Ok(()),
-    }
-}
-
-fn is_still(vm: &Object<Vm>) -> bool {
-    vm.status.migration.as_ref().is_some_and(|migration| migration.still)
+    let lent = async { lend(node, &order.vm, &awaited(node, from, order).await?, disk).await };
+    let Some(mut lent) = answer(&mut line, lent).await? else { return Ok(()) };
+    carry(&mut lent, &mut line).await
 }
 
 /// The way into a disk of the process that waits for its guest.
@@ -172,21 +161,31 @@ async fn lend(
     power.lend(&waiting(node, vm).await?, &path).await
 }
 
-async fn adopt(
+/// Takes a file that node `from` brings, if its VM is awaited.
+pub(super) async fn adopt(
     node: &Node,
+    from: &Name,
     order: &Order,
-    vm: &Object<Vm>,
     disk: Uuid,
-    line: Box<dyn Duplex>,
+    mut line: Box<dyn Duplex>,
 ) -> io::Result<()> {
+    let Some(vm) = answer(&mut line, awaited(node, from, order)).await? else { return Ok(()) };
     // What is begun here ends before an undone migration is cleaned up.
     let _carriage = Carriage::begin(node, vm.meta.uid, &order.vm);
     let (from_line, mut to_line) = io::split(line);
     let broken = |error| Error::unavailable(format!("the stream broke: {error}"));
     let content = ReaderStream::with_capacity(from_line, PIECE);
     let content = content.map(move |piece| piece.map_err(broken)).boxed();
+    let adopt = async {
+        // A process opens the file once the source has said that it is here, and not while anything is carried.
+        let now = awaited(node, from, order).await?.status.departure;
+        if now.is_some_and(|told| told.task == order.task && told.state != SideState::Ready) {
+            return Err(Error::conflict("the file has come before"));
+        }
+        luggage::adopt(node, &order.vm, &vm, disk, content).await
+    };
     let adopted = tokio::select! {
-        adopted = luggage::adopt(node, &order.vm, vm, disk, content) => adopted,
+        adopted = adopt => adopted,
         () = undone(node, order) => Err(Error::conflict("the migration is undone")),
     };
     write_json(&mut to_line, &Answer { refused: adopted.err() }).await
@@ -199,7 +198,7 @@ async fn undone(node: &Node, order: &Order) {
         let vm = object::by_key::<Vm>(&node.store.snapshot(), order.vm.as_str());
         let migration = vm.ok().flatten().and_then(|vm| vm.status.migration);
         let migration = migration.filter(|migration| migration.task == order.task);
-        if migration.is_none_or(|migration| migration.step != MigrationStep::Copy) {
+        if migration.is_none_or(|migration| !migration.step.is_going()) {
             return;
         }
     }

@@ -8,46 +8,6 @@ const FRAME_MAX: usize = 4 << 20;
 /// Of a length.
 const HEAD: usize = 4;
 
-/// Room for a frame of bytes that only pass through.
-pub(super) struct Passing(Vec<u8>);
-
-impl Passing {
-    pub fn new(size: usize) -> Self {
-        Self(vec![0; HEAD + size])
-    }
-
-    /// Reads once; how many bytes that were, none at the end.
-    pub async fn read(&mut self, from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
-        from.read(&mut self.0[HEAD..]).await
-    }
-
-    /// What was read, as one frame.
-    pub async fn write(
-        &mut self,
-        to: &mut (impl AsyncWrite + Unpin),
-        length: usize,
-    ) -> io::Result<()> {
-        self.0[..HEAD].copy_from_slice(&head(length)?);
-        to.write_all(&self.0[..HEAD + length]).await?;
-        to.flush().await
-    }
-
-    /// Takes a frame from one side and gives its bytes to the other; how many those were.
-    pub async fn unpack(
-        &mut self,
-        from: &mut (impl AsyncRead + Unpin),
-        to: &mut (impl AsyncWrite + Unpin),
-    ) -> io::Result<usize> {
-        let length = read_head(from).await?;
-        if self.0.len() < length {
-            self.0.resize(length, 0);
-        }
-        from.read_exact(&mut self.0[..length]).await?;
-        to.write_all(&self.0[..length]).await?;
-        Ok(length)
-    }
-}
-
 pub(super) async fn write_json(
     to: &mut (impl AsyncWrite + Unpin),
     value: &impl Serialize,

@@ -9,7 +9,7 @@ use futures::StreamExt;
 use novacron_host::catalogue::Catalogue;
 use novacron_host::image::{self, ImageFiles as HostFiles, Importer, Limits};
 use novacron_host::storage::{
-    DirPool, ExportWanted, Exported, Pool as HostPool, QemuImg, Share, VolumeWanted, fault,
+    Adopt, DirPool, ExportWanted, Exported, Pool as HostPool, QemuImg, Share, VolumeWanted, fault,
 };
 use novacron_model::image::{ImageContent, Uploaded};
 use novacron_model::pool::PoolUsage;
@@ -155,10 +155,15 @@ impl Pool for Dir {
         self.pool.ship_volume(uid, format).await
     }
 
-    async fn adopt_volume(&self, volume: &VolumeOrder, file: ByteStream) -> Result<()> {
+    async fn adopt_volume(
+        &self,
+        volume: &VolumeOrder,
+        file: ByteStream,
+        keep: Adopt,
+    ) -> Result<()> {
         let VolumeOrder { uid, size, format, image } = volume.clone();
         let wanted = VolumeWanted { uid, format, size, base: image };
-        self.pool.adopt_volume(&wanted, file).await.map(drop)
+        self.pool.adopt_volume(&wanted, file, keep).await.map(drop)
     }
 
     async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use novacron_host::Handle;
 use novacron_model::task::step;
+use novacron_model::vm::migration::SWITCH;
 use novacron_model::vm::{Cpu, LiveChange, Runtime, VmState};
 use novacron_model::{Error, Name, Object, Result, Vm, key};
 use novacron_store::{CommitError, Precondition, Snapshot, object};
@@ -130,9 +131,7 @@ impl Actor {
         // Before the guest is looked at: what was still carried then may be over since, and is no loss.
         self.memory.moving.carrying = node.carriers.is_under_way(vm.meta.uid);
         let seen = self.see(&at, &vm, standing).await?;
-        self.memory.moving.heard = node.carriers.heard(vm.meta.uid);
-        self.memory.moving.ended = node.carriers.ended(vm.meta.uid);
-        self.memory.moving.gone = node.carriers.gone(vm.meta.uid);
+        self.note_moving(&at, &vm, seen.guest.as_ref());
         let (before, memory) = (self.runtime.clone(), self.memory.clone());
         let hold = hold::of(&node, &at);
         let mut view = Self::view(&node, self.born.elapsed(), &vm, &seen, &before, &memory);
@@ -270,6 +269,18 @@ impl Actor {
         self.seat.know_guest(vm.meta.uid);
     }
 
+    fn note_moving(&mut self, at: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
+        let (moving, carriers) = (&mut self.memory.moving, &self.node.carriers);
+        moving.heard = carriers.heard(vm.meta.uid);
+        moving.ended = carriers.ended(vm.meta.uid);
+        moving.gone = carriers.gone(vm.meta.uid);
+        moving.prepared = at.get(&key::section(self.seat.family().as_str(), SWITCH)).is_some();
+        let fed = moving.carrying && (moving.heard.is_some() || !vm.status.is_handed_over());
+        let early = vm.status.migration.as_ref().is_some_and(|migration| !migration.split);
+        let starves = !early && !fed && guest.is_some_and(|guest| guest.observed.partial);
+        moving.starving = starves.then(|| moving.starving.unwrap_or(self.born.elapsed()));
+    }
+
     fn note_guest(&mut self, guest: Option<&Guest>) {
         let handle = guest.map(|guest| &guest.handle);
         if let (true, Some(handle), Some(uid)) = (self.probe.follow(handle), handle, self.uid) {
@@ -384,6 +395,7 @@ impl Actor {
         }
         match effect {
             Effect::Destroy
+            | Effect::GiveUp(_)
             | Effect::CleanUp
             | Effect::Snapshot(_)
             | Effect::Guard

@@ -16,6 +16,9 @@ use super::{bridges, claim, luggage, machine};
 use crate::node::Node;
 use crate::{carrier, report};
 
+/// A guest that changes memory so many times slower than it is sent hardly delays its migration.
+const LITTLE: u64 = 8;
+
 /// Starts the process that waits for the guest.
 pub(super) async fn expect(scene: Scene<'_>) -> Result<Handle> {
     let Scene { node, at, family, vm, lease, .. } = scene;
@@ -74,14 +77,16 @@ pub(super) async fn measure(scene: Scene<'_>) -> Result<()> {
 async fn pace(scene: Scene<'_>, files: &[DiskFile]) -> Result<Pace> {
     let Scene { node, family, vm, .. } = scene;
     let migration = migration(vm)?;
-    let disks = Bytes(files.iter().map(|file| file.used.0).sum());
+    // What goes ahead for its snapshots is sent twice, at most.
+    let sent = files.iter().chain(files.iter().filter(|file| file.snapshots));
+    let disks = Bytes(sent.map(|file| file.used.0).sum());
+    let line = carrier::try_line(node, family, migration).await?;
     if migration.still {
-        let line = carrier::try_line(node, family, migration).await?;
         return Ok(Pace { memory: Bytes(0), changes: Bytes(0), line, disks });
     }
     let handle = live(scene)?;
-    let changes = power(node)?.changes(handle);
-    let (changes, line) = tokio::try_join!(changes, carrier::try_line(node, family, migration))?;
+    let little = Bytes(migration.bandwidth.map_or(line, |most| most.min(line)).0 / LITTLE);
+    let changes = power(node)?.changes(handle, little).await?;
     // What it has never touched is not sent.
     let touched = match node.config.hypervisor.figures() {
         Some(figures) => figures.totals(handle).await?.and_then(|totals| totals.memory),
@@ -91,15 +96,11 @@ async fn pace(scene: Scene<'_>, files: &[DiskFile]) -> Result<Pace> {
     Ok(Pace { memory, changes, line, disks })
 }
 
-/// Begins to send the VM; that goes on beside everything else.
+/// Begins to send the guest; that goes on beside everything else.
 pub(super) async fn send(scene: Scene<'_>) -> Result<()> {
     let Scene { node, at, family, vm, .. } = scene;
     let migration = migration(vm)?;
     let files = luggage::files(node, at, family, migration).await?;
-    if migration.still {
-        carrier::copy_out(node, family, vm.meta.uid, migration, files);
-        return Ok(());
-    }
     power(node)?;
     let mut disks = Vec::with_capacity(files.len());
     for file in &files {
@@ -111,10 +112,33 @@ pub(super) async fn send(scene: Scene<'_>) -> Result<()> {
         id: migration.task,
         pause: Duration::from_millis(pause),
         longest_pause: Duration::from_millis(longest),
-        slow_down: !migration.calm,
+        slow_down: !migration.calm && !migration.method.post_copy,
+        method: migration.method,
+        bandwidth: migration.bandwidth,
     };
     let guest = (live(scene)?.clone(), sending);
-    carrier::carry_out(node, family, migration, guest, disks);
+    let seeded = vm.status.departure.as_ref().and_then(|told| told.passage);
+    carrier::carry_out(node, family, migration, guest, disks, seeded.unwrap_or_default());
+    Ok(())
+}
+
+/// Begins to send files as they are: all of a VM without a guest, else those with snapshots.
+pub(super) async fn ship(scene: Scene<'_>) -> Result<()> {
+    let Scene { node, at, family, vm, .. } = scene;
+    let migration = migration(vm)?;
+    let mut files = luggage::files(node, at, family, migration).await?;
+    files.retain(|file| migration.still || file.snapshots);
+    carrier::copy_out(node, family, vm.meta.uid, migration, files);
+    Ok(())
+}
+
+pub(super) async fn split(scene: Scene<'_>) -> Result<()> {
+    scene.node.carriers.note_halt(scene.vm.meta.uid);
+    power(scene.node)?.split(live(scene)?).await
+}
+
+pub(super) fn serve(scene: Scene<'_>) -> Result<()> {
+    carrier::serve(scene.node, scene.family, migration(scene.vm)?, live(scene)?.clone());
     Ok(())
 }
 

@@ -24,7 +24,7 @@ pub fn decide(view: &View<'_>) -> Decision {
         let goes_on = view.is_ours() && placement.is_of(guest.handle.epoch);
         guest.handle.epoch < placement.epoch && !goes_on
     };
-    if view.guest.is_some_and(is_older) {
+    if view.guest.is_some_and(is_older) && !moving::serves(view) {
         return unchanged(view, destroy());
     }
     if let Some(decision) = moving::decide(view) {

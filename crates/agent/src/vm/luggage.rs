@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use novacron_host::storage::Adopt;
 use novacron_model::vm::{LeftFile, Migration, MovingDisk};
 use novacron_model::volume::DiskFormat;
 use novacron_model::{Bytes, Error, Name, Object, Result, Vm, Volume, key};
@@ -20,6 +21,8 @@ pub(crate) struct DiskFile {
     pub pool: Arc<dyn Pool>,
     /// What it takes in the pool.
     pub used: Bytes,
+    /// It goes ahead of its guest.
+    pub snapshots: bool,
 }
 
 pub(super) async fn files(
@@ -35,19 +38,20 @@ pub(super) async fn files(
         let (uid, format) = (disk.uid, volume.spec.format);
         // One that is not here cannot come along.
         pool.volume(uid, format).await?;
-        files.push(DiskFile { uid, format, used: pool.volume_used(uid).await?, pool });
+        let used = pool.volume_used(uid).await?;
+        files.push(DiskFile { uid, format, pool, used, snapshots: disk.snapshots });
     }
     Ok(files)
 }
 
-/// Makes empty disks for a guest that is to come, over the same images.
+/// Makes empty disks for a guest that is to come, over the same images; those with snapshots are here already.
 pub(super) async fn make(
     node: &Node,
     at: &Snapshot,
     family: &Key,
     migration: &Migration,
 ) -> Result<()> {
-    for disk in &migration.disks {
+    for disk in migration.disks.iter().filter(|disk| !disk.snapshots) {
         let (pool, order) = order(node, at, family, migration, disk).await?;
         expect(node, pool.as_ref(), migration, disk).await?;
         pool.ensure_volume(&order).await?;
@@ -55,7 +59,7 @@ pub(super) async fn make(
     Ok(())
 }
 
-/// Takes a disk's file as it is.
+/// Takes a disk's file.
 pub(crate) async fn adopt(
     node: &Node,
     family: &Key,
@@ -67,7 +71,8 @@ pub(crate) async fn adopt(
     let (migration, disk) = moving(vm, disk)?;
     let (pool, order) = order(node, &at, family, migration, disk).await?;
     expect(node, pool.as_ref(), migration, disk).await?;
-    pool.adopt_volume(&order, content).await
+    let keep = if migration.still { Adopt::All } else { Adopt::Snapshots };
+    pool.adopt_volume(&order, content, keep).await
 }
 
 /// Makes way for a disk. Only what is left of an earlier try may be in the way: any other file may be the only one.

@@ -4,7 +4,9 @@
 //! next step. Until the VM is placed on the target, the source's guest is the only one that runs.
 //!
 //! Of a VM without a guest only the disks move ([`still`]): the source is done once the target has them.
+//! A guest that goes on before all of its memory has come needs both nodes for a while ([`post_copy`]).
 
+mod post_copy;
 mod still;
 
 use std::time::Duration;
@@ -20,6 +22,8 @@ use super::view::{Decision, Disks, Effect, Guest, Side, Step, View};
 
 /// How often progress is looked at.
 const LOOK: Duration = Duration::from_millis(250);
+/// The same while the guest stands still.
+const LOOK_SOON: Duration = Duration::from_millis(2);
 
 /// What a migration asks of this node; none if the VM is as any other here.
 pub fn decide(view: &View<'_>) -> Option<Decision> {
@@ -27,27 +31,42 @@ pub fn decide(view: &View<'_>) -> Option<Decision> {
     let here = |name: &Name| name.as_str() == view.node;
     let ours = view.is_ours();
     match &status.migration {
+        Some(migration) if serves(view) => {
+            Some(post_copy::source(&Teller::new(view, migration, Side::Source)))
+        }
+        Some(migration) if ours && here(&migration.to) && migration.split => {
+            post_copy::target(&Teller::new(view, migration, Side::Target))
+        }
         Some(migration) if !ours && here(&migration.to) => Some(target(view, migration)),
         Some(migration) if ours && here(&migration.from) => Some(source(view, migration)),
         _ if !ours && status.left.iter().any(|left| here(&left.node)) => Some(leave(view)),
-        // The migration was undone while this node was lost.
+        // The migration has ended while this node was lost.
         None if ours => {
             let away = view.guest.filter(|guest| {
                 let ended = matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed);
                 !ended && is_away(guest, guest.observed.transfer.as_ref())
             });
-            away.map(|guest| take_back(view, guest))
+            away.map(|guest| take_back(view, guest)).or_else(|| post_copy::abandoned(view))
         }
         _ => None,
     }
 }
 
+/// The VM has left this node, and may need what its process here holds.
+pub fn serves(view: &View<'_>) -> bool {
+    let status = &view.vm.status;
+    let is_whole = status.arrival.as_ref().is_some_and(|told| told.state == SideState::Whole);
+    let has_left = |it: &Migration| it.split && it.from.as_str() == view.node;
+    !view.is_ours() && !is_whole && status.migration.as_ref().is_some_and(has_left)
+}
+
 /// The guest goes on here, where it was sent from. After a recovery of the cluster nobody knows whether it has
-/// run elsewhere since: then it starts anew from its disks.
+/// run elsewhere since: then it starts anew from its disks, like one that has halted for a post-copy.
 fn take_back(view: &View<'_>, guest: &Guest) -> Decision {
     let epoch = view.vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
     let recovered = guest.observed.phase == Phase::Sent && guest.handle.epoch < epoch;
-    let effect = if recovered { Effect::Destroy } else { Effect::TakeBack };
+    let halted = guest.observed.phase == Phase::Serving;
+    let effect = if recovered || halted { Effect::Destroy } else { Effect::TakeBack };
     unchanged(view, Step::Do(effect))
 }
 
@@ -55,34 +74,37 @@ fn take_back(view: &View<'_>, guest: &Guest) -> Decision {
 pub fn is_awaited(node: &Name, vm: &Object<Vm>) -> bool {
     let placement = vm.status.placement.as_ref();
     let is_here = placement.is_some_and(|placement| placement.node.as_ref() == Some(node));
-    let comes = |migration: &Migration| {
-        migration.to == *node
-            && matches!(migration.step, MigrationStep::Prepare | MigrationStep::Copy)
-    };
+    let comes = |migration: &Migration| migration.to == *node && migration.step.is_going();
     !is_here && vm.status.migration.as_ref().is_some_and(comes)
 }
 
 /// How far a migration is, as this node knows it; `gone`: bytes of files, and of how many.
 pub fn live(migration: &Migration, guest: Option<&Guest>, gone: (u64, u64)) -> Live {
-    let transfer = guest.and_then(|guest| guest.observed.transfer.as_ref());
-    match (migration.step, transfer) {
+    let transfer = guest.and_then(|guest| transfer(guest, migration));
+    let (sent, left) = transfer.map_or((0, 0), |it| (it.passage.bytes.0, it.left.0));
+    let so_far = |step| Live::at(step, sent, sent + left);
+    match (migration.step, transfer.map(|transfer| &transfer.state)) {
         (MigrationStep::Prepare, _) => Live::at(step::PREPARE_NODES, 0, 0),
+        (MigrationStep::Snapshots, _) => Live::at(step::COPY_SNAPSHOTS, gone.0, gone.1),
         (MigrationStep::Copy, _) if migration.still => Live::at(step::COPY_DISKS, gone.0, gone.1),
-        (MigrationStep::Copy, Some(transfer)) if transfer.id == migration.task => {
-            let sent = transfer.passage.bytes.0;
-            let of_disks = matches!(transfer.state, TransferState::Disks { .. });
-            let step = if of_disks { step::COPY_DISKS } else { step::COPY_MEMORY };
-            Live::at(step, sent, sent + transfer.left.0)
+        (MigrationStep::Copy, None | Some(TransferState::Disks { .. }))
+            if !migration.disks.is_empty() =>
+        {
+            so_far(step::COPY_DISKS)
         }
-        (MigrationStep::Copy, _) if !migration.disks.is_empty() => Live::at(step::COPY_DISKS, 0, 0),
-        (MigrationStep::Copy, _) => Live::at(step::COPY_MEMORY, 0, 0),
-        (MigrationStep::Resume, _) => Live::at(step::HAND_OVER, 0, 0),
+        (MigrationStep::Copy, _) => so_far(step::COPY_MEMORY),
+        (MigrationStep::Resume, _) if migration.split => so_far(step::FETCH_MEMORY),
+        (MigrationStep::PostCopy | MigrationStep::Resume, _) => Live::at(step::HAND_OVER, 0, 0),
         (MigrationStep::Undo | MigrationStep::Release, _) => Live::at(step::TAKE_BACK, 0, 0),
     }
 }
 
 fn source(view: &View<'_>, migration: &Migration) -> Decision {
     let teller = Teller::new(view, migration, Side::Source);
+    let has_halted = view.guest.is_none_or(|guest| guest.observed.phase == Phase::Serving);
+    if migration.step == MigrationStep::PostCopy && has_halted {
+        return post_copy::source(&teller);
+    }
     if let Some(error) = teller.trouble() {
         return teller.fails(error);
     }
@@ -90,20 +112,26 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
         return still::source(view, &teller);
     }
     match (migration.step, view.guest) {
-        (MigrationStep::Prepare | MigrationStep::Copy, None) => {
-            teller.fails(Error::conflict("the guest has ended"))
-        }
+        (step, None) if step.is_going() => teller.fails(ended()),
         (MigrationStep::Prepare, Some(guest)) => make_ready(view, guest, &teller),
-        (MigrationStep::Copy, Some(guest)) => send(view, guest, &teller),
+        (MigrationStep::Snapshots, _) => still::ship(&teller, SideState::Seeded),
+        (MigrationStep::Copy | MigrationStep::PostCopy, Some(guest)) => send(view, guest, &teller),
         (MigrationStep::Release, Some(guest))
             if is_away(guest, transfer(guest, migration)) || view.memory.moving.carrying =>
         {
             take_back(view, guest)
         }
+        (MigrationStep::Release, None) if migration.split => {
+            teller.tells(SideState::Back, Some(ended()), None)
+        }
         (MigrationStep::Release, _) => teller.is(SideState::Back),
         // Not before the target's process has gone.
         _ => unchanged(view, Step::Wait(None)),
     }
+}
+
+fn ended() -> Error {
+    Error::conflict("the guest has ended")
 }
 
 /// What was asked for before the migration is done first. Whoever has measured says that it is ready.
@@ -132,6 +160,11 @@ fn send(view: &View<'_>, guest: &Guest, teller: &Teller<'_>) -> Decision {
             let message = format!("the guest could not be sent to node \"{to}\": {why}");
             teller.fails(Error::unavailable(message))
         }
+        Some((TransferState::Active, passage))
+            if view.memory.moving.carrying && teller.migration.method.post_copy =>
+        {
+            post_copy::approach(teller, passage)
+        }
         _ if view.memory.moving.carrying => unchanged(view, Step::Wait(Some(LOOK))),
         under_way => match (teller.failure(), under_way) {
             (Some(error), _) => teller.fails(error),
@@ -153,7 +186,7 @@ fn transfer<'a>(guest: &'a Guest, migration: &Migration) -> Option<&'a Transfer>
 fn is_away(guest: &Guest, transfer: Option<&Transfer>) -> bool {
     let active =
         |transfer: &Transfer| transfer.state == TransferState::Active || transfer.mirrors > 0;
-    guest.observed.phase == Phase::Sent || transfer.is_some_and(active)
+    matches!(guest.observed.phase, Phase::Sent | Phase::Serving) || transfer.is_some_and(active)
 }
 
 fn target(view: &View<'_>, migration: &Migration) -> Decision {
@@ -161,34 +194,64 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
     if let Some(error) = teller.trouble() {
         return teller.fails(error);
     }
-    if migration.still {
+    let undone = matches!(migration.step, MigrationStep::Undo | MigrationStep::Release);
+    let takes_files = migration.step == MigrationStep::Prepare || undone && view.guest.is_none();
+    if migration.still || migration.has_snapshots() && takes_files {
         return still::target(view, &teller);
     }
-    let moving = &view.memory.moving;
     match (migration.step, view.guest) {
         (MigrationStep::Resume, _) => unchanged(view, Step::Wait(None)),
         (MigrationStep::Undo | MigrationStep::Release, Some(_)) => {
             unchanged(view, Step::Do(Effect::Destroy))
         }
         (MigrationStep::Undo | MigrationStep::Release, None) => teller.is(SideState::Back),
+        (MigrationStep::Snapshots, _)
+            if view.memory.moving.carrying
+                || teller.other().is_none_or(|source| source.state != SideState::Seeded) =>
+        {
+            unchanged(view, Step::Wait(None))
+        }
+        (MigrationStep::Snapshots, None) if !teller.has_told(SideState::Seeded) => {
+            expect(view, &teller)
+        }
         (_, None) if teller.told.is_none() => expect(view, &teller),
         (_, None) => teller.fails(Error::unavailable(format!(
             "the process that waited for the guest on node \"{}\" has ended",
             view.node
         ))),
-        (_, Some(guest)) if guest.observed.phase == Phase::Arriving => teller.is(SideState::Ready),
-        // It has all.
-        _ if moving.heard.is_some_and(|heard| heard.task == migration.task)
-            && moving.tried != Some(migration.task) =>
-        {
-            let may_run = !view.lease.needed || view.lease.held.is_some();
-            let then = if may_run { Step::Do(Effect::Switch) } else { Step::Wait(Some(LOOK)) };
-            unchanged(view, then)
-        }
-        // Whoever brings it will say whether the source is done, too.
-        _ if moving.carrying => unchanged(view, Step::Wait(Some(LOOK))),
-        _ => teller.is(SideState::Done),
+        (MigrationStep::Snapshots, Some(_)) => teller.is(SideState::Seeded),
+        (_, Some(guest)) => receive(view, guest, &teller),
     }
+}
+
+fn receive(view: &View<'_>, guest: &Guest, teller: &Teller<'_>) -> Decision {
+    let (moving, task) = (&view.memory.moving, teller.migration.task);
+    let heard = moving.heard.is_some_and(|heard| heard.task == task);
+    if let Some(error) = post_copy::starved(teller) {
+        return teller.fails(error);
+    }
+    if guest.observed.phase == Phase::Arriving {
+        let ready = teller.is(SideState::Ready);
+        // No event tells that the devices of a post-copy have come.
+        let soon = if heard && moving.carrying { LOOK_SOON } else { LOOK };
+        return if guest.observed.partial { within(ready, soon) } else { ready };
+    }
+    if heard && moving.tried != Some(task) {
+        let may_run = !view.lease.needed || view.lease.held.is_some();
+        let then = if may_run { Step::Do(Effect::Switch) } else { Step::Wait(Some(LOOK)) };
+        return unchanged(view, then);
+    }
+    if moving.carrying && !heard {
+        // Whoever brings it will say whether the source is done, too.
+        return unchanged(view, Step::Wait(Some(LOOK)));
+    }
+    teller.is(SideState::Done)
+}
+
+/// The same, but it waits no longer than this.
+fn within(decision: Decision, most: Duration) -> Decision {
+    let Step::Wait(time) = decision.then else { return decision };
+    Decision { then: Step::Wait(Some(time.map_or(most, |time| time.min(most)))), ..decision }
 }
 
 /// What its machine boots from or has in its drives comes first.
@@ -230,9 +293,19 @@ impl<'a> Teller<'a> {
         Self { view, migration, side, told }
     }
 
+    fn has_told(&self, state: SideState) -> bool {
+        self.told.is_some_and(|told| told.state == state)
+    }
+
+    /// What the other side has told.
+    fn other(&self) -> Option<&'a MigrationSide> {
+        let side = if self.side == Side::Source { Side::Target } else { Side::Source };
+        Self::new(self.view, self.migration, side).told
+    }
+
     /// What this node could not do for the migration, which is to be undone for it.
     fn trouble(&self) -> Option<Error> {
-        let going = matches!(self.migration.step, MigrationStep::Prepare | MigrationStep::Copy);
+        let going = self.migration.step.is_going();
         let (task, error) = self.view.memory.moving.trouble.as_ref()?;
         (going && *task == self.migration.task).then(|| error.clone())
     }
@@ -245,7 +318,7 @@ impl<'a> Teller<'a> {
 
     fn is(&self, state: SideState) -> Decision {
         // Whoever is back has said so once, also where something could not be removed.
-        if state == SideState::Back && self.told.is_some_and(|told| told.state == state) {
+        if state == SideState::Back && self.has_told(state) {
             return unchanged(self.view, Step::Wait(None));
         }
         self.tells(state, None, None)

@@ -13,6 +13,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
     let mut runtime = view.runtime.clone();
     let mut memory = view.memory.clone();
     let orders = &view.vm.status.orders;
+    let task = view.vm.status.migration.as_ref().map(|migration| migration.task);
     match effect {
         Effect::Start { .. } => {
             memory = Memory::default();
@@ -41,13 +42,14 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             memory.unpluggable =
                 error.map(|error| Unpluggable { reason: error.message.clone(), since });
         }
-        Effect::Expect | Effect::Send => {
-            let task = view.vm.status.migration.as_ref().map(|migration| migration.task);
+        Effect::Expect | Effect::Send | Effect::Ship => {
             memory.moving.trouble = task.zip(error.cloned());
         }
-        Effect::Switch => {
-            memory.moving.tried = view.vm.status.migration.as_ref().map(|it| it.task);
+        Effect::Split => {
+            (memory.moving.tried, memory.moving.trouble) = (task, task.zip(error.cloned()));
         }
+        Effect::GiveUp(why) => memory.moving.trouble = task.map(|task| (task, why.clone())),
+        Effect::Switch => memory.moving.tried = task,
         Effect::Destroy
         | Effect::Snapshot(_)
         | Effect::CleanUp
@@ -55,6 +57,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         | Effect::Release
         | Effect::TakeBack
         | Effect::LetGo
+        | Effect::Serve
         | Effect::Measure
         | Effect::Tell(..) => {}
     }

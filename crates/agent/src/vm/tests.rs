@@ -131,8 +131,14 @@ fn handle(epoch: u64) -> Handle {
 }
 
 fn guest(phase: Phase) -> Guest {
-    let observed =
-        Observed { phase, started: Some(NOW), reason: None, agent: None, transfer: None };
+    let observed = Observed {
+        phase,
+        started: Some(NOW),
+        reason: None,
+        agent: None,
+        transfer: None,
+        partial: false,
+    };
     Guest { handle: handle(3), observed }
 }
 

@@ -144,13 +144,17 @@ pub struct Memory {
 pub struct Moving {
     /// Its bytes are on their way.
     pub carrying: bool,
-    /// The source says that it has sent all.
+    /// The source says that it cannot go on.
     pub heard: Option<Heard>,
     /// How this node, as the source, has done its part.
     pub ended: Option<Ended>,
     /// Bytes of files that have gone, and of how many.
     pub gone: (u64, u64),
-    /// The migration whose switch was tried.
+    /// Since when a guest lacks memory that nobody brings, by [`View::uptime`].
+    pub starving: Option<Duration>,
+    /// The switch lies ready.
+    pub prepared: bool,
+    /// The migration whose switch was tried, or on its source the split.
     pub tried: Option<Uuid>,
     /// What could not be done for which migration.
     pub trouble: Option<(Uuid, Error)>,
@@ -240,6 +244,14 @@ pub enum Effect {
     Measure,
     /// The guest to another node.
     Send,
+    /// Files of its disks to another node.
+    Ship,
+    /// The guest halts for good, and can go on there without all of its memory.
+    Split,
+    /// The rest of that, on another stream.
+    Serve,
+    /// End a guest whose memory does not come, for this reason.
+    GiveUp(Error),
     /// Make the VM this node's, and let its guest go on.
     Switch,
     /// The guest goes on here after all.
@@ -285,6 +297,10 @@ impl fmt::Display for Effect {
             Self::Expect => f.write_str("wait for the guest from another node"),
             Self::Measure => f.write_str("measure what it takes to send the guest"),
             Self::Send => f.write_str("send the guest to another node"),
+            Self::Ship => f.write_str("send files to another node"),
+            Self::Split => f.write_str("halt the guest for a post-copy"),
+            Self::Serve => f.write_str("send the rest of the guest's memory"),
+            Self::GiveUp(why) => write!(f, "end the process: {why}"),
             Self::Switch => f.write_str("take the guest over"),
             Self::TakeBack => f.write_str("keep the guest after all"),
             Self::Tell(_, told) => match &told.error {

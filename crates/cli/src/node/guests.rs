@@ -107,7 +107,9 @@ async fn guests(session: &Session, node: &str) -> Result<Vec<Value>> {
     let mut up = Vec::new();
     for project in projects {
         let vms = vm::NOUN.collection(&text(&project, "/meta/name"));
-        let here = |vm: &Value| text(vm, "/status/placement/node") == node && is_up(vm);
+        let here = |vm: &Value| {
+            text(vm, "/status/placement/node") == node && is_up(vm) || is_served(vm, node)
+        };
         up.extend(objects(session, &vms, &all, here).await?);
     }
     Ok(up)
@@ -118,11 +120,19 @@ fn is_up(vm: &Value) -> bool {
     matches!(state.as_str(), "starting" | "running" | "paused" | "stopping")
 }
 
+/// It has left by post-copy, and some of its memory has not.
+fn is_served(vm: &Value, node: &str) -> bool {
+    let migration = &vm["status"]["migration"];
+    migration["split"] == true && migration["from"] == node
+}
+
 /// The guest did not listen, and its node leaves it alone.
 fn gave_up(vm: &Value, hold: u64) -> bool {
     let done = vm.pointer("/status/runtime/done/hold").and_then(Value::as_u64).unwrap_or(0);
     let state = text(vm, "/status/runtime/state");
-    done >= hold && matches!(state.as_str(), "running" | "paused")
+    done >= hold
+        && vm["status"]["migration"].is_null()
+        && matches!(state.as_str(), "running" | "paused")
 }
 
 fn names(vms: &[&Value]) -> String {

@@ -1,7 +1,8 @@
 //! `migrate`: a VM goes to another node, and runs on meanwhile if it does.
 
-use clap::Args;
-use novacron_model::{Error, Seconds};
+use clap::{Args, ValueEnum};
+use novacron_model::{Bytes, Error, Seconds};
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::NOUN;
@@ -28,8 +29,25 @@ pub struct MigrateArgs {
     /// It is undone unless the guest has arrived by then; 10m unless said, and more for disks
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     deadline: Option<Seconds>,
+    /// Whether the guest may go on before all of its memory has arrived; auto unless said
+    #[arg(long, value_enum)]
+    mode: Option<Mode>,
+    /// How much of the line its memory may take in a second, such as 100MiB; all of it unless said
+    #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
+    bandwidth: Option<Bytes>,
     #[command(flatten)]
     wait: WaitArgs,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Mode {
+    /// Only where the goal cannot be met otherwise
+    Auto,
+    /// Never: whatever fails, the guest goes on
+    PreCopy,
+    /// At once; it starts anew if either node is lost meanwhile
+    PostCopy,
 }
 
 pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
@@ -38,6 +56,8 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
     put(&mut body, "pool", args.pool.as_deref());
     put(&mut body, "max_downtime_ms", args.max_downtime.map(|downtime| downtime.0));
     put(&mut body, "deadline", args.deadline.map(|deadline| deadline.0));
+    put(&mut body, "mode", args.mode.map(|mode| json!(mode)));
+    put(&mut body, "bandwidth", args.bandwidth.map(|bandwidth| bandwidth.0));
     let path = NOUN.path(&session.project, &args.name) + "/migrate";
     let answer = session.client.call(Call::post(path, &body)).await?;
     let Some(id) = answer.task.clone().filter(|_| !args.wait.no_wait && session.is_table()) else {
@@ -51,7 +71,8 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
 fn arrived(name: &str, done: &Value) -> String {
     let migrated = &done["status"]["migration"];
     let to = migrated["to"].as_str().unwrap_or_default();
-    let sentence = format!("{} is on node \"{to}\"", NOUN.called(name));
+    let how = if migrated["method"]["post_copy"] == true { " by post-copy" } else { "" };
+    let sentence = format!("{} is on node \"{to}\"{how}", NOUN.called(name));
     let told = |which: &str| migrated.get(which).filter(|it| it.is_object()).map(task::passage);
     match (told("measured"), told("forecast")) {
         (Some(measured), Some(forecast)) => {

@@ -2,7 +2,7 @@
 
 use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::task::TaskState;
-use novacron_model::vm::{Away, StopOrder};
+use novacron_model::vm::{Away, MigrationMode, StopOrder};
 use novacron_model::{Error, Name, Node, Object, Project, Result, Seconds, Task, Time, Vm, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 use uuid::Uuid;
@@ -54,7 +54,9 @@ pub(crate) fn migrate(
     to: Option<&Name>,
     now: Time,
 ) -> Result<Admitted> {
-    let body = MigrateRequest { to: to.cloned(), ..MigrateRequest::default() };
+    // Nobody has agreed to the risk of a post-copy for this very guest.
+    let mode = Some(MigrationMode::PreCopy);
+    let body = MigrateRequest { to: to.cloned(), mode, ..MigrateRequest::default() };
     ask(at, vm, now, |request| verbs::migrate(request, vm, &body))
 }
 

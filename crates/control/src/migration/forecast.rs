@@ -13,9 +13,11 @@
 //! Passes are a geometric series, which comes to an end as long as the line takes more than the guest
 //! changes. If it does not, the guest is slowed down by a tenth after each pass that leaves more than
 //! half of what it sent, as QEMU does it.
+//!
+//! A post-copy has two passes at most: the guest runs on the target during the last one.
 
 use novacron_model::vm::migration::{HAND_OVER_MS, Pace};
-use novacron_model::vm::{Migration, Passage};
+use novacron_model::vm::{Migration, MigrationMode, Passage};
 use novacron_model::{Bytes, Error, Time};
 
 /// A copy that goes on longer than this never ends.
@@ -24,28 +26,53 @@ const PASSES_MAX: u64 = 200;
 const SLOWEST: u64 = 1;
 /// Nobody notices whether a guest stands still for less, in milliseconds.
 const PAUSE_MIN: u64 = 20;
+/// A guest halts for a post-copy before QEMU is told of it, which looks for that so often, in milliseconds.
+const SPLIT_MS: u64 = 100;
 /// What users are advised to allow, in milliseconds.
 const PAUSES: [u64; 11] = [50, 100, 200, 300, 500, 700, 900, 1000, 2000, 3000, 5000];
 
 /// What a migration will take. Nobody stands still for one without a guest.
 pub(super) fn of(migration: &Migration, pace: &Pace) -> Option<Passage> {
-    if !migration.still {
-        return forecast(pace, migration.max_downtime_ms);
-    }
+    let memory = of_memory(migration, pace);
+    let passage = if migration.still {
+        Passage { passes: 1, ..Passage::default() }
+    } else if migration.method.post_copy {
+        post_copy(&memory, migration.mode)
+    } else {
+        forecast(&memory, migration.max_downtime_ms)?
+    };
     let (total_ms, bytes) = (takes(pace, pace.disks.0), pace.disks);
-    Some(Passage { total_ms, downtime_ms: 0, bytes, passes: 1 })
+    Some(passage.after(Passage { total_ms, bytes, ..Passage::default() }))
+}
+
+/// With as much of the line as memory may take.
+pub(super) fn of_memory(migration: &Migration, pace: &Pace) -> Pace {
+    Pace { line: migration.bandwidth.map_or(pace.line, |most| most.min(pace.line)), ..*pace }
+}
+
+fn post_copy(pace: &Pace, mode: MigrationMode) -> Passage {
+    let changed = pace.changes.0.saturating_mul(takes(pace, pace.memory.0)) / 1000;
+    let (again, passes) =
+        if mode == MigrationMode::PostCopy { (0, 1) } else { (changed.min(pace.memory.0), 2) };
+    let (bytes, downtime_ms) =
+        (Bytes(pace.memory.0.saturating_add(again)), SPLIT_MS + HAND_OVER_MS);
+    Passage {
+        total_ms: takes(pace, bytes.0).saturating_add(downtime_ms),
+        downtime_ms,
+        bytes,
+        passes,
+    }
 }
 
 fn takes(pace: &Pace, bytes: u64) -> u64 {
     bytes.saturating_mul(1000) / pace.line.0.max(1)
 }
 
-/// Nothing, if the copy would have no end.
-pub(super) fn forecast(pace: &Pace, max_downtime_ms: u64) -> Option<Passage> {
+/// Of memory by pre-copy; nothing, if that would have no end.
+fn forecast(pace: &Pace, max_downtime_ms: u64) -> Option<Passage> {
     let pause = pause(pace, max_downtime_ms);
     let (mut left, mut speed) = (pace.memory.0, 100);
-    let (total_ms, bytes) = (takes(pace, pace.disks.0), pace.disks);
-    let mut passage = Passage { total_ms, bytes, ..Passage::default() };
+    let mut passage = Passage::default();
     while passage.passes < PASSES_MAX {
         let pass = takes(pace, left);
         passage.passes += 1;
@@ -99,9 +126,9 @@ pub(super) fn against(
     let message = format!(
         "the guest cannot go to node \"{to}\" as wished: {why} ({}, and the line takes {})",
         holds(migration, pace),
-        rounded(pace.line)
+        rounded(of_memory(migration, pace).line)
     );
-    Some(Error::conflict(message).hint(advice(pace, *max_downtime_ms, left, forecast)))
+    Some(Error::conflict(message).hint(advice(migration, pace, left, forecast)))
 }
 
 /// What there is to be sent.
@@ -115,9 +142,10 @@ fn holds(migration: &Migration, pace: &Pace) -> String {
     if pace.disks == Bytes(0) { said } else { format!("{said}, its disks hold {disks}") }
 }
 
-fn advice(pace: &Pace, had: u64, left: u64, expected: Option<Passage>) -> String {
+fn advice(migration: &Migration, pace: &Pace, left: u64, expected: Option<Passage>) -> String {
+    let had = migration.max_downtime_ms;
     let would_do = |pause: &u64| {
-        let passage = forecast(pace, *pause);
+        let passage = of(&Migration { max_downtime_ms: *pause, ..migration.clone() }, pace);
         *pause > had && passage.is_some_and(|it| it.downtime_ms <= *pause && it.total_ms <= left)
     };
     match (PAUSES.into_iter().find(would_do), expected) {
@@ -156,10 +184,34 @@ mod tests {
         Pace { memory, changes, line, disks: Bytes(0) }
     }
 
+    fn migration() -> Migration {
+        let migration = serde_json::json!({
+            "task": uuid::Uuid::nil(), "from": "a", "to": "b", "step": "prepare",
+            "began": Time::default(), "max_downtime_ms": 300, "deadline": 0, "cpu": 0, "memory": 0
+        });
+        serde_json::from_value(migration).unwrap()
+    }
+
+    #[test]
+    fn a_limit_holds_for_memory_and_not_for_disks() {
+        let limited = Migration { bandwidth: Some(Bytes::mib(10)), ..migration() };
+        let passage =
+            of(&limited, &Pace { disks: Bytes::mib(5000), ..pace(1000, 0, 100) }).unwrap();
+        assert_eq!(passage.total_ms, 50_000 + 100_000 + HAND_OVER_MS);
+    }
+
+    #[test]
+    fn a_post_copy_sends_no_page_more_than_twice() {
+        let sent = |changes, mode| post_copy(&pace(1000, changes, 100), mode).bytes;
+        assert_eq!(sent(10, MigrationMode::Auto), Bytes::mib(1100));
+        assert_eq!(sent(100_000, MigrationMode::Auto), Bytes::mib(2000));
+        assert_eq!(sent(100_000, MigrationMode::PostCopy), Bytes::mib(1000));
+    }
+
     #[test]
     fn disks_go_first() {
         let disks = Bytes::mib(5000);
-        let passage = forecast(&Pace { disks, ..pace(1000, 10, 100) }, 300).unwrap();
+        let passage = of(&migration(), &Pace { disks, ..pace(1000, 10, 100) }).unwrap();
         assert_eq!(passage.total_ms, 50_000 + 11_100 + HAND_OVER_MS);
         assert_eq!((passage.bytes, passage.passes), (Bytes::mib(6110), 3));
     }
@@ -196,16 +248,8 @@ mod tests {
     #[test]
     fn what_cannot_be_is_refused_with_the_figures_and_what_would_do() {
         let against = |pace: Pace, max_downtime_ms, seconds| {
-            let migration = Migration {
-                deadline: Seconds(seconds),
-                max_downtime_ms,
-                ..serde_json::from_value(serde_json::json!({
-                    "task": uuid::Uuid::nil(), "from": "a", "to": "b", "step": "prepare",
-                    "began": Time::default(), "max_downtime_ms": 0, "deadline": 0,
-                    "cpu": 0, "memory": 0
-                }))
-                .unwrap()
-            };
+            let migration =
+                Migration { deadline: Seconds(seconds), max_downtime_ms, ..migration() };
             let forecast = forecast(&pace, max_downtime_ms);
             let error = super::against(&migration, &pace, forecast, Time::default())?;
             Some(format!("{}; {}", error.message, error.hint.unwrap()))

@@ -35,28 +35,18 @@ pub(super) fn check_pool(at: &At, vm: &Object<Vm>, ties: &Ties, pool: Option<&Na
 }
 
 /// Refuses a move that would lose something of a disk.
-pub(super) fn check(at: &At, home: &Home, vm: &Object<Vm>, ties: &Ties, live: bool) -> Result<()> {
+pub(super) fn check(vm: &Object<Vm>, ties: &Ties, live: bool) -> Result<()> {
     for volume in ties.local.iter().map(|local| &local.volume) {
         if volume.status.state != VolumeState::Ready {
             let why = format!("has a disk that is worked on: volume \"{}\"", volume.name());
             return Err(refused(vm, &why).hint("try again in a moment"));
         }
     }
-    if !live || ties.local.is_empty() {
-        return Ok(());
-    }
-    if has_others(vm) {
+    if live && !ties.local.is_empty() && has_others(vm) {
         let why = "has other disks than its guest was given";
         return Err(refused(vm, why).hint("restart the VM, then migrate it"));
     }
-    match snapshot_in(at, home, vm, ties) {
-        None => Ok(()),
-        Some(snapshot) => {
-            let why = format!("has snapshot \"{snapshot}\" in its disks, which would stay behind");
-            let hint = "stop the VM first: then it takes its snapshots along; or delete them";
-            Err(refused(vm, &why).hint(hint))
-        }
-    }
+    Ok(())
 }
 
 /// A disk has come or gone that the running guest does not know of.
@@ -69,20 +59,20 @@ fn has_others(vm: &Object<Vm>) -> bool {
     has.is_some_and(|has| names(&has.disks) != names(&vm.spec.disks))
 }
 
-/// A snapshot that lies in one of the disks, also one of a VM that had the volume before.
-fn snapshot_in(at: &At, home: &Home, vm: &Object<Vm>, ties: &Ties) -> Option<String> {
+/// Whether a snapshot lies in one of the disks, also one of a VM that had the volume before.
+fn have_snapshots(at: &At, home: &Home, vm: &Object<Vm>, ties: &Ties) -> bool {
     let snapshots = object::list::<Snapshot>(at, Some(home.uid));
-    let covers = |snapshot: &&Object<Snapshot>| {
+    let covers = |snapshot: &Object<Snapshot>| {
         let mut volumes = snapshot.status.data.iter().flat_map(|data| &data.volumes);
         let is_ours =
             |name: &Name| ties.local.iter().any(|local| local.volume.name() == name.as_str());
         snapshot.spec.vm.as_str() == vm.name() || volumes.any(is_ours)
     };
-    snapshots.iter().find(covers).map(|snapshot| snapshot.name().to_owned())
+    snapshots.iter().any(covers)
 }
 
 /// The disks that come along, which stay as they are until the transaction is applied. Nor does a guest that goes
-/// with them get a snapshot, which would stay behind.
+/// with them get its first snapshot, which would stay behind.
 pub(super) fn take(
     at: &At,
     txn: &mut Txn,
@@ -94,7 +84,9 @@ pub(super) fn take(
     if !ties.local.is_empty() {
         copying::none_of_disks(at, txn, home, vm)?;
     }
-    if live && !ties.local.is_empty() {
+    let mirrored = live && !ties.local.is_empty();
+    let snapshots = mirrored && have_snapshots(at, home, vm, ties);
+    if mirrored && !snapshots {
         let (name, value) = row(index::VM, &vm.meta.uid);
         txn.preconditions.push(Precondition::NoIndex(name, value));
     }
@@ -112,6 +104,7 @@ pub(super) fn take(
             uid: volume.meta.uid,
             pool: volume.spec.pool.clone(),
             image: image.map(|image| image.meta.uid),
+            snapshots: snapshots && volume.spec.format == DiskFormat::Qcow2,
         });
     }
     Ok(disks)

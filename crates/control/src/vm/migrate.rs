@@ -7,10 +7,11 @@ use novacron_model::request::MigrateRequest;
 use novacron_model::snapshot::SnapshotState;
 use novacron_model::task::{Action, Migrated};
 use novacron_model::vm::migration::{
-    DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, Migration, MigrationStep,
+    DEADLINE, DISKS_PER_SECOND, MAX_DOWNTIME_MS, Migration, MigrationMethod, MigrationMode,
+    MigrationStep,
 };
 use novacron_model::vm::{CellShare, Cpu, Firmware, NumaPolicy, Placement, Run, VmState};
-use novacron_model::{Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Vm, key};
+use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Vm, key};
 use novacron_store::{Snapshot as At, Txn, object};
 
 use super::{PLACEMENT, along, hardware, node, put_spec};
@@ -23,8 +24,12 @@ use crate::{capacity, migration, task};
 /// Shorter pauses are nothing that a network would keep.
 const DOWNTIME_MS: std::ops::RangeInclusive<u64> = 1..=60_000;
 const DEADLINE_MAX: Seconds = Seconds(24 * 3600);
+/// In a second. With less, hardly a page would go in each of the hypervisor's rounds.
+const BANDWIDTH_MIN: Bytes = Bytes(64 << 10);
 /// The power that both nodes need for a guest that runs.
 const POWER: &str = "migration";
+/// The one that its target needs for a post-copy.
+const POST_COPY: &str = "post_copy";
 
 pub fn migrate(
     request: &mut Request<'_>,
@@ -38,8 +43,8 @@ pub fn migrate(
     let live = is_moved_live(request.at, vm)?;
     let mut ties = scheduler::moving(request.at, &home, vm, body.pool.as_ref())?;
     along::check_pool(request.at, vm, &ties, body.pool.as_ref())?;
-    along::check(request.at, &home, vm, &ties, live)?;
-    ties.barred.extend(barred(request.at, vm, from, live)?);
+    along::check(vm, &ties, live)?;
+    ties.barred.extend(barred(request.at, vm, from, live, body.mode)?);
     let needs = hardware::needs(vm, &vm.spec);
     let mut held = vm.clone();
     (held.spec.cpus, held.spec.memory) = (needs.cpus, needs.memory);
@@ -61,6 +66,10 @@ fn check_goal(body: &MigrateRequest) -> Result<()> {
     }
     if body.deadline.is_some_and(|deadline| deadline == Seconds(0) || deadline > DEADLINE_MAX) {
         return Err(Error::invalid("deadline", "a migration takes between 1 s and a day"));
+    }
+    if body.bandwidth.is_some_and(|bandwidth| bandwidth < BANDWIDTH_MIN) {
+        let message = format!("memory needs at least {BANDWIDTH_MIN} in a second");
+        return Err(Error::invalid("bandwidth", message));
     }
     Ok(())
 }
@@ -100,7 +109,13 @@ fn check_rests(at: &At, vm: &Object<Vm>) -> Result<()> {
 }
 
 /// Nodes that the VM does not go to, whatever room they have.
-fn barred(at: &At, vm: &Object<Vm>, from: &Name, live: bool) -> Result<Vec<(Name, String)>> {
+fn barred(
+    at: &At,
+    vm: &Object<Vm>,
+    from: &Name,
+    live: bool,
+    mode: Option<MigrationMode>,
+) -> Result<Vec<(Name, String)>> {
     let source = object::get::<Node>(at, None, from.as_str())?;
     let mut barred = Vec::new();
     for node in object::list::<Node>(at, None) {
@@ -109,6 +124,8 @@ fn barred(at: &At, vm: &Object<Vm>, from: &Name, live: bool) -> Result<Vec<(Name
             Some("it is there already".to_owned())
         } else if node.status.held().is_some() {
             Some("it has shut its guests down".to_owned())
+        } else if live && mode == Some(MigrationMode::PostCopy) && !takes_post_copy(&node) {
+            Some("it may not use userfaultfd, which a post-copy needs".to_owned())
         } else if live {
             source.as_ref().and_then(|source| unlike(vm, source, &node))
         } else {
@@ -117,6 +134,11 @@ fn barred(at: &At, vm: &Object<Vm>, from: &Name, live: bool) -> Result<Vec<(Name
         barred.extend(why.map(|why| (name, why)));
     }
     Ok(barred)
+}
+
+fn takes_post_copy(node: &Object<Node>) -> bool {
+    let mut drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
+    drivers.any(|driver| driver.powers.iter().any(|power| power == POST_COPY))
 }
 
 /// Why a guest of `source` cannot go on here.
@@ -201,6 +223,11 @@ struct Terms<'a> {
 }
 
 impl Terms<'_> {
+    fn mode(&self, to: &Object<Node>) -> MigrationMode {
+        let has_choice = self.live && takes_post_copy(to);
+        if has_choice { self.body.mode.unwrap_or_default() } else { MigrationMode::PreCopy }
+    }
+
     /// Disks take longer the more they hold.
     fn deadline(&self) -> Seconds {
         let longer = along::held(self.ties).0 / DISKS_PER_SECOND.0;
@@ -239,12 +266,16 @@ fn send(
     let task = task::begin(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
     let begun = Migration {
         task,
+        method: method(at, &from, to)?,
         from,
         to: Name::new(to.name())?,
         step: MigrationStep::Prepare,
         began: request.now,
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
         deadline: terms.deadline(),
+        mode: terms.mode(to),
+        bandwidth: body.bandwidth.filter(|_| *live),
+        split: false,
         cpu: share.cpu,
         memory: share.memory,
         cells: share.cells.clone(),
@@ -261,6 +292,14 @@ fn send(
     let text = format!("migration of {} to node \"{}\" was asked for", called(&about), to.name());
     request.note(&mut txn, "vm.migrate", &about, text)?;
     Ok(Admitted::task(txn, task))
+}
+
+/// As far as it follows from the two nodes; the rest does from what they measure.
+fn method(at: &At, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
+    let from = object::get::<Node>(at, None, from.as_str())?;
+    let cpus = from.iter().chain([to]).filter_map(|node| Some(node.status.report.as_ref()?.cpus));
+    let channels = migration::channels(cpus.min().unwrap_or(0));
+    Ok(MigrationMethod { channels, ..MigrationMethod::default() })
 }
 
 /// A VM without a guest is there as soon as that is written.
@@ -281,8 +320,8 @@ fn carry(
     // It may be about to start again.
     unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
     migration::leave(&mut txn, at, &family, &from, Vec::new())?;
-    let migrated =
-        Migrated { from, to: Name::new(berth.node.name())?, forecast: None, measured: None };
+    let to = Name::new(berth.node.name())?;
+    let migrated = Migrated { from, to, forecast: None, measured: None, method: None };
     migration::note_arrival(&mut txn, vm, &migrated, now)?;
     let task = task::begin(request, &mut txn, Action::Migrate, &new, epoch)?;
     task::note_migration(&mut txn, at, home, task, &migrated)?;

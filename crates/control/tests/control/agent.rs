@@ -38,7 +38,12 @@ fn migrate(world: &mut World, vm: &Object<Vm>, migration: &Migration) -> bool {
         MigrationStep::Prepare => {
             vec![("departure", SideState::Ready), ("arrival", SideState::Ready)]
         }
-        MigrationStep::Copy => vec![("departure", SideState::Done), ("arrival", SideState::Done)],
+        MigrationStep::Snapshots => {
+            vec![("departure", SideState::Seeded), ("arrival", SideState::Seeded)]
+        }
+        MigrationStep::Copy | MigrationStep::PostCopy => {
+            vec![("departure", SideState::Done), ("arrival", SideState::Done)]
+        }
         MigrationStep::Undo => vec![("arrival", SideState::Back)],
         MigrationStep::Release => vec![("departure", SideState::Back)],
         MigrationStep::Resume => return false,

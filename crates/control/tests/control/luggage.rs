@@ -120,15 +120,12 @@ fn a_pool_that_is_missing_or_full_is_named() {
 }
 
 #[test]
-fn snapshots_come_along_with_a_stopped_vm_only() {
+fn snapshots_go_ahead_of_a_guest_that_runs() {
     let mut world = world();
     world.create::<Snapshot>("db.before", json!({"vm": "db"})).unwrap();
     world.run();
-    let said = says(migrate(&mut world, &into("n2", None)));
-    let why = "has snapshot \"db.before\" in its disks, which would stay behind";
-    assert!(said.starts_with(&format!("conflict VM \"db\" {why}; stop the VM first")), "{said}");
-    stop(&mut world);
     let task = migrate(&mut world, &into("n2", None)).unwrap();
+    assert!(world.get::<Vm>("db").status.migration.unwrap().has_snapshots());
     world.run();
     assert_eq!(world.outcome(task), "succeeded");
     assert_eq!(places(&world), "db: n2, its disk: default on n2");

@@ -4,7 +4,7 @@ use expect_test::expect;
 use novacron_control::{Admitted, Request, capacity, task, vm};
 use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::vm::migration::{ARRIVAL, DEPARTURE, Pace, SWITCH};
-use novacron_model::vm::{MigrationSide, MigrationStep, SideState};
+use novacron_model::vm::{MigrationMode, MigrationSide, MigrationStep, SideState};
 use novacron_model::{Bytes, Error, Name, Object, Result, Seconds, Task, Vm, key};
 use novacron_store::{Key, Txn};
 use serde_json::json;
@@ -288,4 +288,73 @@ fn a_stopped_vm_is_there_at_once() {
     let started = world.verb("web", vm::start).unwrap();
     world.run();
     assert_eq!((world.outcome(started), node(&world)), ("succeeded".into(), "n3".into()));
+}
+
+#[test]
+fn the_least_risky_method_that_meets_the_goal_is_chosen() {
+    let chosen = |mode, pace| {
+        let mut world = running();
+        let body = MigrateRequest { deadline: Some(Seconds(200)), mode, ..to("n2") };
+        migrate(&mut world, &body).unwrap();
+        measured(&mut world, pace);
+        let migration = world.get::<Vm>("web").status.migration.unwrap();
+        let method = migration.method;
+        migration.failure.is_none().then_some((
+            method.post_copy,
+            method.channels,
+            method.compressed,
+        ))
+    };
+    let (calm, busy) = ([4000, 10, 50], [4000, 100, 50]);
+    assert_eq!(chosen(None, [4000, 10, 1000]), Some((false, 1, false)));
+    assert_eq!(chosen(None, calm), Some((false, 1, true)), "the line is slow");
+    assert_eq!(chosen(None, busy), Some((true, 0, false)));
+    assert_eq!(chosen(Some(MigrationMode::PreCopy), busy), None);
+    assert_eq!(chosen(Some(MigrationMode::PostCopy), calm), Some((true, 0, false)));
+}
+
+/// At step `post_copy`.
+fn split() -> (World, Option<Uuid>) {
+    let mut world = running();
+    let body = MigrateRequest { mode: Some(MigrationMode::PostCopy), ..to("n2") };
+    let task = migrate(&mut world, &body).unwrap();
+    both(&mut world, SideState::Ready);
+    tell(&mut world, DEPARTURE, SideState::Behind, None);
+    assert_eq!(step(&world), Some(MigrationStep::PostCopy));
+    (world, task)
+}
+
+#[test]
+fn a_post_copy_knows_neither_cancel_nor_deadline_and_lasts_until_all_is_there() {
+    let (mut world, task) = split();
+    let running = world.task(task);
+    let said = says(world.ask(|request| task::cancel(request, &running)));
+    assert!(said.contains("cannot be cancelled any more"), "{said}");
+    world.pass(3600);
+    world.run();
+    assert_eq!((node(&world), step(&world)), ("n2".into(), Some(MigrationStep::Resume)));
+    tell(&mut world, ARRIVAL, SideState::Whole, None);
+    assert_eq!(world.outcome(task), "succeeded");
+    sound(&world);
+}
+
+#[test]
+fn a_guest_that_loses_a_half_starts_anew_in_a_further_epoch() {
+    for switched in [false, true] {
+        let (mut world, task) = split();
+        let epoch = |world: &World| world.get::<Vm>("web").status.placement.unwrap().epoch;
+        let gone = Some(Error::conflict("the guest has ended"));
+        if switched {
+            both(&mut world, SideState::Done);
+        }
+        let before = (node(&world), epoch(&world));
+        tell(&mut world, ARRIVAL, SideState::Ready, gone.clone());
+        if !switched {
+            tell(&mut world, ARRIVAL, SideState::Back, None);
+            tell(&mut world, DEPARTURE, SideState::Back, gone);
+        }
+        assert_eq!((node(&world), epoch(&world) - 1), before);
+        assert!(world.outcome(task).ends_with("starts anew from its disks"));
+        sound(&world);
+    }
 }

@@ -71,7 +71,7 @@ impl World {
             version: "1".into(),
             accelerator: "sim".into(),
             reason: String::new(),
-            powers: vec!["snapshots".into(), "migration".into()],
+            powers: vec!["snapshots".into(), "migration".into(), "post_copy".into()],
             lacks: vec![],
             cpu: None,
         };

@@ -6,6 +6,7 @@ mod affinity;
 mod bridges;
 mod devices;
 mod migration;
+mod post_copy;
 
 use std::future::Future;
 use std::path::Path;
@@ -34,6 +35,10 @@ pub use devices::{
 pub use migration::{
     a_disk_comes_along_with_its_guest, a_guest_goes_on_where_its_memory_went,
     a_guest_has_the_cpu_that_was_named_or_is_not_started, a_guest_that_comes_back_can_go_again,
+};
+pub use post_copy::{
+    a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_stream,
+    a_source_never_goes_on_after_a_post_copy,
 };
 
 /// Slow machines are waited for; a breach is told after this time.
@@ -103,6 +108,8 @@ macro_rules! hypervisor_contract {
             a_guest_goes_on_where_its_memory_went
             a_guest_that_comes_back_can_go_again
             a_disk_comes_along_with_its_guest
+            a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_stream
+            a_source_never_goes_on_after_a_post_copy
         }
     };
     (@each $fixture:expr; $($property:ident)*) => {
@@ -128,6 +135,7 @@ pub async fn capabilities_agree_with_the_powers(fixture: &dyn Fixture) {
         ("freeze", driver.freeze().is_some()),
         ("figures", driver.figures().is_some()),
         ("migration", driver.migration().is_some()),
+        ("post_copy", driver.post_copy().is_some()),
         ("bridges", driver.bridges().is_some()),
         ("affinity", driver.affinity().is_some()),
     ];

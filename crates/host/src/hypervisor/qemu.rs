@@ -12,7 +12,7 @@
 //! * `process`, `guest`, `qmp`, `status`, `failure`: what is known of a live one and of its end.
 //! * `keep`, `tpm`: what a VM keeps over its starts, and who keeps it.
 //! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `freeze`, `power`, `figures`,
-//!   `migration` (`mirror`), `bridges`, `affinity`: the optional powers.
+//!   `migration` (`mirror`), `post_copy` (`rescue`), `bridges`, `affinity`: the optional powers.
 //!
 //! A guest's identity is boot id, pid and start time, confirmed by `query-uuid` when its control
 //! channel opens. Nothing here is remembered that could not be found again: a new driver on the
@@ -35,10 +35,12 @@ mod line;
 mod log;
 mod migration;
 mod mirror;
+mod post_copy;
 mod power;
 pub(crate) mod process;
 mod qga;
 mod qmp;
+mod rescue;
 mod run_dir;
 mod screen;
 mod snapshots;
@@ -62,8 +64,8 @@ use uuid::Uuid;
 
 use super::{
     Affinity, Agent, BRIDGES_NEED, Bridges, Capabilities, Control, Figures, Freeze, Growth,
-    GuestEvent, Handle, Hotplug, Hypervisor, Machine, Migration, Observed, Phase, Screen, Serial,
-    Snapshots, Stop, not_running, still_runs,
+    GuestEvent, Handle, Hotplug, Hypervisor, Machine, Migration, Observed, PostCopy, Screen,
+    Serial, Snapshots, Stop, not_running, still_runs,
 };
 use crate::hardware::{self, Accelerator};
 use crate::network::{self, Links};
@@ -72,7 +74,7 @@ use guest::Guest;
 use keep::Keep;
 use log::Log;
 use process::Process;
-use run_dir::{RunDir, io_failed};
+use run_dir::{Mark, RunDir, io_failed};
 
 pub const DRIVER: &str = "qemu";
 const POWERS: [&str; 11] = [
@@ -90,6 +92,7 @@ const POWERS: [&str; 11] = [
 ];
 /// Where this process has the rights.
 const BRIDGES: &str = "bridges";
+const POST_COPY: &str = "post_copy";
 /// More need an interrupt remapper, which machines here do not have.
 const CPUS_MAX: u32 = 255;
 const SERIAL_HISTORY: u64 = 1 << 20;
@@ -196,13 +199,14 @@ impl QemuHypervisor {
         });
         tokio::spawn(stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))));
         let bridges = shared.links.is_some().then_some(BRIDGES);
+        let post_copy = post_copy::is_allowed().then_some(POST_COPY);
         let capabilities = Capabilities {
             driver: DRIVER,
             version,
             accelerator: accelerator.as_str().to_owned(),
             reason,
             max_cpus: CPUS_MAX,
-            powers: POWERS.into_iter().chain(bridges).collect(),
+            powers: POWERS.into_iter().chain(bridges).chain(post_copy).collect(),
             lacks: keep::missing().chain((!tpm::is_installed()).then_some("tpm")).collect(),
             cpu: cpu.as_ref().ok().cloned(),
         };
@@ -277,8 +281,7 @@ impl Hypervisor for QemuHypervisor {
             }
         }
         let reason = self.shared.end_of(handle.uid, handle.boot_id == hardware::boot_id());
-        let phase = Phase::Absent;
-        Ok(Observed { phase, started: None, reason, agent: None, transfer: None })
+        Ok(Observed::absent(reason))
     }
 
     async fn find(&self, uid: Uuid) -> Result<Option<Handle>> {
@@ -381,6 +384,10 @@ impl Hypervisor for QemuHypervisor {
 
     fn migration(&self) -> Option<&dyn Migration> {
         Some(self)
+    }
+
+    fn post_copy(&self) -> Option<&dyn PostCopy> {
+        self.capabilities.powers.contains(&POST_COPY).then_some(self)
     }
 
     fn bridges(&self) -> Option<&dyn Bridges> {
@@ -542,7 +549,10 @@ impl Guest {
                 self.gone.cancelled().await;
             }
         };
-        let _ = tokio::time::timeout(QUIT_PATIENCE, quit).await;
+        // Half a guest has nothing to write to its disks, and may wait for the other half for ever.
+        if !self.run.is_marked(Mark::Serving) && !self.run.is_marked(Mark::Partial) {
+            let _ = tokio::time::timeout(QUIT_PATIENCE, quit).await;
+        }
         if self.gone.is_cancelled() {
             return Ok(());
         }

@@ -29,7 +29,7 @@ use uuid::Uuid;
 use super::{
     Affinity, Agent, Bridges, Capabilities, Control, Drive, Duplex, Figures, Freeze, Growth,
     GuestEvent, Handle, Hotplug, Hypervisor, Machine, Migration, NicPort, Observed, Phase, Plug,
-    Screen, Seats, Serial, Snapshots, Stop,
+    PostCopy, Screen, Seats, Serial, Snapshots, Stop,
 };
 pub use disks::SimDisk;
 pub use world::SimWorld;
@@ -37,7 +37,7 @@ pub use world::SimWorld;
 /// What a snapshot of one drive holds.
 const SNAPSHOT_SIZE: Bytes = Bytes(1 << 20);
 pub const DRIVER: &str = "sim";
-const POWERS: [&str; 12] = [
+const POWERS: [&str; 13] = [
     "control",
     "serial",
     "screen",
@@ -48,6 +48,7 @@ const POWERS: [&str; 12] = [
     "freeze",
     "figures",
     "migration",
+    "post_copy",
     "bridges",
     "affinity",
 ];
@@ -171,6 +172,10 @@ impl Hypervisor for SimHypervisor {
     }
 
     fn migration(&self) -> Option<&dyn Migration> {
+        Some(self)
+    }
+
+    fn post_copy(&self) -> Option<&dyn PostCopy> {
         Some(self)
     }
 

@@ -34,7 +34,7 @@ use self::files::{give_name, make_read_only, remove_any, remove_large, sync_dir,
 use self::marker::Share;
 use super::qemu_img::{Format, Layers};
 use super::{
-    Base, Claim, ExportWanted, Exported, Original, Percent, Pool, QemuImg, Shipped, Usage,
+    Adopt, Base, Claim, ExportWanted, Exported, Original, Percent, Pool, QemuImg, Shipped, Usage,
     VolumeWanted, fault, qcow2,
 };
 use crate::image::ship;
@@ -304,8 +304,13 @@ impl Pool for DirPool {
         Ok(ship::send_file(self.volume(uid, format).await?, Making::FILE))
     }
 
-    async fn adopt_volume(&self, wanted: &VolumeWanted, file: Shipped) -> Result<PathBuf> {
-        self.adopt(wanted, file).await
+    async fn adopt_volume(
+        &self,
+        wanted: &VolumeWanted,
+        file: Shipped,
+        keep: Adopt,
+    ) -> Result<PathBuf> {
+        self.adopt(wanted, file, keep).await
     }
 
     async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {

@@ -1,13 +1,15 @@
 //! The qcow2 format, as QEMU's `docs/interop/qcow2.txt` defines it: reading a header without
 //! trusting it ([`Header`]), writing new, empty disks ([`create`]), which is twenty times as fast as
-//! starting `qemu-img`, and what a snapshot holds ([`held`]).
+//! starting `qemu-img`, what a snapshot holds ([`held`]), and leaving nothing but snapshots ([`blank`]).
 //!
 //! Data clusters are never touched here; that is QEMU's and qemu-img's work.
 
+mod blank;
 mod create;
 mod header;
 mod held;
 
+pub use blank::blank;
 pub use create::{SIZE_MAX, create};
 pub use header::{Extension, Header, MAGIC};
 pub use held::held;

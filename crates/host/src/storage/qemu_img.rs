@@ -216,6 +216,16 @@ impl QemuImg {
         self.run(&args, limits, &mut |_| ()).await?.succeeded("rebase")
     }
 
+    /// Makes the reference counts of a qcow2 disk that nobody uses agree with its tables; not yet durable.
+    pub async fn recount(&self, path: &Path, image: Option<&Base>) -> Result<()> {
+        let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
+        let limits = Limits { output: room_for(Bytes(now)), time: time_for(now) };
+        let image = image.map(|image| (image.path.as_path(), image.format));
+        let layers = layers::options((path, DiskFormat::Qcow2), image);
+        let args = ["check", "-q", "-r", "all", "--image-opts", &layers].map(OsStr::new);
+        self.run(&args, limits, &mut |_| ()).await?.succeeded("check")
+    }
+
     async fn run(
         &self,
         args: &[&OsStr],

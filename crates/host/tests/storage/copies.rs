@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use novacron_host::storage::{Base, DirPool, Original, Pool, QemuImg, VolumeWanted};
+use novacron_host::storage::{Adopt, Base, DirPool, Original, Pool, QemuImg, VolumeWanted};
 use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat::{Qcow2, Raw};
 use uuid::Uuid;
@@ -175,4 +175,24 @@ async fn inner_shared_blocks() {
     let original = Original { uid: of.uid, snapshot: None };
     let to = pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap();
     assert!(info(&to, "qcow2").get("snapshots").is_none());
+}
+
+#[tokio::test]
+async fn of_a_file_that_was_written_while_it_was_read_the_snapshots_are_sound() {
+    let (here, there) = (place().await, place().await);
+    let wanted = written(&here, None).await;
+    let from = here.pool.volume(wanted.uid, Qcow2).await.unwrap();
+    qemu_img(&["snapshot", "-c", "before", from.to_str().unwrap()]);
+    let (before, length) = (content(&here, &from), fs::metadata(&from).unwrap().len());
+    // Its tables lead to clusters that the copy has missed.
+    write(&from, &["write -P 9 0 6M"]);
+    fs::File::options().write(true).open(&from).unwrap().set_len(length + (1 << 20)).unwrap();
+
+    let file = here.pool.ship_volume(wanted.uid, Qcow2).await.unwrap();
+    let to = there.pool.adopt_volume(&wanted, file, Adopt::Snapshots).await.unwrap();
+    assert!(content(&there, &to).iter().all(|byte| *byte == 0));
+    write(&to, &["write -P 5 0 8M"]);
+    qemu_img(&["check", "-q", "-f", "qcow2", to.to_str().unwrap()]);
+    qemu_img(&["snapshot", "-a", "before", to.to_str().unwrap()]);
+    assert!(content(&there, &to) == before);
 }

@@ -1,11 +1,10 @@
 //! A VM on its way from one node to another.
 //!
 //! ```text
-//!  prepare ─▶ copy ─▶ the VM is placed on the target ─▶ resume ─▶ over
-//!     │         │
-//!     └────┬────┘
-//!          ▼
-//!        undo ─▶ release ─▶ over
+//!  prepare ─▶ [snapshots] ─▶ copy ─▶ [post_copy] ─▶ the VM is placed on the target ─▶ resume ─▶ over
+//!     └────────────┴──────────┼───────────┘
+//!                             ▼
+//!                           undo ─▶ release ─▶ over
 //! ```
 //!
 //! The source and the target each tell in a section of their own how far they are. Until the VM is
@@ -53,6 +52,18 @@ pub struct Migration {
     pub max_downtime_ms: u64,
     /// Undone if the guest has not arrived by then, counted from `began`.
     pub deadline: Seconds,
+    /// What was wished for, as far as both nodes can do it.
+    #[serde(default)]
+    pub mode: MigrationMode,
+    /// Memory takes no more of the line within a second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+    /// Chosen with the forecast.
+    #[serde(default)]
+    pub method: MigrationMethod,
+    /// It has come to step `post_copy`: the guest may need both nodes, and is lost with either.
+    #[serde(default)]
+    pub split: bool,
     /// What the counters of `to` hold for it until it is placed there.
     pub cpu: MilliCpu,
     pub memory: Bytes,
@@ -83,6 +94,11 @@ pub struct Migration {
 }
 
 impl Migration {
+    /// Whether it takes step `snapshots`.
+    pub fn has_snapshots(&self) -> bool {
+        self.disks.iter().any(|disk| disk.snapshots)
+    }
+
     /// The volume of this name, if it comes along.
     pub fn disk(&self, volume: &str) -> Option<&MovingDisk> {
         self.disks.iter().find(|disk| disk.volume.as_str() == volume)
@@ -109,6 +125,30 @@ impl Migration {
     }
 }
 
+/// Whether a guest may go on before all of its memory has arrived.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum MigrationMode {
+    /// Only where the goal cannot be met otherwise, and after its memory was sent once.
+    #[default]
+    Auto,
+    /// Never: whatever fails, the guest goes on.
+    PreCopy,
+    /// At once.
+    PostCopy,
+}
+
+/// How a guest's memory travels.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct MigrationMethod {
+    /// The guest goes on at the target, which fetches what it lacks.
+    pub post_copy: bool,
+    /// Connections that carry pages side by side (multifd); with none, pages go with the rest of the guest.
+    pub channels: u32,
+    /// Channels are compressed with zstd.
+    pub compressed: bool,
+}
+
 /// A volume that goes with its VM from a pool of one node into a pool of another.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MovingDisk {
@@ -119,6 +159,9 @@ pub struct MovingDisk {
     /// Uid of the image that it lies over, which `to` has to have first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Uuid>,
+    /// It holds snapshots, which its guest does not see: its file goes ahead of that.
+    #[serde(default)]
+    pub snapshots: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -126,14 +169,25 @@ pub struct MovingDisk {
 pub enum MigrationStep {
     /// The target starts a process that waits for the guest; the source finishes what it was doing.
     Prepare,
+    /// Files with snapshots go to the target, which starts its process only then.
+    Snapshots,
     /// The guest's disks and its memory go to the target while the guest runs.
     Copy,
+    /// The guest halts on the source for good, with memory that has yet to go. It cannot be cancelled.
+    PostCopy,
     /// The VM is the target's, which lets the guest go on. There is no way back.
     Resume,
     /// The target's process is ended.
     Undo,
-    /// That is gone, and the guest goes on where it was.
+    /// That is gone, and the guest goes on where it was; one that has halted for good starts anew there.
     Release,
+}
+
+impl MigrationStep {
+    /// The VM is the source's still, and is to become the target's.
+    pub fn is_going(self) -> bool {
+        matches!(self, Self::Prepare | Self::Snapshots | Self::Copy | Self::PostCopy)
+    }
 }
 
 /// How far one side has come. Writer: the agent of that side's node.
@@ -172,8 +226,14 @@ pub struct Pace {
 pub enum SideState {
     /// The source can send the guest; the target waits for it.
     Ready,
-    /// The source has sent all and cannot go on by itself; the target has all and holds still.
+    /// The source has sent the snapshots; the target waits for the guest on top of them.
+    Seeded,
+    /// The source has sent what is to go ahead of a post-copy.
+    Behind,
+    /// The source cannot go on by itself; the target can go on, and holds still.
     Done,
+    /// After a post-copy: the target has all of the memory.
+    Whole,
     /// As if nothing had been: the guest is the source's alone.
     Back,
 }
@@ -189,6 +249,14 @@ pub struct Passage {
     pub bytes: Bytes,
     /// How often memory is gone through; what the guest changes meanwhile is sent again.
     pub passes: u64,
+}
+
+impl Passage {
+    /// With the time and the bytes of what has gone ahead.
+    pub fn after(self, ahead: Self) -> Self {
+        let bytes = Bytes(self.bytes.0.saturating_add(ahead.bytes.0));
+        Self { total_ms: self.total_ms.saturating_add(ahead.total_ms), bytes, ..self }
+    }
 }
 
 /// A node that the VM has left, and that has yet to clean up after it. Writer: the migration

@@ -69,6 +69,11 @@ impl Neighbours for Around {
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         Ok(Box::new(self.tunnel(node.as_str(), Service::Agent).await?))
     }
+
+    async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
+        let stream = self.links.pipe(&self.peer(node.as_str())?, Service::Agent).await;
+        Ok(Box::new(stream.map_err(|error| Error::unavailable(error.to_string()))?))
+    }
 }
 
 /// Nodes by name: those of this process, and the members of the cluster.

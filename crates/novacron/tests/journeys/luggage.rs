@@ -88,26 +88,50 @@ fn a_guest_takes_its_disk_along_and_finds_on_it_what_it_wrote() {
     lies_on(&nodes, 0, "after the second move");
     assert_eq!(files(a, "fast"), 1);
 
-    // Snapshots lie in the disk: they come along when it is copied whole.
+    // Snapshots lie in the disk: they go ahead of a guest, and with the file of a stopped VM.
+    let taken = *ticks(a).last().unwrap();
     a.run(&["snapshot", "create", "web", "here"]);
-    let said = a.refused(4, &["migrate", "web", "--to", "b"]);
-    assert!(said.contains("has snapshot \"web.here\" in its disks"), "{said}");
+    a.run(&["migrate", "web", "--to", "b"]);
+    lies_on(&nodes, 1, "with a snapshot");
+    let slowly = ["--mode", "post-copy", "--bandwidth", "256KiB"];
+    let said = a.run(&[&["migrate", "web", "--to", "a"], &slowly[..]].concat());
+    assert!(said.contains("by post-copy"), "{said}");
+    counts_on(a, "by post-copy");
+    lies_on(&nodes, 0, "by post-copy");
     let last = halt(a);
     has_written(dir.path(), a, last, "before it is copied");
     a.run(&["migrate", "web", "--to", "b"]);
     lies_on(&nodes, 1, "stopped");
     has_written(dir.path(), b, last, "after it was copied");
     b.run(&["snapshot", "restore", "web", "here", "--yes"]);
+    has_written(dir.path(), b, taken, "in the snapshot");
     b.run(&["start", "web"]);
     eventually("a start from the snapshot", || ticks(b).len() > 2);
-    // One that runs would stay, for its snapshot.
-    b.run(&["node", "drain", "b", "--stop", "--force"]);
+    b.run(&["node", "drain", "b"]);
     assert_ne!(node_of(b), "b");
+}
+
+#[test]
+fn a_dirty_bitmap_comes_along_with_its_disk() {
+    let (_dir, [a, b, _c]) = writing();
+    let disk = |node: &Daemon| {
+        let dir = node.data().join("pools/default/volumes");
+        dir.join(&listed(&dir)[0]).display().to_string()
+    };
+    halt(&a);
+    host("qemu-img", &["bitmap", "--add", "-f", "qcow2", &disk(&a), "since"]);
+    a.run(&["start", "web"]);
+    a.run(&["snapshot", "create", "web", "here"]);
+    a.run(&["migrate", "web", "--to", "b"]);
+    halt(&b);
+    let told = host("qemu-img", &["info", "-f", "qcow2", &disk(&b)]);
+    assert!(told.contains("name: since") && !told.contains("in-use"), "{told}");
+    host("qemu-img", &["check", "-f", "qcow2", &disk(&b)]);
 }
 
 /// Who is killed, and how long after the wish: each falls into another step.
 const MOMENTS: [(usize, u64); 8] =
-    [(0, 1200), (1, 1500), (0, 1700), (1, 300), (0, 1400), (1, 1800), (0, 100), (1, 1300)];
+    [(0, 150), (1, 250), (0, 350), (1, 100), (0, 250), (1, 350), (0, 50), (1, 175)];
 
 #[test]
 fn a_disk_lies_in_one_place_whichever_daemon_dies_on_its_way() {

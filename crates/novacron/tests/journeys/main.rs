@@ -30,6 +30,7 @@ mod images;
 mod install;
 mod killed_in_steps;
 mod luggage;
+mod migration_steps;
 mod migrations;
 mod no_room;
 mod node_logs;

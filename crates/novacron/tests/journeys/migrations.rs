@@ -1,9 +1,6 @@
-//! A guest goes from node to node and counts on, whoever dies meanwhile.
+//! A guest goes from node to node and counts on.
 
 use std::path::Path;
-use std::process::Stdio;
-use std::thread::sleep;
-use std::time::Duration;
 
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -18,9 +15,14 @@ const TICKER: &[u8] = include_bytes!("ticker/ticker.bin");
 /// Three nodes that share a pool, and a VM in it that counts on the first of them.
 fn counting() -> (TempDir, [Daemon; 3]) {
     let (dir, nodes) = three();
-    let shared = dir.path().join("shared");
+    count(&nodes[0], dir.path(), "32MiB");
+    (dir, nodes)
+}
+
+/// Gives three nodes a pool in `dir`, and has VM `web` count on node `a`.
+pub fn count(node: &Daemon, dir: &Path, memory: &str) {
+    let shared = dir.join("shared");
     std::fs::create_dir(&shared).unwrap();
-    let node = &nodes[0];
     share(node, &shared);
     let disk = ["--size", "1MiB", "--format", "raw", "--pool", "shared"];
     node.run(&[&["volume", "create", "disk"], &disk[..]].concat());
@@ -28,13 +30,12 @@ fn counting() -> (TempDir, [Daemon; 3]) {
     let mut content = TICKER.to_vec();
     content.resize(1 << 20, 0);
     std::fs::write(shared.join("volumes").join(format!("{uid}.raw")), content).unwrap();
-    node.run(&["vm", "create", "web", "--volume", "disk", "--memory", "32MiB", "--cpus", "1"]);
+    node.run(&["vm", "create", "web", "--volume", "disk", "--memory", memory, "--cpus", "1"]);
     if node_of(node) != "a" {
         node.run(&["migrate", "web", "--to", "a"]);
     }
     node.run(&["start", "web"]);
     eventually("the first numbers", || ticks(node).len() > 2);
-    (dir, nodes)
 }
 
 fn share(node: &Daemon, path: &Path) {
@@ -155,52 +156,6 @@ fn a_guest_goes_only_where_its_cpu_is_to_be_had() {
     again();
     let said = a.refused(4, &["migrate", "web", "--to", "c"]);
     assert!(said.contains("its CPUs are not the ones that the guest sees"), "{said}");
-}
-
-/// Who is killed, and how long after the wish: each falls into another step.
-const MOMENTS: [(usize, u64); 12] = [
-    (0, 0),
-    (1, 150),
-    (0, 300),
-    (1, 0),
-    (0, 150),
-    (1, 300),
-    (0, 75),
-    (1, 225),
-    (0, 450),
-    (1, 75),
-    (0, 225),
-    (1, 450),
-];
-
-#[test]
-fn a_guest_outlives_the_daemons_between_which_it_goes() {
-    let all = std::env::var_os("NOVACRON_NIGHTLY").is_some();
-    // Another three each day.
-    let day = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs()
-        / 86400;
-    let first = usize::try_from(day % 4).unwrap() * 3;
-    let moments = if all { &MOMENTS[..] } else { &MOMENTS[first..first + 3] };
-    let (_dir, mut nodes) = counting();
-    for (who, after) in moments {
-        let from = node_of(&nodes[2]);
-        let (source, to) = if from == "a" { (0, "b") } else { (1, "a") };
-        let dies = (source + who) % 2;
-        let what = format!("{} killed {after} ms after", ["the source", "the target"][*who]);
-        println!("{what}");
-        let reached = ticks(&nodes[2]).last().copied().unwrap_or_default();
-        let mut wish = nodes[2].command();
-        let wish = wish.args(["migrate", "web", "--to", to]).stderr(Stdio::null()).spawn();
-        sleep(Duration::from_millis(*after));
-        nodes[dies].kill();
-        nodes[dies].up();
-        wish.unwrap().wait().unwrap();
-        nodes[2].until(&["vm", "show", "web"], "settled", |vm| {
-            vm["status"]["migration"].is_null() && state_of(vm) == "running"
-        });
-        eventually("one process", || processes(&nodes[2].vm("web")) == 1);
-        counts_beyond(&nodes[2], reached, &what);
-    }
 }
 
 #[test]

@@ -13,6 +13,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
+use hyper::client::conn::http1;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::upgrade::Upgraded;
 use hyper::{Request, Response};
@@ -27,7 +28,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::line::{self, Failure, Line};
-use super::{Body, Service, full};
+use super::{Body, BoxError, PIPE, Service, full};
 use crate::peers::{CallError, Peer, Peers};
 
 /// How long a connection may take to come about.
@@ -42,8 +43,10 @@ const LOOK_FIRST: Duration = Duration::from_millis(5);
 const LOOK_LAST: Duration = Duration::from_secs(1);
 /// How much may be on its way to or from one member before it is read.
 const WINDOW_BYTES: u32 = 8 << 20;
-/// Large pieces cost less: guests' memory comes this way.
+/// Large pieces cost less: disks come this way.
 pub(super) const FRAME_BYTES: u32 = 1 << 20;
+/// Encrypted before any of it is written to a pipe.
+const PIPE_BYTES: usize = 512 << 10;
 /// Of a refusal no more is read.
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
 
@@ -51,6 +54,7 @@ const REFUSAL_BYTES_MAX: usize = 4 << 10;
 pub struct Links {
     tls: TlsConnector,
     calls: TlsConnector,
+    pipes: TlsConnector,
     open: Mutex<BTreeMap<u64, To<SendRequest<Body>>>>,
     lines: Mutex<BTreeMap<u64, To<Line>>>,
     /// Held by whoever makes the line to a member.
@@ -67,11 +71,15 @@ struct To<T> {
 impl Links {
     /// Connects as the member whose TLS this is.
     pub fn new(tls: ClientConfig) -> Self {
-        let mut calls = tls.clone();
-        calls.alpn_protocols = vec![line::PROTOCOL.to_vec()];
-        let [tls, calls] = [tls, calls].map(|tls| TlsConnector::from(Arc::new(tls)));
+        let speaking = |protocol: &[u8]| {
+            let mut tls = tls.clone();
+            tls.alpn_protocols = vec![protocol.to_vec()];
+            tls
+        };
+        let all = [speaking(line::PROTOCOL), speaking(PIPE), tls];
+        let [calls, pipes, tls] = all.map(|tls| TlsConnector::from(Arc::new(tls)));
         let (open, lines, connecting) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Self { tls, calls, open, lines, connecting }
+        Self { tls, calls, pipes, open, lines, connecting }
     }
 
     fn connecting(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
@@ -99,20 +107,26 @@ impl Links {
     /// A stream of bytes to another member. It has a connection of its own: a reader who takes his
     /// time must not hold up what Raft says.
     pub async fn tunnel(&self, to: &Peer, service: Service) -> Result<Tunnel, CallError> {
-        let name = member_name(to.number);
-        let there = format!("{name}:{}", service as u16);
-        let request = Request::connect(there).body(full(Bytes::new()));
-        let request = request.map_err(|error| not_sent(to, &error))?;
-        let connected = connect(&self.tls, &to.address, name).await;
-        let mut sender = connected.map_err(|error| not_sent(to, &error))?;
-        let answer = sender.send_request(request).await;
-        let answer = answer.map_err(|error| not_sent(to, &error))?;
-        if !answer.status().is_success() {
-            return Err(not_sent(to, &format!("it answers {}", answer.status())));
-        }
-        let upgraded = hyper::upgrade::on(answer).await;
-        let stream = upgraded.map_err(|error| not_sent(to, &error))?;
-        Ok(Tunnel { stream: TokioIo::new(stream), _connection: sender })
+        let opened = async {
+            let mut sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
+            let stream = upgraded(sender.send_request(opening(to, service)?).await?).await?;
+            Ok(Tunnel { stream, _connection: sender })
+        };
+        opened.await.map_err(|error: BoxError| not_sent(to, &error))
+    }
+
+    /// A tunnel with nothing between its bytes and TLS, which saves copies of each. Nobody asks for signs of life on
+    /// it: whoever uses it finds out otherwise that the other side is gone.
+    pub async fn pipe(&self, to: &Peer, service: Service) -> Result<TokioIo<Upgraded>, CallError> {
+        let opened = async {
+            let mut stream = reach(&self.pipes, &to.address, member_name(to.number)).await?;
+            stream.get_mut().1.set_buffer_limit(Some(PIPE_BYTES));
+            let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+            // It ends with the answer.
+            tokio::spawn(connection.with_upgrades());
+            upgraded(sender.send_request(opening(to, service)?).await?).await
+        };
+        opened.await.map_err(|error| not_sent(to, &error))
     }
 
     /// What another member has under a path, as it sends it: an error at the end says that there is more.
@@ -252,6 +266,18 @@ impl AsyncWrite for Tunnel {
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.stream).poll_shutdown(cx)
     }
+}
+
+fn opening(to: &Peer, service: Service) -> Result<Request<Body>, BoxError> {
+    let there = format!("{}:{}", member_name(to.number), service as u16);
+    Ok(Request::connect(there).body(full(Bytes::new()))?)
+}
+
+async fn upgraded(answer: Response<Incoming>) -> Result<TokioIo<Upgraded>, BoxError> {
+    if !answer.status().is_success() {
+        return Err(format!("it answers {}", answer.status()).into());
+    }
+    Ok(TokioIo::new(hyper::upgrade::on(answer).await?))
 }
 
 fn find<T: Clone>(known: &Mutex<BTreeMap<u64, To<T>>>, to: &Peer) -> Option<T> {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use hyper::body::Incoming;
-use hyper::server::conn::http2;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -20,7 +20,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
 use super::links::FRAME_BYTES;
-use super::{Body, full, line};
+use super::{Body, PIPE, full, line};
 use crate::RaftStore;
 
 /// How long a caller may take to show who it is.
@@ -71,7 +71,7 @@ pub async fn serve(
     handler: Arc<dyn Handler>,
     end: CancellationToken,
 ) {
-    tls.alpn_protocols.push(line::PROTOCOL.to_vec());
+    tls.alpn_protocols.extend([line::PROTOCOL.to_vec(), PIPE.to_vec()]);
     let tls = TlsAcceptor::from(Arc::new(tls));
     let room = Room::new();
     loop {
@@ -152,6 +152,11 @@ async fn converse(
         let answer = handler.clone().handle(caller, request);
         async move { Ok::<_, std::convert::Infallible>(answer.await) }
     });
+    if stream.get_ref().1.alpn_protocol() == Some(PIPE) && caller != Caller::Stranger {
+        let served = http1::Builder::new().serve_connection(TokioIo::new(stream), service);
+        let opened = tokio::time::timeout(HANDSHAKE, served.with_upgrades()).await.map_err(late)?;
+        return opened.map_err(io::Error::other);
+    }
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.timer(TokioTimer::new()).keep_alive_interval(KEEP_ALIVE);
     if caller != Caller::Stranger {

@@ -13,9 +13,10 @@ use novacron_control::node::register;
 use novacron_control::{maintenance, task, vm};
 use novacron_model::node::NodeSpec;
 use novacron_model::request::{DrainRequest, MigrateRequest, StopRequest};
+use novacron_model::snapshot::SnapshotSpec;
 use novacron_model::task::TaskState;
-use novacron_model::vm::{MigrationStep, Run, VmSpec, VmState};
-use novacron_model::{DataKey, Name, Node, Object, Pool, Task, Vm, Volume};
+use novacron_model::vm::{MigrationMode, MigrationStep, Run, VmSpec, VmState};
+use novacron_model::{DataKey, Name, Node, Object, Pool, Snapshot, Task, Vm, Volume};
 use novacron_sim::{Hand, Options, SimNode, run_planners};
 use novacron_store::{Store, object};
 use tokio::task::JoinHandle;
@@ -113,7 +114,15 @@ impl Worlds {
     }
 
     async fn migrate(&self, to: &str) -> Uuid {
-        let body = MigrateRequest { to: Name::new(to).ok(), ..MigrateRequest::default() };
+        self.migrate_by(to, MigrationMode::Auto).await
+    }
+
+    async fn migrate_by(&self, to: &str, mode: MigrationMode) -> Uuid {
+        let body = MigrateRequest {
+            to: Name::new(to).ok(),
+            mode: Some(mode),
+            ..MigrateRequest::default()
+        };
         let verb = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
             vm::migrate(request, vm, &body)
         };
@@ -228,6 +237,12 @@ impl Worlds {
         self.hand.get::<Task>(&task.to_string()).unwrap().unwrap().status.state
     }
 
+    /// The task says that its guest was started anew.
+    fn is_torn(&self, task: Uuid) -> bool {
+        let outcome = self.hand.get::<Task>(&task.to_string()).unwrap().unwrap().status.outcome;
+        outcome.and_then(|it| it.error).is_some_and(|error| error.message.contains("starts anew"))
+    }
+
     /// Nothing is under way, and nobody has anything to clean up.
     fn rests(&self) -> bool {
         let vm = self.vm();
@@ -253,7 +268,7 @@ impl Worlds {
         self.until(what, |worlds| worlds.places() == [worlds.node()]).await;
         assert_eq!(self.violations, Vec::<String>::new(), "{what}");
         let arrived = self.task(task) == TaskState::Succeeded;
-        assert_eq!(arrived, self.node() == "n2", "{what}");
+        assert!(arrived == (self.node() == "n2") || self.is_torn(task), "{what}");
         self.check_disks(what);
     }
 }
@@ -294,6 +309,72 @@ async fn a_guest_goes_on_in_one_place_whichever_daemon_dies_when() {
         }
     }
     assert!(ends[0] > 10 && ends[1] > 10, "some are undone, some arrive: {ends:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_post_copy_goes_on_or_says_what_it_has_cost_whichever_daemon_dies_when() {
+    let (mut recovered, mut torn) = (0, 0);
+    for dies in [Dies::Source, Dies::Target, Dies::Both, Dies::Planners] {
+        for millis in moments() {
+            let mut worlds = Worlds::with(usize::from(millis % 2 == 0)).await;
+            let task = worlds.migrate_by("n2", MigrationMode::PostCopy).await;
+            worlds.pass(millis).await;
+            let fetches = worlds.vm().status.is_handed_over();
+            worlds.die(dies).await;
+            let what = format!("{dies:?} after {millis} ms");
+            worlds.settle(task, &what).await;
+            let (is_torn, vm) = (worlds.is_torn(task), worlds.vm());
+            // Each start is in an epoch of its own, or follows an exit.
+            assert!(vm.status.runtime.unwrap().exit.is_none(), "{what}");
+            assert!(is_torn || worlds.remembers().await, "{what}");
+            recovered += usize::from(fetches && !is_torn);
+            torn += usize::from(is_torn);
+        }
+    }
+    assert!(recovered > 40 && torn * 5 < recovered, "{recovered} went on, {torn} did not");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_guest_that_loses_either_half_of_a_post_copy_starts_anew() {
+    for (machine, says_so) in [(0, true), (1, true), (0, false)] {
+        let mut worlds = Worlds::with(1).await;
+        let task = worlds.migrate_by("n2", MigrationMode::PostCopy).await;
+        worlds.until("the switch", |worlds| worlds.node() == "n2").await;
+        if says_so {
+            worlds.machines[machine].world.crash(worlds.vm().meta.uid);
+        } else {
+            worlds.kill(machine).await;
+            sleep(Duration::from_secs(29)).await;
+            assert_eq!(worlds.task(task), TaskState::Running, "it may come back");
+            worlds.until("the end of all patience", |worlds| worlds.is_torn(task)).await;
+            worlds.start(machine);
+        }
+        worlds.settle(task, &format!("without n{}", machine + 1)).await;
+        assert!(worlds.is_torn(task) && worlds.node() == "n2");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn snapshots_are_where_their_guest_is_whichever_daemon_dies_when() {
+    let mut ends = [0, 0];
+    for dies in [Dies::Source, Dies::Target, Dies::Both] {
+        for millis in moments().step_by(2).map(|millis| millis * 2) {
+            let mut worlds = Worlds::with(1).await;
+            let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
+            worlds.hand.create::<Snapshot>("web.before", spec).await.unwrap();
+            let task = worlds.migrate("n2").await;
+            worlds.pass(millis).await;
+            worlds.die(dies).await;
+            let what = format!("{dies:?} after {millis} ms");
+            worlds.settle(task, &what).await;
+            let at = usize::from(worlds.node() == "n2");
+            let world = &worlds.machines[at].world;
+            let disk = world.disk(&world.open_files(worlds.vm().meta.uid)[0]);
+            assert!(disk.snapshots.len() == 1 && worlds.remembers().await, "{what}");
+            ends[at] += 1;
+        }
+    }
+    assert!(ends[0] > 5 && ends[1] > 5, "some are undone, some arrive: {ends:?}");
 }
 
 /// What is wanted of a node is stored, and whoever looks next goes on.
@@ -491,7 +572,7 @@ async fn a_waiting_process_takes_a_guest_from_its_source_alone() {
     let at = worlds.hand.store.snapshot();
     let family =
         at.indexed("node", "n1", "").into_iter().find(|key| key.as_str().starts_with("vm/"));
-    let order = serde_json::json!({"vm": family, "task": task}).to_string();
+    let order = serde_json::json!({"vm": family, "task": task, "cargo": "guest"}).to_string();
     line.write_u32(u32::try_from(order.len()).unwrap()).await.unwrap();
     line.write_all(order.as_bytes()).await.unwrap();
     let mut answer = vec![0; usize::try_from(line.read_u32().await.unwrap()).unwrap()];

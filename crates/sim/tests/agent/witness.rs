@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use novacron_host::hypervisor::sim::{SimHypervisor, SimWorld};
 use novacron_host::hypervisor::{
     Agent, Bridges, CdromDrive, Control, Drive, Figures, Forward, Freeze, Growth, GuestEvent,
-    Hotplug, Migration, Screen, Serial, Snapshots,
+    Hotplug, Migration, PostCopy, Screen, Serial, Snapshots,
 };
 use novacron_host::{Capabilities, Handle, Hypervisor, Machine, Observed, Stop};
 use novacron_model::Result;
@@ -218,6 +218,10 @@ impl Hypervisor for Witness {
 
     fn migration(&self) -> Option<&dyn Migration> {
         self.driver.migration()
+    }
+
+    fn post_copy(&self) -> Option<&dyn PostCopy> {
+        self.driver.post_copy()
     }
 
     fn bridges(&self) -> Option<&dyn Bridges> {

@@ -1,4 +1,4 @@
-//! A VM without a guest goes to another node with its disks. Pure.
+//! A VM without a guest goes to another node with the files of its disks; so do snapshots, ahead of a guest. Pure.
 
 use novacron_model::Error;
 use novacron_model::vm::{MigrationStep, SideState};
@@ -7,34 +7,34 @@ use super::super::view::{Decision, Disks, Effect, Step, View};
 use super::{LOOK, Teller, unchanged};
 
 pub(super) fn source(view: &View<'_>, teller: &Teller<'_>) -> Decision {
-    let (moving, task) = (&view.memory.moving, teller.migration.task);
-    let going = matches!(teller.migration.step, MigrationStep::Prepare | MigrationStep::Copy);
-    if going && view.guest.is_some() {
-        return teller.fails(Error::conflict("its guest was started"));
-    }
-    let ended = moving.ended.as_ref().filter(|ended| ended.task == task);
-    match (teller.migration.step, ended.map(|ended| &ended.how)) {
-        (MigrationStep::Release, _) if moving.carrying => {
+    match teller.migration.step {
+        step if step.is_going() && view.guest.is_some() => {
+            teller.fails(Error::conflict("its guest was started"))
+        }
+        MigrationStep::Release if view.memory.moving.carrying => {
             unchanged(view, Step::Do(Effect::TakeBack))
         }
-        (MigrationStep::Release, _) => teller.is(SideState::Back),
-        (MigrationStep::Prepare, _) if teller.told.is_none() => {
+        MigrationStep::Release => teller.is(SideState::Back),
+        MigrationStep::Prepare if teller.told.is_none() => {
             unchanged(view, Step::Do(Effect::Measure))
         }
-        // What was told once holds: nothing is sent again after the target has all.
-        (MigrationStep::Copy, _)
-            if teller.told.is_some_and(|told| told.state == SideState::Done) =>
-        {
-            unchanged(view, Step::Wait(None))
-        }
-        (MigrationStep::Copy, _) if moving.carrying => unchanged(view, Step::Wait(Some(LOOK))),
-        (MigrationStep::Copy, Some(Ok(passage))) => {
-            teller.tells(SideState::Done, None, Some(*passage))
-        }
-        (MigrationStep::Copy, Some(Err(error))) => teller.fails(error.clone()),
-        // Also after a daemon has died: from the beginning.
-        (MigrationStep::Copy, None) => unchanged(view, Step::Do(Effect::Send)),
+        MigrationStep::Copy => ship(teller, SideState::Done),
         _ => unchanged(view, Step::Wait(None)),
+    }
+}
+
+/// Sends the files, and then says that it is in this state.
+pub(super) fn ship(teller: &Teller<'_>, shipped: SideState) -> Decision {
+    let (view, moving) = (teller.view, &teller.view.memory.moving);
+    let ended = moving.ended.as_ref().filter(|ended| ended.task == teller.migration.task);
+    match ended.map(|ended| &ended.how) {
+        // What was told once holds: nothing is sent again after the target has all.
+        _ if teller.has_told(shipped) => unchanged(view, Step::Wait(None)),
+        _ if moving.carrying => unchanged(view, Step::Wait(Some(LOOK))),
+        Some(Ok(passage)) => teller.tells(shipped, None, Some(*passage)),
+        Some(Err(error)) => teller.fails(error.clone()),
+        // Also after a daemon has died: from the beginning.
+        None => unchanged(view, Step::Do(Effect::Ship)),
     }
 }
 
@@ -46,7 +46,7 @@ pub(super) fn target(view: &View<'_>, teller: &Teller<'_>) -> Decision {
             unchanged(view, Step::Wait(Some(LOOK)))
         }
         MigrationStep::Undo | MigrationStep::Release => teller.is(SideState::Back),
-        MigrationStep::Prepare | MigrationStep::Copy => match view.disks() {
+        _ => match view.disks() {
             Disks::Ready => teller.is(SideState::Ready),
             Disks::Waiting(_) => unchanged(view, Step::Wait(None)),
             Disks::Failed(reason) => teller.fails(Error::unavailable(reason.clone())),

@@ -2,7 +2,9 @@
 
 use novacron_host::hypervisor::{Transfer, TransferState};
 use novacron_model::vm::migration::DEADLINE;
-use novacron_model::vm::{Left, Migration, MigrationStep, Passage, SideState};
+use novacron_model::vm::{
+    Left, Migration, MigrationMethod, MigrationMode, MigrationStep, Passage, SideState,
+};
 
 use super::super::moving;
 use super::super::view::Side;
@@ -22,6 +24,10 @@ fn on_its_way(step: MigrationStep) -> Scene {
         began: NOW,
         max_downtime_ms: 300,
         deadline: DEADLINE,
+        mode: MigrationMode::Auto,
+        bandwidth: None,
+        method: MigrationMethod::default(),
+        split: false,
         cpu: novacron_model::MilliCpu(1000),
         memory: Bytes::mib(64),
         cells: Vec::new(),
@@ -195,7 +201,7 @@ fn disks_of_a_stopped_vm_are_copied_until_the_target_has_them() {
     let there = still(MigrationStep::Prepare, "n2");
     assert_eq!(told(&there), Some((Side::Target, SideState::Ready, false)));
     let mut scene = still(MigrationStep::Copy, "n1");
-    assert_eq!(scene.step(), Step::Do(Effect::Send));
+    assert_eq!(scene.step(), Step::Do(Effect::Ship));
     scene.memory.moving.carrying = true;
     assert!(matches!(scene.step(), Step::Wait(Some(_))));
     scene.memory.moving.carrying = false;
@@ -216,4 +222,33 @@ fn what_is_being_written_ends_before_a_target_is_back() {
     assert!(matches!(scene.step(), Step::Wait(Some(_))));
     scene.memory.moving.carrying = false;
     assert_eq!(told(&scene), Some((Side::Target, SideState::Back, false)));
+}
+
+#[test]
+fn a_guest_halts_for_good_after_one_pass_and_only_once_that_is_stored() {
+    let mut scene = on_its_way(MigrationStep::Copy);
+    scene.vm.status.migration.as_mut().unwrap().method.post_copy = true;
+    scene.memory.moving.carrying = true;
+    for (passes, tells) in [(1, None), (2, Some((Side::Source, SideState::Behind, false)))] {
+        let mut guest = sent(TransferState::Active, Phase::Running);
+        guest.observed.transfer.as_mut().unwrap().passage.passes = passes;
+        scene.guest = Some(guest);
+        assert_eq!(told(&scene), tells);
+    }
+    scene.vm.status.migration.as_mut().unwrap().step = MigrationStep::PostCopy;
+    assert!(matches!(scene.step(), Step::Wait(_)), "no switch lies ready");
+    scene.memory.moving.prepared = true;
+    assert_eq!(scene.step(), Step::Do(Effect::Split));
+}
+
+#[test]
+fn a_process_that_serves_memory_outlives_its_lease_and_never_runs_again() {
+    let mut scene = on_its_way(MigrationStep::PostCopy);
+    scene.guest = Some(sent(TransferState::PostCopy { broken: true }, Phase::Serving));
+    scene.lease.guarded = true;
+    assert_eq!(scene.step(), Step::Do(Effect::Release));
+    scene.lease.guarded = false;
+    assert_eq!(scene.step(), Step::Do(Effect::Serve));
+    scene.vm.status.migration = None;
+    assert_eq!(scene.step(), Step::Do(Effect::Destroy));
 }

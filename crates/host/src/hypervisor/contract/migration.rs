@@ -1,13 +1,17 @@
 //! Power `migration`.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use novacron_model::Code;
-use novacron_model::vm::Cpu;
-use tokio::io::{AsyncWriteExt, copy_bidirectional};
+use futures::{FutureExt, StreamExt};
+use novacron_model::vm::{Cpu, MigrationMethod};
+use novacron_model::{Bytes, Code};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional, split};
 use uuid::Uuid;
 
-use super::super::{Handle, Hypervisor, Machine, Migration, Mirror, Phase, Sending, TransferState};
+use super::super::{
+    Handle, Hypervisor, Machine, Migration, Mirror, Phase, Sending, Streams, TransferState,
+};
 use super::{
     Fixture, control, end, eventually, history_with, observe, open, phase, read_until, serial,
     start,
@@ -34,7 +38,7 @@ pub async fn a_guest_goes_on_where_its_memory_went(fixture: &dyn Fixture) {
     let machine = Machine { cpu, ..fixture.machine() };
     let handle = start(&*source, &machine).await;
     let history = history_with(&*source, machine.uid, "guest is up", 1).await;
-    let changes = power(&*source).changes(&handle).await.expect("it can be watched");
+    let changes = power(&*source).changes(&handle, Bytes(0)).await.expect("it can be watched");
     assert!(changes <= machine.memory, "{changes}");
     let waiting = waits(&*target, &machine).await;
     let id = Uuid::now_v7();
@@ -85,7 +89,8 @@ pub async fn a_guest_that_comes_back_can_go_again(fixture: &dyn Fixture) {
     // A stream that breaks leaves the guest as it was, and ends who has a part of it.
     let waiting = waits(&*target, &machine).await;
     let out = power(&*source).send(&handle, &sending(Uuid::now_v7())).await.expect("send");
-    let mut into = power(&*target).receive(&waiting).await.expect("receive");
+    power(&*target).receive(&waiting, MigrationMethod::default()).await.expect("receive");
+    let mut into = power(&*target).inlet(&waiting).await.expect("it listens");
     into.write_all(b"QEVM").await.expect("the way in is open");
     drop((out, into));
     eventually("the end of the process that waited", || async {
@@ -151,7 +156,7 @@ pub async fn a_disk_comes_along_with_its_guest(fixture: &dyn Fixture) {
 }
 
 /// The same machine in its next epoch, waiting for its guest.
-async fn waits(target: &dyn Hypervisor, machine: &Machine) -> Handle {
+pub(super) async fn waits(target: &dyn Hypervisor, machine: &Machine) -> Handle {
     let machine = Machine { epoch: machine.epoch + 1, incoming: true, ..machine.clone() };
     let handle = start(target, &machine).await;
     assert_eq!(observe(target, &handle).await.phase, Phase::Arriving);
@@ -166,17 +171,45 @@ async fn carry(
     to: &Handle,
     id: Uuid,
 ) {
-    let mut into = power(target).receive(to).await.expect("receive");
-    let mut out = power(source).send(from, &sending(id)).await.expect("send");
-    // How it ended, both sides are asked for.
-    let _ = copy_bidirectional(&mut out, &mut into).await;
+    let method = MigrationMethod { post_copy: false, channels: 3, compressed: true };
+    power(target).receive(to, method).await.expect("receive");
+    let streams = power(source).send(from, &Sending { method, ..sending(id) }).await.expect("send");
+    relay(streams, (target, to), &AtomicBool::new(true), phase(source, from, Phase::Sent)).await;
 }
 
-fn sending(id: Uuid) -> Sending {
+/// Leads streams into the target while `work` is done, and breaks them then. What that says is lost without `answers`.
+pub(super) async fn relay(
+    streams: Streams,
+    (target, to): (&dyn Hypervisor, &Handle),
+    answers: &AtomicBool,
+    work: impl Future,
+) {
+    let pairs =
+        streams.then(|out| async { (out, power(target).inlet(to).await.expect("it listens")) });
+    let carried = pairs.for_each_concurrent(None, |(out, into)| async {
+        let ((mut from_out, mut to_out), (mut from_into, mut to_into)) = (split(out), split(into));
+        let back = async {
+            while let Ok(byte) = from_into.read_u8().await {
+                if answers.load(Ordering::Relaxed) && to_out.write_u8(byte).await.is_err() {
+                    return;
+                }
+            }
+        };
+        // How they ended, both sides are asked for.
+        let _ = tokio::join!(copy(&mut from_out, &mut to_into), back);
+    });
+    tokio::select! {
+        _ = work => {}
+        () = carried.then(|()| std::future::pending()) => {}
+    }
+}
+
+pub(super) fn sending(id: Uuid) -> Sending {
     let [pause, longest_pause] = [20, 300].map(Duration::from_millis);
-    Sending { id, pause, longest_pause, slow_down: true }
+    let method = MigrationMethod::default();
+    Sending { id, pause, longest_pause, slow_down: true, method, bandwidth: None }
 }
 
-fn power(driver: &dyn Hypervisor) -> &dyn Migration {
+pub(super) fn power(driver: &dyn Hypervisor) -> &dyn Migration {
     driver.migration().expect("power migration")
 }

@@ -86,6 +86,9 @@ pub(super) fn arguments(machine: &Machine, place: &Place<'_>) -> Result<Vec<OsSt
     }
     if machine.incoming {
         line.option("-incoming", "defer");
+        for (option, value) in super::rescue::OPTIONS {
+            line.option(option, value);
+        }
     }
     Ok(line.words)
 }

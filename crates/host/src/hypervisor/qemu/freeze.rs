@@ -24,6 +24,7 @@ use super::super::{Freeze, Frozen, Handle};
 use super::QemuHypervisor;
 use super::guest::Guest;
 use super::qga::{Qga, QgaError};
+use super::run_dir::Mark;
 
 /// How long whoever held a guest still waits for its thaw; that is tried on without end.
 const THAW_PATIENCE: Duration = Duration::from_secs(5);
@@ -100,7 +101,7 @@ async fn keep(
         });
     }
     match thawed {
-        Ok(_) => guest.run.unmark_frozen(),
+        Ok(_) => guest.run.remove_mark(Mark::Frozen),
         Err(_) => guest.thaw().await,
     }
 }
@@ -121,7 +122,7 @@ impl Guest {
     /// The agent answers, and the mark is there that outlives this process.
     async fn prepare(&self, slot: &mut Slot<'_>) -> Result<()> {
         self.synced(slot).await.map_err(|_| no_agent())?;
-        self.run.mark_frozen()
+        self.run.mark(Mark::Frozen)
     }
 
     async fn ask_to_freeze(&self, slot: &mut Slot<'_>, until: Instant) -> Result<()> {
@@ -172,7 +173,7 @@ impl Guest {
             }
             let mut slot = self.qga.lock().await;
             match self.thaw_once(&mut slot).await {
-                Ok(_) => return self.run.unmark_frozen(),
+                Ok(_) => return self.run.remove_mark(Mark::Frozen),
                 Err(error) => {
                     tracing::warn!(uid = %self.handle.uid, %error, "a guest does not thaw yet");
                 }
@@ -183,7 +184,7 @@ impl Guest {
 
     /// Thaws what a daemon froze that has died since.
     pub fn thaw_if_marked(self: &Arc<Self>, stop: CancellationToken) {
-        if self.run.is_marked_frozen() {
+        if self.run.is_marked(Mark::Frozen) {
             tracing::warn!(uid = %self.handle.uid, "a guest was left frozen; thawing it");
             let guest = Arc::clone(self);
             tokio::spawn(stop.run_until_cancelled_owned(async move { guest.thaw().await }));

@@ -21,7 +21,7 @@ use super::log::Log;
 use super::process::Process;
 use super::qga::Qga;
 use super::qmp::{Event, Qmp, QmpError};
-use super::run_dir::{QMP, RunDir};
+use super::run_dir::{Mark, QMP, RunDir};
 use super::{migration, status};
 
 /// How long a call waits for the control channel. QEMU serves it before the guest's first
@@ -213,7 +213,22 @@ impl Guest {
         Ok(answer["status"].as_str().unwrap_or("unknown").to_owned())
     }
 
+    /// The phase that a run state means for this guest, and a sentence where there is something to say.
+    pub fn phase_of(&self, run_state: &str) -> (Phase, Option<&'static str>) {
+        let serves = run_state != "running" && self.run.is_marked(Mark::Serving);
+        if serves { (Phase::Serving, None) } else { status::phase(run_state) }
+    }
+
     pub async fn observe(self: &Arc<Self>) -> Result<Observed> {
+        if self.run.is_marked(Mark::Partial) {
+            self.observe_partial().await
+        } else {
+            self.ask().await
+        }
+    }
+
+    /// What QEMU says of a guest that is all here.
+    pub async fn ask(self: &Arc<Self>) -> Result<Observed> {
         let run_state = self.run_state();
         let (run_state, transfer) = match self.run.sending() {
             // Asked in this order: a transfer that was over before the guest was seen running had
@@ -227,13 +242,13 @@ impl Guest {
             }
             None => (run_state.await?, None),
         };
-        let (phase, reason) = status::phase(&run_state);
+        let (phase, reason) = self.phase_of(&run_state);
         let mut reason = reason.map(str::to_owned);
         if phase == Phase::PausedOnIoError {
             reason = Some(status::io_error(&self.call("query-block", Value::Null).await?));
         }
         let started = self.run.started();
-        Ok(Observed { phase, started, reason, agent: self.agent_news(), transfer })
+        Ok(Observed { phase, started, reason, agent: self.agent_news(), transfer, partial: false })
     }
 
     fn agent_news(self: &Arc<Self>) -> Option<GuestAgent> {

@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep};
 
 use super::super::{CdromDrive, Drive, Forward, Handle, Hotplug, no_such_device};
 use super::guest::Guest;
+use super::run_dir::Mark;
 use super::{QemuHypervisor, command, snapshots};
 
 /// How long a guest may take to let go of a disk, or of the medium in a drive.
@@ -66,7 +67,7 @@ impl Guest {
             return Err(Error::unsupported(message));
         }
         if self.device_over(&drive.path).await?.is_none() {
-            self.run.mark_rebuilt()?;
+            self.run.mark(Mark::Rebuilt)?;
             let node = self.open(drive).await?;
             if let Err(error) = self.plug_in(&node, drive).await {
                 // The first error is the one to tell; what is left is found by its path.
@@ -105,7 +106,7 @@ impl Guest {
     async fn detach(&self, path: &Path) -> Result<()> {
         let asked = Instant::now();
         if let Some(device) = self.device_over(path).await? {
-            self.run.mark_rebuilt()?;
+            self.run.mark(Mark::Rebuilt)?;
             self.ask_to_let_go(&device).await?;
             while self.device_over(path).await?.is_some() {
                 if asked.elapsed() > LET_GO {

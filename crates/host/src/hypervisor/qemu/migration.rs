@@ -1,5 +1,4 @@
-//! Power `migration`: QEMU speaks through one end of a socket pair; nothing listens, and no path or
-//! address has to be reached.
+//! Power `migration`: QEMU speaks through a socket in its own directory, which nobody but the daemon reaches.
 //!
 //! With a return path the source counts as done only when the target has loaded all. Disks are the
 //! source's until the target is told to go on (`late-block-activate`).
@@ -10,16 +9,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::units::Bytes;
-use novacron_model::vm::Passage;
+use novacron_model::vm::{MigrationMethod, Passage};
 use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
+use tokio::net::UnixListener;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::super::{Duplex, Handle, Migration, Mirror, Sending, Transfer, TransferState};
-use super::QemuHypervisor;
+use super::super::migration::halted_for_good;
+use super::super::{Duplex, Handle, Migration, Mirror, Sending, Streams, Transfer, TransferState};
 use super::guest::Guest;
 use super::mirror::Job;
+use super::run_dir::{MEMORY, Mark, io_failed};
+use super::{QemuHypervisor, rescue};
 
 /// QEMU's own limit is meant for shared lines; here the line itself is the limit.
 const BANDWIDTH: u64 = 100 << 30;
@@ -28,11 +30,10 @@ pub(super) const CANCEL_PATIENCE: Duration = Duration::from_secs(30);
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(10);
 /// After so many passes a guest may stand still for as long as it is allowed to.
 const SHORT_PASSES: u64 = 5;
-/// QEMU looks at so many pages of each GiB (the most that it takes), twice within this time.
+/// QEMU looks at so many pages of each GiB (the most that it takes), twice.
 const SAMPLES: u64 = 4096;
-const GLANCE: Duration = Duration::from_millis(200);
-/// Who changes more than this in a second is watched for longer: it may be the same pages again and again.
-const CALM: Bytes = Bytes::mib(32);
+/// Milliseconds in between. Who changes much is watched for longer: it may be the same pages again and again.
+const GLANCES: [u64; 2] = [50, 200];
 const WATCH: Duration = Duration::from_secs(1);
 const SAMPLE_PATIENCE: Duration = Duration::from_secs(10);
 /// Samples of a smaller guest say little: it may change all that it has.
@@ -40,15 +41,20 @@ const SAMPLED_FROM: u64 = 128 << 20;
 
 #[async_trait]
 impl Migration for QemuHypervisor {
-    async fn changes(&self, handle: &Handle) -> Result<Bytes> {
+    async fn changes(&self, handle: &Handle, little: Bytes) -> Result<Bytes> {
         let guest = self.guest(handle)?;
         let size = guest.call("query-memory-size-summary", Value::Null).await?;
         let size = size["base-memory"].as_u64().unwrap_or(0);
         if size < SAMPLED_FROM {
             return Ok(Bytes(size));
         }
-        let glance = guest.changes_within(GLANCE).await?;
-        if glance <= CALM { Ok(glance) } else { guest.changes_within(WATCH).await }
+        for glance in GLANCES.map(Duration::from_millis) {
+            let changes = guest.changes_within(glance).await?;
+            if changes <= little {
+                return Ok(changes);
+            }
+        }
+        guest.changes_within(WATCH).await
     }
 
     async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
@@ -59,38 +65,63 @@ impl Migration for QemuHypervisor {
         self.guest(handle)?.lend(path).await
     }
 
-    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Box<dyn Duplex>> {
+    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Streams> {
         let guest = self.guest(handle)?;
         guest.check_as_started()?;
         guest.run.mark_sending(sending.id, true)?;
         let mirrors = guest.mirrors().await?;
         guest.keep_alike(&mirrors).await;
-        let halts = ("pause-before-switchover", !mirrors.is_empty());
-        let slow_down = ("auto-converge", sending.slow_down);
-        guest.set(&[("return-path", true), slow_down, ("events", true), halts]).await?;
-        let limits = json!({"downtime-limit": millis(sending.pause), "max-bandwidth": BANDWIDTH});
-        guest.call("migrate-set-parameters", limits).await?;
-        let (ours, name) = guest.give_socket("departure").await?;
-        let to = json!({"uri": format!("fd:{name}")});
-        guest.call_on_socket(&name, "migrate", to).await?;
+        let with_disks = !mirrors.is_empty();
+        let capabilities = [
+            ("return-path", true),
+            ("auto-converge", sending.slow_down),
+            ("pause-before-switchover", with_disks),
+            // Those of disks that both sides reach are handed over in the files.
+            ("dirty-bitmaps", with_disks),
+        ];
+        let bandwidth = sending.bandwidth.map_or(BANDWIDTH, |most| most.0.min(BANDWIDTH));
+        let limits = json!({
+            "downtime-limit": millis(sending.pause),
+            "max-bandwidth": bandwidth,
+            "max-postcopy-bandwidth": bandwidth,
+        });
+        guest.set(sending.method, &capabilities, limits).await?;
+        let streams = guest.migrate(false).await?;
         guest.run.mark_sending(sending.id, false)?;
-        let (stop, with_disks) = (self.shared.stop.clone(), !mirrors.is_empty());
         let accompanied = guest.accompany(sending.longest_pause, with_disks);
-        tokio::spawn(stop.run_until_cancelled_owned(accompanied));
-        Ok(Box::new(ours))
+        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(accompanied));
+        Ok(streams)
     }
 
-    async fn receive(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+    async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
         let guest = self.guest(handle)?;
-        guest.set(&[("late-block-activate", true), ("events", true)]).await?;
-        let (ours, name) = guest.give_socket("arrival").await?;
-        let from = json!({"uri": format!("fd:{name}")});
-        guest.call_on_socket(&name, "migrate-incoming", from).await?;
-        Ok(Box::new(ours))
+        guest.set(method, &[("late-block-activate", true)], json!({})).await?;
+        if method.post_copy {
+            guest.run.mark(Mark::Partial)?;
+            rescue::open(&guest.run)?;
+        }
+        guest.call("migrate-incoming", json!({"uri": guest.run.uri(MEMORY)})).await.map(drop)
+    }
+
+    async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+        let guest = self.guest(handle)?;
+        let stream = guest.run.connect(MEMORY).await;
+        Ok(Box::new(stream.map_err(|error| io_failed("call QEMU in", guest.run.path(), &error))?))
+    }
+
+    async fn split(&self, handle: &Handle) -> Result<()> {
+        self.guest(handle)?.split().await
+    }
+
+    async fn send_again(&self, handle: &Handle) -> Result<Streams> {
+        self.guest(handle)?.send_again().await
     }
 
     async fn take_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         let guest = self.guest(handle)?;
+        if guest.run.is_marked(Mark::Serving) {
+            return Err(halted_for_good(handle));
+        }
         let asked = Instant::now();
         loop {
             let told = guest.call("query-migrate", Value::Null).await?;
@@ -117,6 +148,20 @@ impl Migration for QemuHypervisor {
 }
 
 impl Guest {
+    /// Has QEMU begin to send, or `resume` a post-copy.
+    pub(super) async fn migrate(&self, resume: bool) -> Result<Streams> {
+        let listener = self.run.listen(MEMORY)?;
+        let listener =
+            listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener));
+        let listener = listener.map_err(|error| io_failed("listen in", self.run.path(), &error))?;
+        self.call("migrate", json!({"uri": self.run.uri(MEMORY), "resume": resume})).await?;
+        // A stream that cannot be taken is closed with the listener, which QEMU tells.
+        Ok(Box::pin(futures::stream::unfold(listener, async |listener| {
+            let stream: Box<dyn Duplex> = Box::new(listener.accept().await.ok()?.0);
+            Some((stream, listener))
+        })))
+    }
+
     /// Sees a transfer to its end; memory alone goes on without company, too.
     async fn accompany(self: Arc<Self>, longest_pause: Duration, with_disks: bool) {
         let Err(error) = self.try_accompany(longest_pause).await else { return };
@@ -143,6 +188,7 @@ impl Guest {
                     return self.call("migrate-continue", from).await.map(drop);
                 }
                 None | Some("none" | "completed" | "failed" | "cancelled") => return Ok(()),
+                Some(status) if status.starts_with("postcopy") => return Ok(()),
                 // It changes more than while it was watched.
                 Some(_) if pauses_shortly && passes > SHORT_PASSES => {
                     let limit = json!({"downtime-limit": millis(longest_pause)});
@@ -167,6 +213,7 @@ impl Guest {
             let _ = self.call("calc-dirty-rate", whole).await;
         }
         let asked = Instant::now();
+        sleep(time).await;
         while asked.elapsed() < SAMPLE_PATIENCE {
             let told = self.call("query-dirty-rate", Value::Null).await?;
             if let (Some("measured"), Some(mebibytes)) =
@@ -174,25 +221,40 @@ impl Guest {
             {
                 return Ok(Bytes::mib(mebibytes));
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(LOOK_AGAIN / 4).await;
         }
         Err(Error::new(Code::Timeout, "QEMU does not say what the guest changes"))
     }
 
     /// Both sides must mean the same machine.
     pub(super) fn check_as_started(&self) -> Result<()> {
-        if self.run.is_rebuilt() {
+        if self.run.is_marked(Mark::Rebuilt) {
             let message = "the guest has other disks than it was started with";
             return Err(Error::unsupported(message).hint("restart the VM, then migrate it"));
         }
         Ok(())
     }
 
-    async fn set(&self, capabilities: &[(&str, bool)]) -> Result<()> {
+    /// Says all of the method: a process remembers how its guest came.
+    async fn set(
+        &self,
+        method: MigrationMethod,
+        more: &[(&str, bool)],
+        mut parameters: Value,
+    ) -> Result<()> {
+        let own = [
+            ("events", true),
+            ("multifd", method.channels > 0),
+            ("postcopy-ram", method.post_copy),
+            // Pages that the guest waits for must not queue behind all that is on its way.
+            ("postcopy-preempt", method.post_copy),
+        ];
         let each = |(name, on): &(&str, bool)| json!({"capability": name, "state": on});
-        let capabilities: Vec<Value> = capabilities.iter().map(each).collect();
-        let arguments = json!({"capabilities": capabilities});
-        self.call("migrate-set-capabilities", arguments).await.map(drop)
+        let capabilities: Vec<Value> = own.iter().chain(more).map(each).collect();
+        self.call("migrate-set-capabilities", json!({"capabilities": capabilities})).await?;
+        parameters["multifd-channels"] = method.channels.max(1).into();
+        parameters["multifd-compression"] = if method.compressed { "zstd" } else { "none" }.into();
+        self.call("migrate-set-parameters", parameters).await.map(drop)
     }
 }
 
@@ -218,13 +280,17 @@ pub(super) fn transfer(
 ) -> Transfer {
     let number = |value: &Value| value.as_u64().unwrap_or(0);
     let sum = |bytes: fn(&Job) -> Bytes| Bytes(mirrors.iter().map(|job| bytes(job).0).sum());
+    let lost = mirrors.iter().find_map(|job| job.error.as_ref());
     let state = match told["status"].as_str() {
+        Some(status) if status.starts_with("postcopy") => {
+            TransferState::PostCopy { broken: status == "postcopy-paused" }
+        }
+        _ if let Some(why) = lost => {
+            TransferState::Failed(format!("a disk could not be copied: {why}"))
+        }
         _ if is_active(told, run_state) => TransferState::Active,
         Some("completed") if run_state == "postmigrate" => TransferState::Done,
-        _ if yet => match mirrors.iter().find_map(|job| job.error.clone()) {
-            Some(why) => TransferState::Failed(format!("a disk could not be copied: {why}")),
-            None => TransferState::Disks { alike: mirrors.iter().all(|job| job.ready) },
-        },
+        _ if yet => TransferState::Disks { alike: mirrors.iter().all(|job| job.ready) },
         _ => {
             let why = told["error-desc"].as_str().unwrap_or("the transfer was broken off");
             TransferState::Failed(why.to_owned())
@@ -268,8 +334,10 @@ mod tests {
         assert_eq!(state("cancelled", &jobs), TransferState::Disks { alike: false });
         assert_eq!(state("completed", &jobs[..1]), TransferState::Disks { alike: true });
         assert_eq!(state("active", &jobs[..1]), TransferState::Active);
-        let full = job("concluded", Some("No space left on device"));
-        assert!(matches!(state("none", &[full]), TransferState::Failed(_)));
+        let full = [job("concluded", Some("No space left on device"))];
+        for status in ["none", "active"] {
+            assert!(matches!(state(status, &full), TransferState::Failed(_)));
+        }
     }
 
     #[test]

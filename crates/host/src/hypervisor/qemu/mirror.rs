@@ -88,14 +88,20 @@ impl Guest {
             // One that is ready ends so when both sides are alike, and flushed.
             self.call("block-job-cancel", json!({"device": job.id})).await?;
         }
+        self.await_mirrors(|job| job.over).await?;
+        self.drop_mirrors().await
+    }
+
+    /// Waits for the last writes of a guest that stands still.
+    pub(super) async fn await_mirrors(&self, reached: fn(&Job) -> bool) -> Result<()> {
         let asked = Instant::now();
         loop {
             let jobs = self.mirrors().await?;
             if let Some(why) = jobs.iter().find_map(|job| job.error.clone()) {
                 return Err(Error::unavailable(why));
             }
-            if jobs.iter().all(|job| job.over) {
-                return self.drop_mirrors().await;
+            if jobs.iter().all(reached) {
+                return Ok(());
             }
             if asked.elapsed() > LAST_PATIENCE {
                 return Err(Error::new(Code::Timeout, "the last writes do not arrive"));

@@ -7,8 +7,8 @@ use novacron_model::{Code, Error, Result};
 use serde_json::Value;
 
 use super::super::{Control, Handle, Phase};
+use super::QemuHypervisor;
 use super::guest::Guest;
-use super::{QemuHypervisor, status};
 
 /// QEMU resets a halted machine a moment after it has said yes.
 const RESET_POLL: Duration = Duration::from_millis(10);
@@ -51,7 +51,7 @@ impl Control for QemuHypervisor {
 
 impl Guest {
     async fn phase(&self) -> Result<Phase> {
-        Ok(status::phase(&self.run_state().await?).0)
+        Ok(self.phase_of(&self.run_state().await?).0)
     }
 
     async fn await_reset(&self) -> Result<()> {
@@ -72,7 +72,7 @@ impl Guest {
             Phase::PausedOnIoError => "a volume could not be written",
             Phase::ShutDown => "it has powered itself off",
             Phase::Arriving => "it has not arrived yet",
-            Phase::Sent => "it was sent to another node",
+            Phase::Sent | Phase::Serving => "it was sent to another node",
             _ => "it has crashed",
         };
         Error::conflict(format!("guest {} {what}: {why}", self.handle.uid))

@@ -24,8 +24,38 @@ pub(super) const AGENT: &str = "agent.sock";
 const SOCKETS: [&str; 3] = [QMP, SERIAL, AGENT];
 /// There while disks are lent to another machine.
 pub(super) const DISKS: &str = "disks.sock";
+/// There while memory leaves or enters.
+pub(super) const MEMORY: &str = "memory.sock";
+const SOCKET_PATH_MAX: usize = 107;
 /// Follows the id while a guest's memory has yet to go.
 const NOT_YET: &str = " not yet";
+
+/// What the next daemon has to know of a guest, and QEMU does not tell. It need not survive the host: the guest does
+/// not either.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Mark {
+    /// Its file systems may be frozen.
+    Frozen,
+    /// It has other disks, or in other slots, than it was started with.
+    Rebuilt,
+    /// It has halted for good.
+    Serving,
+    /// It comes by post-copy, and was not seen whole yet.
+    Partial,
+}
+
+impl Mark {
+    const ALL: [Self; 4] = [Self::Frozen, Self::Rebuilt, Self::Serving, Self::Partial];
+
+    fn name(self) -> &'static str {
+        match self {
+            Self::Frozen => "frozen",
+            Self::Rebuilt => "rebuilt",
+            Self::Serving => "serving",
+            Self::Partial => "partial",
+        }
+    }
+}
 
 #[derive(Debug, Clone)]
 pub(super) struct RunDir {
@@ -115,23 +145,25 @@ impl RunDir {
         removed.map_err(|error| self.failed("clear", &error))
     }
 
-    fn frozen_file(&self) -> PathBuf {
-        self.path.join("frozen")
+    /// A socket as QEMU names one that it opens itself. It works in this directory, unless an earlier version has
+    /// started it.
+    pub fn uri(&self, name: &str) -> String {
+        let path = self.path.join(name);
+        let fits = path.as_os_str().len() <= SOCKET_PATH_MAX;
+        format!("unix:{}", if fits { &path } else { Path::new(name) }.display())
     }
 
-    /// Left before the guest is frozen, for the next daemon. It need not survive the host: the
-    /// guest does not either.
-    pub fn mark_frozen(&self) -> Result<()> {
-        fs::write(self.frozen_file(), "").map_err(|error| self.failed("write to", &error))
+    pub fn mark(&self, mark: Mark) -> Result<()> {
+        fs::write(self.path.join(mark.name()), "").map_err(|error| self.failed("write to", &error))
     }
 
-    pub fn is_marked_frozen(&self) -> bool {
-        self.frozen_file().exists()
+    pub fn is_marked(&self, mark: Mark) -> bool {
+        self.has(mark.name())
     }
 
-    pub fn unmark_frozen(&self) {
-        if let Err(error) = remove_if_there(&self.frozen_file()) {
-            // The next daemon thaws what is not frozen, which does no harm.
+    pub fn remove_mark(&self, mark: Mark) {
+        if let Err(error) = remove_if_there(&self.path.join(mark.name())) {
+            // Whoever finds it thaws what is not frozen, or asks once more: that does no harm.
             tracing::warn!(path = %self.path.display(), %error, "a mark was not removed");
         }
     }
@@ -155,25 +187,17 @@ impl RunDir {
         Some((id.unwrap_or(&mark).parse().ok()?, id.is_some()))
     }
 
-    fn rebuilt_file(&self) -> PathBuf {
-        self.path.join("rebuilt")
-    }
-
-    /// The guest has other disks, or in other slots, than it was started with.
-    pub fn mark_rebuilt(&self) -> Result<()> {
-        fs::write(self.rebuilt_file(), "").map_err(|error| self.failed("write to", &error))
-    }
-
-    pub fn is_rebuilt(&self) -> bool {
-        self.rebuilt_file().exists()
-    }
-
     /// Removes all that was noted of a guest.
     pub fn unmark(&self) -> Result<()> {
-        let disks = self.path.join(DISKS);
-        let marks = [self.frozen_file(), self.sending_file(), self.rebuilt_file(), disks];
-        let unmark = || marks.iter().try_for_each(|mark| remove_if_there(mark));
-        unmark().map_err(|error| self.failed("clear", &error))
+        let names = Mark::ALL
+            .map(Mark::name)
+            .into_iter()
+            .chain([DISKS, MEMORY])
+            .chain(super::rescue::FILES);
+        let mut files = names.map(|name| self.path.join(name)).chain([self.sending_file()]);
+        files
+            .try_for_each(|file| remove_if_there(&file))
+            .map_err(|error| self.failed("clear", &error))
     }
 
     /// Removes what speaks of a live process; logs stay.

@@ -17,6 +17,8 @@ use rustix::thread::CpuSet;
 pub(super) struct Launch<'a> {
     pub binary: &'a Path,
     pub arguments: &'a [OsString],
+    /// Its working directory.
+    pub dir: &'a Path,
     /// Where it runs from its first instruction on; anywhere unless said.
     pub cpus: Option<CpuSet>,
     /// Takes standard output and error.
@@ -33,7 +35,7 @@ impl Launch<'_> {
         let mut command = Command::new(self.binary);
         command
             .args(self.arguments)
-            .current_dir("/")
+            .current_dir(self.dir)
             .env_clear()
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
             // By the local time of the daemon some guests' clocks go.

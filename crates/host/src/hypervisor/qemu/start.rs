@@ -13,7 +13,8 @@ use super::keep::Keep;
 use super::run_dir::{AGENT, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::{
-    LOG_MARK, Shared, affinity, command, failure, handle_of, lock, qemu_log, qemu_output, tpm,
+    LOG_MARK, Shared, affinity, command, failure, handle_of, lock, qemu_log, qemu_output, rescue,
+    tpm,
 };
 use crate::network::Tap;
 
@@ -76,6 +77,9 @@ impl Shared {
         run.create()?;
         // Of a guest that has gone since.
         run.unmark()?;
+        if machine.incoming {
+            rescue::make(run)?;
+        }
         let sockets = [run.listen(QMP)?, run.listen(SERIAL)?, run.listen(AGENT)?];
         let [qmp, serial, agent] = sockets.each_ref().map(AsRawFd::as_raw_fd);
         let in_run = |error| io_failed("write the logs in", run.path(), &error);
@@ -105,6 +109,7 @@ impl Shared {
         let launch = Launch {
             binary: &self.config.binary,
             arguments: &arguments,
+            dir: run.path(),
             cpus: machine.seats.as_ref().map(affinity::of_all),
             log,
             sockets: sockets

@@ -198,7 +198,7 @@ impl SimWorld {
                     return;
                 }
                 if left == 0 {
-                    world.put_disk(&path, Some(SimDisk { written, ..SimDisk::default() }));
+                    world.change_disk(&path, |disk| disk.written = written);
                 }
                 if theirs.write_all(&[ACK]).await.is_err() {
                     return;

@@ -5,25 +5,49 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use novacron_model::vm::Passage;
+use novacron_model::vm::{MigrationMethod, Passage};
 use novacron_model::{Bytes, Error, Result};
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::super::{Duplex, Handle, Migration, Mirror, Phase, Sending, Transfer, TransferState};
+use super::super::migration::halted_for_good;
+use super::super::{
+    Duplex, Handle, Migration, Mirror, Phase, PostCopy, Sending, Streams, Transfer, TransferState,
+};
 use super::{SimHypervisor, SimWorld};
 
 const PIPE: usize = 64 << 10;
 /// A guest's memory goes in so many parts, each of which takes this long for every GiB that the guest has.
 const PARTS: u64 = 16;
-const PART: Duration = Duration::from_millis(20);
-/// What stands for a part on the line.
-const FILLER: [u8; 4096] = [0; 4096];
+const PART_MS: u64 = 20;
+/// One of so many bytes counts against a limit; the others are zeros.
+const FILLED: u64 = 64;
 /// The target says with it that it has all.
 const ACK: u8 = 1;
 const STATE_BYTES_MAX: u32 = 64 << 20;
+
+/// What goes over the line.
+#[derive(Serialize, Deserialize)]
+enum Piece {
+    /// Stands for some memory.
+    Part,
+    /// The guest can go on, and more parts follow.
+    Early(Luggage),
+    /// With the luggage, unless that has come early.
+    Last(Option<Luggage>),
+}
+
+/// A guest that is being sent.
+struct Leaving {
+    world: SimWorld,
+    handle: Handle,
+    id: Uuid,
+    /// As which it goes on, should it stay.
+    was: Phase,
+    bandwidth: Option<Bytes>,
+}
 
 /// What a guest takes along.
 #[derive(Serialize, Deserialize)]
@@ -35,7 +59,7 @@ struct Luggage {
 
 #[async_trait]
 impl Migration for SimHypervisor {
-    async fn changes(&self, handle: &Handle) -> Result<Bytes> {
+    async fn changes(&self, handle: &Handle, _little: Bytes) -> Result<Bytes> {
         self.latency().await;
         // Simulated guests have nothing to do.
         self.world.change_quietly(handle, |_| Ok(Bytes(0)))
@@ -51,52 +75,78 @@ impl Migration for SimHypervisor {
         self.world.lend(handle, path)
     }
 
-    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Box<dyn Duplex>> {
+    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Streams> {
         self.latency().await;
-        let id = sending.id;
+        let Sending { id, bandwidth, .. } = *sending;
         let was = self.world.change_quietly(handle, |guest| {
             if !matches!(guest.phase, Phase::Running | Phase::Paused) {
                 return Err(guest.halted("cannot be sent"));
             }
             let (state, left) = (TransferState::Active, guest.memory);
-            let passage = Passage::default();
+            let passage = Passage { passes: 1, ..Passage::default() };
             guest.transfer = Some(Transfer { id, state, passage, left, mirrors: 0 });
             Ok(guest.phase)
         })?;
+        let (world, handle) = (self.world.clone(), handle.clone());
+        Ok(Leaving { world, handle, id, was, bandwidth }.begin())
+    }
+
+    async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
+        self.latency().await;
+        self.world.change_quietly(handle, |guest| {
+            if guest.phase != Phase::Arriving {
+                return Err(guest.halted("waits for nobody"));
+            }
+            guest.partial = method.post_copy;
+            Ok(())
+        })
+    }
+
+    async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+        self.world.check_lacks(handle)?;
         let (ours, theirs) = tokio::io::duplex(PIPE);
         let (world, handle) = (self.world.clone(), handle.clone());
         tokio::spawn(async move {
-            let begun = Instant::now();
-            let sent = world.send(&handle, id, begun, theirs).await;
-            world.settle(&handle, (id, was), begun, sent.err());
+            let broke = world.take_in(&handle, theirs).await.is_err();
+            if broke && world.observe(&handle).phase == Phase::Arriving {
+                world.kill(&handle);
+            }
         });
         Ok(Box::new(ours))
     }
 
-    async fn receive(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+    async fn split(&self, handle: &Handle) -> Result<()> {
         self.latency().await;
-        self.world.change_quietly(handle, |guest| match guest.phase {
-            Phase::Arriving => Ok(()),
-            _ => Err(guest.halted("waits for nobody")),
-        })?;
-        let (ours, mut theirs) = tokio::io::duplex(PIPE);
-        let (world, handle) = (self.world.clone(), handle.clone());
-        tokio::spawn(async move {
-            match Luggage::read(&mut theirs).await {
-                Ok(luggage) if world.unpack(&handle, &luggage).is_ok() => {
-                    // A source that is gone needs no answer.
-                    let _ = theirs.write_all(&[ACK]).await;
-                }
-                _ => world.crash_of(&handle),
+        self.world.change(handle, "STOP", |guest| {
+            let goes = |it: &Transfer| it.state == TransferState::Active && it.left > Bytes(0);
+            let halts = guest.transfer.as_ref().is_some_and(goes);
+            if halts {
+                guest.phase = Phase::Serving;
             }
-        });
-        Ok(Box::new(ours))
+            Ok(halts)
+        })
+    }
+
+    async fn send_again(&self, handle: &Handle) -> Result<Streams> {
+        self.latency().await;
+        let id = self.world.change_quietly(handle, |guest| match &mut guest.transfer {
+            Some(Transfer { id, state: TransferState::PostCopy { broken }, .. }) if *broken => {
+                *broken = false;
+                Ok(*id)
+            }
+            _ => Err(Error::conflict("no stream has broken")),
+        })?;
+        let (world, handle) = (self.world.clone(), handle.clone());
+        Ok(Leaving { world, handle, id, was: Phase::Serving, bandwidth: None }.begin())
     }
 
     async fn take_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         self.latency().await;
         self.world.drop_mirrors(handle)?;
         self.world.change(handle, "RESUME", |guest| {
+            if guest.phase == Phase::Serving {
+                return Err(halted_for_good(handle));
+            }
             if let Some(transfer) = &mut guest.transfer
                 && guest.phase != Phase::ShutDown
                 && !matches!(transfer.state, TransferState::Failed(_))
@@ -110,70 +160,137 @@ impl Migration for SimHypervisor {
     }
 }
 
-impl Luggage {
-    async fn read(from: &mut DuplexStream) -> std::io::Result<Self> {
-        let mut filler = FILLER;
-        for _ in 0..PARTS {
-            from.read_exact(&mut filler).await?;
-        }
-        let length = from.read_u32().await?.min(STATE_BYTES_MAX);
+#[async_trait]
+impl PostCopy for SimHypervisor {
+    async fn receive_again(&self, handle: &Handle) -> Result<()> {
+        self.latency().await;
+        self.world.check_lacks(handle)
+    }
+}
+
+impl Piece {
+    async fn write(&self, to: &mut DuplexStream) -> Result<()> {
+        let packed = serde_json::to_vec(self).map_err(broken)?;
+        to.write_u32(u32::try_from(packed.len()).map_err(broken)?).await.map_err(broken)?;
+        to.write_all(&packed).await.map_err(broken)
+    }
+
+    async fn read(from: &mut DuplexStream) -> Result<Self> {
+        let length = from.read_u32().await.map_err(broken)?.min(STATE_BYTES_MAX);
         let mut packed = vec![0; usize::try_from(length).unwrap_or(0)];
-        from.read_exact(&mut packed).await?;
-        serde_json::from_slice(&packed).map_err(std::io::Error::other)
+        from.read_exact(&mut packed).await.map_err(broken)?;
+        serde_json::from_slice(&packed).map_err(broken)
+    }
+}
+
+impl Leaving {
+    fn begin(self) -> Streams {
+        let (ours, theirs) = tokio::io::duplex(PIPE);
+        tokio::spawn(async move {
+            let sent = self.send(theirs).await;
+            self.settle(sent.err());
+        });
+        Box::pin(futures::stream::iter([Box::new(ours) as Box<dyn Duplex>]))
+    }
+
+    /// Until the other side has all.
+    async fn send(&self, mut to: DuplexStream) -> Result<()> {
+        let memory = self.world.change_quietly(&self.handle, |guest| Ok(guest.memory.0))?;
+        let part = memory.div_ceil(PARTS);
+        let limited = self.bandwidth.map_or(0, |most| part / FILLED * 1000 / most.0.max(1));
+        let millis = (PART_MS * (memory / Bytes::GIB).max(1)).max(limited);
+        while self.change(|_, transfer| transfer.left > Bytes(0))? {
+            sleep(Duration::from_millis(millis)).await;
+            if self.change(|phase, _| *phase == Phase::Serving)?
+                && let Some(luggage) = self.pack().await?
+            {
+                Piece::Early(luggage).write(&mut to).await?;
+                self.change(|_, it| it.state = TransferState::PostCopy { broken: false })?;
+                self.world.tell(self.handle.uid, "MIGRATION");
+            }
+            Piece::Part.write(&mut to).await?;
+            self.change(|_, transfer| {
+                transfer.left.0 = transfer.left.0.saturating_sub(part);
+                transfer.passage.bytes.0 = memory - transfer.left.0;
+                transfer.passage.total_ms += millis;
+            })?;
+        }
+        Piece::Last(self.pack().await?).write(&mut to).await?;
+        to.read_u8().await.map(drop).map_err(broken)
+    }
+
+    /// Halts the guest and takes what it has, unless that has gone ahead.
+    async fn pack(&self) -> Result<Option<Luggage>> {
+        let is_here = self.change(|phase, transfer| {
+            if *phase == Phase::Running {
+                *phase = Phase::Paused;
+            }
+            transfer.passage.downtime_ms = 1;
+            transfer.state == TransferState::Active
+        })?;
+        if !is_here {
+            return Ok(None);
+        }
+        let Self { world, handle, .. } = self;
+        world.end_mirrors(handle).await?;
+        let files = world.with_files(handle.uid, |files| files.clone().into_iter().collect());
+        world.change_quietly(handle, |guest| {
+            Ok(Some(Luggage { booted: guest.booted, typed: guest.typed.clone(), files }))
+        })
+    }
+
+    /// The end of a stream: the guest is another's, goes on as it was, or waits for another stream. Like QEMU's, one
+    /// that breaks behind its last byte is not replaced.
+    fn settle(&self, error: Option<Error>) {
+        let settled = self.change(|phase, transfer| {
+            let serves = transfer.state != TransferState::Active && transfer.left > Bytes(0);
+            if *phase == Phase::Paused {
+                *phase = if error.is_some() { self.was } else { Phase::Sent };
+            }
+            transfer.state = match error {
+                None => TransferState::Done,
+                Some(_) if serves => TransferState::PostCopy { broken: true },
+                Some(error) => TransferState::Failed(error.message),
+            };
+        });
+        if settled.is_ok() {
+            self.world.tell(self.handle.uid, "MIGRATION");
+        }
+    }
+
+    /// Refused once the guest is gone or was taken back; it may be on its way again by then.
+    fn change<T>(&self, change: impl FnOnce(&mut Phase, &mut Transfer) -> T) -> Result<T> {
+        self.world.change_quietly(&self.handle, |guest| match &mut guest.transfer {
+            Some(it) if it.id == self.id && !matches!(it.state, TransferState::Failed(_)) => {
+                Ok(change(&mut guest.phase, it))
+            }
+            _ => Err(Error::conflict("the guest was taken back")),
+        })
     }
 }
 
 impl SimWorld {
-    /// Until the other side has all.
-    async fn send(
-        &self,
-        handle: &Handle,
-        id: Uuid,
-        begun: Instant,
-        mut to: DuplexStream,
-    ) -> Result<()> {
-        let broken = |_| Error::unavailable("the stream broke");
-        let memory = self.change_quietly(handle, |guest| Ok(guest.memory))?;
-        let large = u32::try_from(memory.0 / Bytes::GIB).unwrap_or(u32::MAX).max(1);
-        for part in 1..=PARTS {
-            sleep(PART * large).await;
-            to.write_all(&FILLER).await.map_err(broken)?;
-            self.change_quietly(handle, |guest| {
-                let memory = guest.memory.0;
-                let is_this = |it: &&mut Transfer| it.id == id && it.state == TransferState::Active;
-                let transfer = guest.transfer.as_mut().filter(is_this);
-                let transfer =
-                    transfer.ok_or_else(|| Error::conflict("the guest was taken back"))?;
-                let sent = memory / PARTS * part;
-                transfer.passage = passage(begun, sent, Duration::ZERO);
-                transfer.left = Bytes(memory - sent);
-                Ok(())
-            })?;
-        }
+    fn check_lacks(&self, handle: &Handle) -> Result<()> {
         self.change_quietly(handle, |guest| {
-            if guest.phase == Phase::Running {
-                guest.phase = Phase::Paused;
-            }
-            Ok(())
-        })?;
-        self.end_mirrors(handle).await?;
-        let luggage = self.pack(handle)?;
-        let length = u32::try_from(luggage.len()).unwrap_or(STATE_BYTES_MAX);
-        to.write_u32(length).await.map_err(broken)?;
-        to.write_all(&luggage).await.map_err(broken)?;
-        match to.read_u8().await {
-            Ok(ACK) => Ok(()),
-            _ => Err(Error::unavailable("the stream broke")),
-        }
+            let lacks = guest.phase == Phase::Arriving || guest.partial;
+            if lacks { Ok(()) } else { Err(guest.halted("waits for nobody")) }
+        })
     }
 
-    /// Takes what the guest has, which halts.
-    fn pack(&self, handle: &Handle) -> Result<Vec<u8>> {
-        let files = self.with_files(handle.uid, |files| files.clone().into_iter().collect());
-        let luggage = self.change_quietly(handle, |guest| {
-            Ok(Luggage { booted: guest.booted, typed: guest.typed.clone(), files })
-        })?;
-        serde_json::to_vec(&luggage).map_err(|error| Error::internal(error.to_string()))
+    async fn take_in(&self, handle: &Handle, mut from: DuplexStream) -> Result<()> {
+        loop {
+            match Piece::read(&mut from).await? {
+                Piece::Part => self.check_lacks(handle)?,
+                Piece::Early(luggage) => self.unpack(handle, &luggage)?,
+                Piece::Last(luggage) => {
+                    luggage.map_or(Ok(()), |luggage| self.unpack(handle, &luggage))?;
+                    self.change(handle, "MIGRATION", |guest| {
+                        Ok(std::mem::take(&mut guest.partial))
+                    })?;
+                    return from.write_u8(ACK).await.map_err(broken);
+                }
+            }
+        }
     }
 
     fn unpack(&self, handle: &Handle, luggage: &Luggage) -> Result<()> {
@@ -186,50 +303,8 @@ impl SimWorld {
             Ok(true)
         })
     }
-
-    /// The end of a transfer: the guest is another's, or goes on as it was.
-    fn settle(
-        &self,
-        handle: &Handle,
-        (id, was): (Uuid, Phase),
-        begun: Instant,
-        error: Option<Error>,
-    ) {
-        // Of a guest that is gone there is nothing to note.
-        let _ = self.change(handle, "MIGRATION", |guest| {
-            let memory = guest.memory.0;
-            let Some(transfer) = guest.transfer.as_mut() else { return Ok(false) };
-            // The guest may have been taken back, and be on its way again.
-            if transfer.id != id || transfer.state != TransferState::Active {
-                return Ok(false);
-            }
-            match error {
-                None => {
-                    transfer.state = TransferState::Done;
-                    transfer.passage = passage(begun, memory, Duration::from_millis(1));
-                    transfer.left = Bytes(0);
-                    guest.phase = Phase::Sent;
-                }
-                Some(error) => {
-                    transfer.state = TransferState::Failed(error.message);
-                    if guest.phase == Phase::Paused {
-                        guest.phase = was;
-                    }
-                }
-            }
-            Ok(true)
-        });
-    }
-
-    fn crash_of(&self, handle: &Handle) {
-        if self.find(handle.uid).is_some_and(|live| live == *handle) {
-            self.crash(handle.uid);
-        }
-    }
 }
 
-fn passage(begun: Instant, sent: u64, downtime: Duration) -> Passage {
-    let millis = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let (total_ms, downtime_ms) = (millis(begun.elapsed()), millis(downtime));
-    Passage { total_ms, downtime_ms, bytes: Bytes(sent), passes: 1 }
+fn broken(why: impl std::fmt::Display) -> Error {
+    Error::unavailable(format!("the stream broke: {why}"))
 }

@@ -82,6 +82,8 @@ pub(super) struct Guest {
     /// On its way to another world.
     pub transfer: Option<Transfer>,
     pub mirrors: Mirrors,
+    /// Some of its memory is in another world still.
+    pub partial: bool,
     pub cells: Vec<GuestCell>,
     pub seats: Option<Seats>,
     awake: Awake,
@@ -407,6 +409,7 @@ impl SimWorld {
             memory: machine.memory,
             transfer: None,
             mirrors: Mirrors::new(),
+            partial: false,
             cells: machine.cells.clone(),
             seats: machine.seats.clone(),
             awake: Awake::default(),
@@ -434,9 +437,7 @@ impl SimWorld {
         let state = self.lock();
         let Some(guest) = state.guests.get(&handle.uid).filter(|guest| guest.handle == *handle)
         else {
-            let reason = state.last_words.get(&handle.uid).cloned();
-            let phase = Phase::Absent;
-            return Observed { phase, started: None, reason, agent: None, transfer: None };
+            return Observed::absent(state.last_words.get(&handle.uid).cloned());
         };
         let talks = guest.booted && guest.phase == Phase::Running;
         Observed {
@@ -445,6 +446,7 @@ impl SimWorld {
             reason: guest.reason.clone(),
             agent: talks.then(|| super::agent::info(&guest.name, guest.address())),
             transfer: guest.transfer(),
+            partial: guest.partial,
         }
     }
 
@@ -550,7 +552,7 @@ impl SimWorld {
         act(self.lock().files.entry(uid).or_default())
     }
 
-    fn tell(&self, uid: Uuid, name: &str) {
+    pub(super) fn tell(&self, uid: Uuid, name: &str) {
         // Nobody may be listening; events are hints.
         let _ = self.events.send(GuestEvent { uid, name: name.to_owned() });
     }

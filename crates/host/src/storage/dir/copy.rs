@@ -13,7 +13,7 @@ use novacron_model::volume::DiskFormat;
 use rustix::io::Errno;
 
 use super::super::qemu_img::Copy;
-use super::super::{Base, Original, Percent, Pool, Shipped, VolumeWanted, fault, qcow2};
+use super::super::{Adopt, Base, Original, Percent, Pool, Shipped, VolumeWanted, fault, qcow2};
 use super::files::remove_any;
 use super::{DirPool, FORMATS, blocking, disk_size, relative};
 use crate::image::ship;
@@ -58,13 +58,25 @@ impl DirPool {
 
 impl DirPool {
     /// See [`Pool::adopt_volume`].
-    pub(super) async fn adopt(&self, wanted: &VolumeWanted, file: Shipped) -> Result<PathBuf> {
+    pub(super) async fn adopt(
+        &self,
+        wanted: &VolumeWanted,
+        file: Shipped,
+        keep: Adopt,
+    ) -> Result<PathBuf> {
         let making = self.begin(wanted.uid)?;
         ship::take(&making.0, wanted.size, file, &|_| ()).await?;
+        if keep == Adopt::Snapshots {
+            let path = making.file();
+            blocking(move || qcow2::blank(&path)).await?;
+        }
         if let Some(base) = self.beneath(wanted) {
             // Its header names where the base lies on the other machine.
             let name = relative(&self.inner.path.join("volumes"), &base.path)?;
             self.inner.qemu_img.rebase(&making.file(), (&name, base.format)).await?;
+        }
+        if keep == Adopt::Snapshots {
+            self.inner.qemu_img.recount(&making.file(), self.beneath(wanted)).await?;
         }
         let path = making.file();
         let former = FORMATS.map(|format| self.volume_path(wanted.uid, format));

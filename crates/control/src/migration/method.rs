@@ -1,0 +1,51 @@
+//! How a guest's memory is to travel, so that its goal is met at the least risk.
+//!
+//! Pre-copy where that is enough, if need be with the guest slowed down: whatever fails, it goes on. Post-copy
+//! otherwise, which sends no page more than twice, however busy the guest is.
+
+use novacron_model::vm::migration::Pace;
+use novacron_model::vm::{Migration, MigrationMethod, MigrationMode, MigrationStep};
+use novacron_model::{Bytes, Time};
+
+use super::forecast;
+
+/// A channel keeps about two CPUs busy on either node, and most are to be left to guests.
+const CPUS_PER_CHANNEL: u32 = 8;
+const CHANNELS_MAX: u32 = 8;
+/// What one channel compresses within a second, at least: a faster line would wait for it.
+const COMPRESSES: Bytes = Bytes::mib(125);
+
+/// Channels between two nodes the smaller of which has so many CPUs.
+pub(crate) fn channels(cpus: u32) -> u32 {
+    (cpus / CPUS_PER_CHANNEL).clamp(1, CHANNELS_MAX)
+}
+
+/// The step after `prepare`: `undo`, if it is known by now that the goal cannot be met.
+pub(super) fn set_out(migration: &Migration, pace: Option<Pace>, now: Time) -> Migration {
+    let planned = |post_copy| plan(migration, post_copy, pace, now);
+    let wished = planned(migration.mode == MigrationMode::PostCopy);
+    if wished.failure.is_none() || migration.mode != MigrationMode::Auto {
+        return wished;
+    }
+    Some(planned(true)).filter(|riskier| riskier.failure.is_none()).unwrap_or(wished)
+}
+
+fn plan(migration: &Migration, post_copy: bool, pace: Option<Pace>, now: Time) -> Migration {
+    // QEMU has both at once from 10.1 on only.
+    let channels = if post_copy { 0 } else { migration.method.channels };
+    let method = MigrationMethod { post_copy, channels, compressed: false };
+    let step =
+        if migration.has_snapshots() { MigrationStep::Snapshots } else { MigrationStep::Copy };
+    let mut planned = Migration { step, method, ..migration.clone() };
+    let Some(pace) = pace else { return planned };
+    let of_memory = forecast::of_memory(migration, &pace);
+    planned.method.compressed = of_memory.line.0 < COMPRESSES.0 * u64::from(channels);
+    planned.calm = forecast::is_calm(&of_memory, migration.max_downtime_ms);
+    planned.pause_ms = Some(forecast::pause(&of_memory, migration.max_downtime_ms));
+    planned.forecast = forecast::of(&planned, &pace);
+    planned.failure = forecast::against(&planned, &pace, planned.forecast, now);
+    if planned.failure.is_some() {
+        planned.step = MigrationStep::Undo;
+    }
+    planned
+}

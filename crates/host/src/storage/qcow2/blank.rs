@@ -1,0 +1,41 @@
+//! Makes a sound disk of a file that was copied while a guest wrote to it.
+//!
+//! Tables and clusters of snapshots never change, so these are right in such a copy. The present state is torn: it is
+//! all reached from one table, which is emptied here, as is that of the reference counts.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+
+use novacron_model::Result;
+
+use super::super::fault;
+use super::Header;
+use super::held::{u32_at, u64_at};
+
+/// Offsets in the header.
+const CLUSTER_BITS: usize = 20;
+const L1_ENTRIES: usize = 36;
+const L1_TABLE: usize = 40;
+const REFCOUNT_TABLE: usize = 48;
+const REFCOUNT_CLUSTERS: usize = 56;
+/// Without these features the file has no dirty bitmaps, which were of the present state.
+const AUTOCLEAR: u64 = 88;
+
+/// Not yet durable; references have to be counted anew before anybody writes.
+pub fn blank(path: &Path) -> Result<()> {
+    let file =
+        File::options().read(true).write(true).open(path).map_err(fault::at(path, "open"))?;
+    let version = Header::read(&file)?.version;
+    let blank = || {
+        let mut header = [0; REFCOUNT_CLUSTERS + 4];
+        file.read_exact_at(&mut header, 0)?;
+        let table = vec![0; u32_at(&header, L1_ENTRIES) as usize * 8];
+        file.write_all_at(&table, u64_at(&header, L1_TABLE))?;
+        let table =
+            vec![0; (u32_at(&header, REFCOUNT_CLUSTERS) as usize) << u32_at(&header, CLUSTER_BITS)];
+        file.write_all_at(&table, u64_at(&header, REFCOUNT_TABLE))?;
+        if version > 2 { file.write_all_at(&[0; 8], AUTOCLEAR) } else { Ok(()) }
+    };
+    blank().map_err(fault::at(path, "write"))
+}
