@@ -1,6 +1,8 @@
 //! The board: how far running work has come, and what was done so far, by the uid of the object
 //! worked on. Never stored as it is; a report takes the log along when the work ends.
 
+pub(crate) mod others;
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -27,6 +29,10 @@ struct Entry {
 }
 
 impl Entry {
+    fn shown(&self) -> Option<Live> {
+        self.live.clone().map(|live| Live { log: self.log.clone(), ..live })
+    }
+
     fn write(&mut self, time: Time, text: String) {
         if self.log.len() == LOG_LINES {
             self.log.remove(0);
@@ -42,9 +48,7 @@ impl Board {
 
     /// What happens now, with the log up to here.
     pub fn get(&self, target: Uuid) -> Option<Live> {
-        let entries = self.lock();
-        let entry = entries.get(&target)?;
-        entry.live.clone().map(|live| Live { log: entry.log.clone(), ..live })
+        self.lock().get(&target)?.shown()
     }
 
     /// Raised with every change.
@@ -64,7 +68,7 @@ impl Board {
         entry.live = Some(live);
         drop(entries);
         if changed {
-            self.changes.send_modify(|count| *count += 1);
+            self.announce();
         }
     }
 
@@ -82,7 +86,7 @@ impl Board {
         let shown = entry.live.is_some();
         drop(entries);
         if shown {
-            self.changes.send_modify(|count| *count += 1);
+            self.announce();
         }
     }
 
@@ -90,7 +94,7 @@ impl Board {
     pub(crate) fn pause(&self, target: Uuid) {
         let paused = self.lock().get_mut(&target).and_then(|entry| entry.live.take());
         if paused.is_some() {
-            self.changes.send_modify(|count| *count += 1);
+            self.announce();
         }
     }
 
@@ -102,8 +106,16 @@ impl Board {
     /// The work has ended and was reported.
     pub(crate) fn clear(&self, target: Uuid) {
         if self.lock().remove(&target).is_some() {
-            self.changes.send_modify(|count| *count += 1);
+            self.announce();
         }
+    }
+
+    fn all(&self) -> HashMap<Uuid, Live> {
+        self.lock().iter().filter_map(|(uid, entry)| Some((*uid, entry.shown()?))).collect()
+    }
+
+    fn announce(&self) {
+        self.changes.send_modify(|count| *count += 1);
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Entry>> {

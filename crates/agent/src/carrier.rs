@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  source                                                 target
-//!  Way::ask ── order: which VM, which task, what cargo ─▶ take_in: is that so?
+//!  Way::ask ── order: which VM, which task, what cargo ─▶ take: is that so?
 //!           ◀── yes, or why not ────────────────────────
 //!           ◀─▶ the cargo: its `disks` first, then its `memory`
 //! ```
@@ -13,7 +13,6 @@
 //! that migration.
 
 mod disks;
-mod frame;
 mod memory;
 
 use std::collections::HashMap;
@@ -30,9 +29,10 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use self::frame::{read_frame, read_json, write_frame, write_json};
 use crate::access::Duplex;
 use crate::actors::Actors;
+use crate::call::Call;
+use crate::call::frame::{read_frame, read_json, write_frame, write_json};
 use crate::config::Neighbours;
 use crate::node::Node;
 
@@ -205,7 +205,7 @@ impl Drop for Carriage {
 
 /// What the source asks of the target.
 #[derive(Debug, Serialize, Deserialize)]
-struct Order {
+pub(crate) struct Order {
     vm: Key,
     task: Uuid,
     cargo: Cargo,
@@ -282,7 +282,7 @@ impl Way {
                 _ => self.neighbours.call(&self.to).await?,
             };
             let order = Order { vm: self.family.clone(), task: self.task, cargo };
-            write_json(&mut line, &order).await.map_err(|error| silent(&error))?;
+            write_json(&mut line, &Call::Carry(order)).await.map_err(|error| silent(&error))?;
             let answer: Answer = read_json(&mut line).await.map_err(|error| silent(&error))?;
             answer.refused.map_or(Ok(line), Err)
         };
@@ -290,17 +290,13 @@ impl Way {
     }
 }
 
-/// Takes a guest that node `from` brings, if it is the one that is awaited.
-pub(crate) async fn take_in(node: Arc<Node>, from: Name, line: Box<dyn Duplex>) {
-    // What takes long begins anew with the next daemon.
-    let taken = Box::pin(take(&node, &from, line));
-    if let Some(Err(error)) = node.ending.run_until_cancelled(taken).await {
-        tracing::warn!(%from, %error, "a guest did not come whole");
-    }
-}
-
-async fn take(node: &Node, from: &Name, mut line: Box<dyn Duplex>) -> io::Result<()> {
-    let order: Order = timeout(ANSWER, read_json(&mut line)).await??;
+/// Takes what node `from` brings, if it is awaited.
+pub(crate) async fn take(
+    node: &Node,
+    from: &Name,
+    order: Order,
+    mut line: Box<dyn Duplex>,
+) -> io::Result<()> {
     match order.cargo {
         Cargo::Trial => {
             write_json(&mut line, &Answer { refused: None }).await?;

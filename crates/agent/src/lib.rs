@@ -15,6 +15,7 @@
 mod access;
 mod actors;
 mod board;
+mod call;
 mod carrier;
 pub mod config;
 mod copy;
@@ -101,12 +102,17 @@ impl AgentHandle {
 
     /// Takes what another node sends on a line of [`Neighbours`]; `from` must be who it is.
     pub fn hear(&self, from: Name, line: Box<dyn Duplex>) {
-        self.node.spawn(carrier::take_in(self.node.clone(), from, line));
+        self.node.spawn(call::hear(self.node.clone(), from, line));
     }
 
     /// Progress of what runs now, by the uid of the object worked on.
     pub fn live(&self, target: Uuid) -> Option<Live> {
         self.node.board.get(target)
+    }
+
+    /// The same of another node, a moment after it was first asked for.
+    pub fn live_on(&self, node: &Name, target: Uuid) -> Option<Live> {
+        board::others::look(&self.node, node, target)
     }
 
     /// Raised with every change of any progress.

@@ -16,6 +16,7 @@ use uuid::Uuid;
 
 use crate::actors::Actors;
 use crate::board::Board;
+use crate::board::others::Others;
 use crate::carrier::Carriers;
 use crate::config::AgentConfig;
 use crate::figures::Meter;
@@ -42,6 +43,7 @@ pub(crate) struct Node {
     pub config: AgentConfig,
     pub store: Arc<dyn Store>,
     pub board: Board,
+    pub others: Others,
     pub vm_logs: VmLogs,
     pub actors: Arc<Actors>,
     pub uploads: Uploads,
@@ -78,6 +80,7 @@ impl Node {
             meter: Meter::default(),
             turns: Turns::default(),
             standings,
+            others: Others::default(),
             carriers: Arc::default(),
             starts: Semaphore::new(STARTS),
             exports: Arc::new(Semaphore::new(EXPORTS)),

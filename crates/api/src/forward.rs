@@ -22,7 +22,9 @@ use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use hyper_util::rt::TokioIo;
-use novacron_model::{Error, Image, Name, Node, Object, Project, Result, Vm, Volume};
+use novacron_model::{
+    Error, Image, Kind, Name, Node, Object, ObjectRef, Project, Result, Vm, Volume,
+};
 use novacron_store::{Snapshot, Store, object};
 
 use crate::auth::watchdog::{self, Ended};
@@ -81,7 +83,21 @@ async fn holder(api: &Api, path: &str) -> Option<String> {
     }
 }
 
-fn find<K: novacron_model::Kind>(at: &Snapshot, project: &str, name: &str) -> Option<Object<K>> {
+/// The node that knows best how far the work on an object is.
+pub fn at_work(at: &Snapshot, on: &ObjectRef) -> Option<Name> {
+    let (project, name) = (on.project.as_ref()?.as_str(), on.name.as_str());
+    match on.kind.as_str() {
+        Vm::KIND => {
+            let status = find::<Vm>(at, project, name)?.status;
+            status.migration.map(|migration| migration.from).or(status.placement?.node)
+        }
+        Volume::KIND => Some(find::<Volume>(at, project, name)?.status.location?.node),
+        Image::KIND => Some(find::<Image>(at, project, name)?.status.location?.node),
+        _ => None,
+    }
+}
+
+fn find<K: Kind>(at: &Snapshot, project: &str, name: &str) -> Option<Object<K>> {
     let project = object::get::<Project>(at, None, project).ok()??.meta.uid;
     object::get::<K>(at, Some(project), name).ok()?
 }

@@ -11,7 +11,7 @@ use novacron_model::image::Uploaded;
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
 use novacron_model::volume::DiskFormat;
-use novacron_model::{Image, Node, Object, Result, Time, Vm, Volume};
+use novacron_model::{Image, Name, Node, Object, Result, Time, Vm, Volume};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -111,6 +111,11 @@ pub trait Gateway: Send + Sync + 'static {
 
     /// Progress of what runs now, by the uid of the object worked on.
     fn live(&self, target: Uuid) -> Option<Live>;
+
+    /// The same as one node knows it, which may be far away: then from a moment after the first question on.
+    fn live_on(&self, _node: &Name, target: Uuid) -> Option<Live> {
+        self.live(target)
+    }
 
     /// Raised with every change of any progress.
     fn live_changes(&self) -> watch::Receiver<u64>;

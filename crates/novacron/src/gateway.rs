@@ -234,6 +234,14 @@ impl Gateway for LocalGateway {
         self.agents.values().find_map(|agent| agent.live(target))
     }
 
+    fn live_on(&self, node: &Name, target: Uuid) -> Option<Live> {
+        let there = match self.agents.get(node.as_str()) {
+            Some(agent) => agent.live(target),
+            None => self.agents.values().next()?.live_on(node, target),
+        };
+        there.or_else(|| self.live(target))
+    }
+
     fn live_changes(&self) -> watch::Receiver<u64> {
         self.live.clone()
     }

@@ -24,9 +24,9 @@ use tokio::time::{Instant, sleep};
 use tokio_util::io::ReaderStream;
 use uuid::Uuid;
 
-use super::frame::{read_json, write_json};
 use super::{Answer, Cargo, Carriage, Order, PIECE, Way, answer, awaited, waiting};
 use crate::access::Duplex;
+use crate::call::frame::{read_json, write_json};
 use crate::node::Node;
 use crate::vm::luggage::{self, DiskFile};
 

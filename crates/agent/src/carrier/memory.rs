@@ -29,9 +29,9 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::disks::{Mirrors, millis};
-use super::frame::{read_frame, read_json, write_frame, write_json};
 use super::{Cargo, Carriage, Heard, Order, PIECE, Way, answer, awaited, waiting};
 use crate::access::Duplex;
+use crate::call::frame::{read_frame, read_json, write_frame, write_json};
 use crate::node::Node;
 
 /// Of what a guest has printed, this much goes along.

@@ -19,6 +19,7 @@ use super::{Deleted, IfMatch, Operations, Shown, Target, Written, body, commit, 
 use crate::audit::Deed;
 use crate::auth::Caller;
 use crate::edge;
+use crate::forward;
 use crate::problem::{Answer, Refusal};
 use crate::state::Api;
 
@@ -190,9 +191,14 @@ fn shown<K: Resource>(api: &Api, at: &Snapshot, mut object: Object<K>) -> Answer
 
 /// How far a running task has come.
 pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
-    let own = api.gateway.live(task.target.uid).map(|live| task.place(live));
+    let node = forward::at_work(&api.store.snapshot(), &task.target);
+    let of = |uid| match &node {
+        Some(node) => api.gateway.live_on(node, uid),
+        None => api.gateway.live(uid),
+    };
+    let own = of(task.target.uid).map(|live| task.place(live));
     // Of an image or a disk that it waits for, the progress is its own.
-    let awaited = || api.gateway.live(coming::awaited_by(&api.store.snapshot(), task)?);
+    let awaited = || of(coming::awaited_by(&api.store.snapshot(), task)?);
     match own {
         Some(own) if own.step == step::WAIT_FOR_DISKS => {
             let shown = awaited().map(|live| Live { log: own.log.clone(), ..task.place(live) });

@@ -135,6 +135,9 @@ fn a_post_copy_outlives_its_line_and_not_its_source() {
     let going = Move::begin(&ground, "post-copy");
     let source = going.nodes[0];
     going.fetches();
+    going.leader.until(&["task", "show", &going.task], "progress on a third node", |task| {
+        task["status"]["live"]["done"].as_u64() > Some(0)
+    });
     ground.lab().cut(&[source]).unwrap();
     let log = ground.lab().log(source);
     eventually("a broken line", || {

@@ -572,7 +572,8 @@ async fn a_waiting_process_takes_a_guest_from_its_source_alone() {
     let at = worlds.hand.store.snapshot();
     let family =
         at.indexed("node", "n1", "").into_iter().find(|key| key.as_str().starts_with("vm/"));
-    let order = serde_json::json!({"vm": family, "task": task, "cargo": "guest"}).to_string();
+    let order =
+        serde_json::json!({"carry": {"vm": family, "task": task, "cargo": "guest"}}).to_string();
     line.write_u32(u32::try_from(order.len()).unwrap()).await.unwrap();
     line.write_all(order.as_bytes()).await.unwrap();
     let mut answer = vec![0; usize::try_from(line.read_u32().await.unwrap()).unwrap()];

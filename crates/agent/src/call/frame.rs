@@ -8,21 +8,21 @@ const FRAME_MAX: usize = 4 << 20;
 /// Of a length.
 const HEAD: usize = 4;
 
-pub(super) async fn write_json(
+pub(crate) async fn write_json(
     to: &mut (impl AsyncWrite + Unpin),
     value: &impl Serialize,
 ) -> io::Result<()> {
     write_frame(to, &serde_json::to_vec(value)?).await
 }
 
-pub(super) async fn read_json<T: DeserializeOwned>(
+pub(crate) async fn read_json<T: DeserializeOwned>(
     from: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<T> {
     Ok(serde_json::from_slice(&read_frame(from).await?)?)
 }
 
 /// Its length, then the bytes.
-pub(super) async fn write_frame(
+pub(crate) async fn write_frame(
     to: &mut (impl AsyncWrite + Unpin),
     bytes: &[u8],
 ) -> io::Result<()> {
@@ -31,7 +31,7 @@ pub(super) async fn write_frame(
     to.flush().await
 }
 
-pub(super) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
+pub(crate) async fn read_frame(from: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let mut bytes = vec![0; read_head(from).await?];
     from.read_exact(&mut bytes).await?;
     Ok(bytes)

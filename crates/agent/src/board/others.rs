@@ -1,0 +1,84 @@
+//! The boards of other nodes, followed for as long as somebody here looks at them.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use novacron_model::task::Live;
+use novacron_model::{Member, Name};
+use novacron_store::object;
+use tokio::io;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use crate::access::Duplex;
+use crate::call::Call;
+use crate::call::frame::{read_json, write_json};
+use crate::node::Node;
+
+/// Between two copies of a board. Each has watchers look again, which keeps it followed.
+const EVERY: Duration = Duration::from_millis(400);
+/// For somebody to look again, and for the other node to say something.
+const PATIENCE: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub(crate) struct Others(Mutex<HashMap<Name, Followed>>);
+
+struct Followed {
+    looked: Instant,
+    board: HashMap<Uuid, Live>,
+}
+
+impl Others {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Followed>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What node `of` has said last of an object; nothing at the first look.
+pub(crate) fn look(node: &Arc<Node>, of: &Name, target: Uuid) -> Option<Live> {
+    let (mut others, looked) = (node.others.lock(), Instant::now());
+    let followed = others.entry(of.clone()).or_insert_with(|| {
+        node.spawn(follow(node.clone(), of.clone()));
+        Followed { looked, board: HashMap::new() }
+    });
+    followed.looked = looked;
+    followed.board.get(&target).cloned()
+}
+
+async fn follow(node: Arc<Node>, of: Name) {
+    let followed = async {
+        if let Err(error) = copy(&node, &of).await {
+            tracing::debug!(node = %of, %error, "how far its work is, is not known");
+            sleep(PATIENCE).await;
+        }
+    };
+    node.ending.run_until_cancelled(followed).await;
+    node.others.lock().remove(&of);
+    node.board.announce();
+}
+
+async fn copy(node: &Node, of: &Name) -> io::Result<()> {
+    let line = timeout(PATIENCE, node.config.neighbours.call(of)).await?;
+    let mut line = line.map_err(io::Error::other)?;
+    write_json(&mut line, &Call::Board).await?;
+    loop {
+        let board = timeout(PATIENCE, read_json(&mut line)).await??;
+        match node.others.lock().get_mut(of) {
+            Some(followed) if followed.looked.elapsed() < PATIENCE => followed.board = board,
+            _ => return Ok(()),
+        }
+        node.board.announce();
+    }
+}
+
+/// Shows this node's board until the caller goes. Not to workers, who see only what lies on them.
+pub(crate) async fn show(node: &Node, to: &Name, mut line: Box<dyn Duplex>) {
+    let sees_all = || {
+        let member = object::get::<Member>(&node.store.snapshot(), None, to.as_str());
+        member.ok().flatten().is_some_and(|member| member.spec.replica)
+    };
+    while sees_all() && write_json(&mut line, &node.board.all()).await.is_ok() {
+        sleep(EVERY).await;
+    }
+}
