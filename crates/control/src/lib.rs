@@ -2,7 +2,7 @@
 //!
 //! Everything here is a pure function. Time, ids and sealing arrive with the [`Request`]; a
 //! planner gets a snapshot, a key and the time. The API commits what admission returns; one loop
-//! in `novacron` commits what planners return. Running any of it twice changes nothing, because
+//! in `leader` commits what planners return. Running any of it twice changes nothing, because
 //! every transaction carries its preconditions.
 //!
 //! # Admission

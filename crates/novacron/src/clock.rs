@@ -3,6 +3,8 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
 
+use novacron_agent::Clock;
+use novacron_leader::Clocks;
 use novacron_model::Time;
 
 pub fn now() -> Time {
@@ -10,8 +12,18 @@ pub fn now() -> Time {
     Time(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// Time that never jumps, from some moment in this process's life on.
-pub fn steady() -> Duration {
-    static START: LazyLock<Instant> = LazyLock::new(Instant::now);
-    START.elapsed()
+/// This machine's clocks, for agent and leader.
+pub struct HostClocks;
+
+impl Clock for HostClocks {
+    fn now(&self) -> Time {
+        now()
+    }
+}
+
+impl Clocks for HostClocks {
+    fn steady(&self) -> Duration {
+        static START: LazyLock<Instant> = LazyLock::new(Instant::now);
+        START.elapsed()
+    }
 }

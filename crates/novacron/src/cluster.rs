@@ -5,7 +5,7 @@
 //!                                             └─▶ Worker: with neither
 //!  of both:    around ─▶ the other members     port, inside ─▶ what those find here
 //!  of Member:  door ◀── other members, joiners, workers (`tending`)
-//!              steward ─▶ while this node leads: plans, and who votes
+//!              removal ─▶ its end, once it is no member any more
 //!              leases ─▶ who is there, and may run what would start elsewhere
 //!              view ─▶ what the API says of the cluster
 //!  of Worker:  uplink ─▶ the members with a copy, one of which feeds its store
@@ -25,7 +25,7 @@ mod listed;
 mod membership;
 mod messages;
 mod port;
-mod steward;
+mod removal;
 mod tending;
 mod uplink;
 mod view;
@@ -38,6 +38,7 @@ use anyhow::Result;
 use novacron_agent::AgentHandle;
 use novacron_api::ForMembers;
 use novacron_control::worker::Rights;
+use novacron_leader::Leases;
 use novacron_model::member::MemberRole;
 use novacron_model::{DataKey, Error, JoinToken, Member as Listed, Name, Object};
 use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, PublicKey, Purpose, member_name};
@@ -47,6 +48,7 @@ use novacron_store::{Shares, Store, object};
 use tokio::sync::{Mutex, watch};
 use tracing::warn;
 
+use crate::clock::HostClocks;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::nodes::Surroundings;
@@ -54,7 +56,7 @@ use crate::nodes::Surroundings;
 pub use around::Others;
 pub use joining::{finish, join};
 pub use membership::Membership;
-pub use steward::{lead, watch_own};
+pub use removal::watch_own;
 pub use view::Door as ApiDoor;
 pub use worker::{Seen, Worker, enlist};
 
@@ -85,7 +87,7 @@ pub struct Member {
     shares: OnceLock<Arc<Shares>>,
     /// Tells them that somebody is there.
     beats: watch::Sender<()>,
-    leases: leases::Leases,
+    pub leases: Arc<Leases>,
 }
 
 impl Member {
@@ -98,6 +100,7 @@ impl Member {
         let certificate = certificate(&authority, &key.public(), number)?;
         let identity = Identity::new(authority.certificate().clone(), &key, certificate)?;
         let links = Arc::new(Links::new(identity.client()?));
+        let leases = Leases::new(name.clone(), Arc::new(HostClocks));
         Ok(Arc::new(Self {
             name,
             number,
@@ -112,7 +115,7 @@ impl Member {
             store: OnceLock::new(),
             shares: OnceLock::new(),
             beats: watch::Sender::new(()),
-            leases: leases::Leases::default(),
+            leases,
         }))
     }
 

@@ -7,7 +7,6 @@ mod cidata;
 mod clock;
 mod cluster;
 mod config;
-mod control_loop;
 mod data_dir;
 mod db;
 mod doctor;

@@ -5,17 +5,15 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use novacron_agent::lease::{Leasing, Lessor};
 use novacron_agent::pool::HostPools;
-use novacron_agent::{
-    Agent, AgentConfig, AgentHandle, Clock, HostFacts, Neighbours, Secrets, Timing,
-};
+use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, Neighbours, Secrets, Timing};
 use novacron_host::hardware::Hardware;
 use novacron_host::hypervisor::qemu::{QemuConfig, QemuHypervisor};
 use novacron_host::image::Limits;
 use novacron_host::keeper::ProcessKeeper;
 use novacron_host::load::HostLoad;
 use novacron_host::storage::QemuImg;
+use novacron_model::Name;
 use novacron_model::node::NodeSpec;
-use novacron_model::{Name, Time};
 use novacron_sim::Options as SimOptions;
 use novacron_store::{CommitError, Store};
 
@@ -23,14 +21,6 @@ use crate::cidata::CidataDisks;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::{clock, identity, keeper};
-
-pub struct WallClock;
-
-impl Clock for WallClock {
-    fn now(&self) -> Time {
-        clock::now()
-    }
-}
 
 /// What an agent has around it, which differs from member to member.
 pub struct Surroundings {
@@ -67,7 +57,7 @@ pub async fn real(
         neighbours,
         cidata: Arc::new(CidataDisks::new(data.path())),
         secrets,
-        clock: Arc::new(WallClock),
+        clock: Arc::new(clock::HostClocks),
         host,
         load: Arc::new(HostLoad),
         leasing: Some(leasing(config, data, lessor)?),
@@ -130,7 +120,7 @@ pub async fn simulated(
     store: &Arc<dyn Store>,
 ) -> Result<Vec<AgentHandle>> {
     let options = SimOptions {
-        clock: Arc::new(WallClock),
+        clock: Arc::new(clock::HostClocks),
         data_key: data.data_key()?,
         timing: timing(config),
         cells: 2,

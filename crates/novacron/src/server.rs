@@ -12,6 +12,7 @@ use clap::Args as ClapArgs;
 use novacron_agent::AgentHandle;
 use novacron_api::{ApiConfig, History, Readiness, ServerHandle, TlsFiles};
 use novacron_cli::Globals;
+use novacron_leader::lead;
 use novacron_model::{Bytes, DataKey, Invitation, Name};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, Store};
@@ -157,7 +158,7 @@ async fn serve(
         Some(entered) => entered?,
     }
     // Not before: the members of a restored state are not this node's.
-    let leading = tokio::spawn(cluster::lead(member.clone(), store.clone(), end.clone()));
+    let leading = tokio::spawn(lead(member.leases.clone(), store.clone(), end.clone()));
     let own = member.name.to_string();
     tokio::spawn(cluster::watch_own(store.clone(), own, end.clone()));
     let shared: Arc<dyn Store> = store.clone();

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
 /// Floors from the ground up. `dev-dependencies` may reach anywhere but up to the binary.
-const FLOORS: [(&str, u8); 15] = [
+const FLOORS: [(&str, u8); 16] = [
     ("novacron-model", 0),
     ("novacron-store", 1),
     ("novacron-host", 1),
@@ -20,6 +20,7 @@ const FLOORS: [(&str, u8); 15] = [
     ("novacron-raft", 2),
     ("novacron-agent", 3),
     ("novacron-api", 3),
+    ("novacron-leader", 4),
     ("novacron-sim", 4),
     ("novacron", 5),
     ("xtask", 6),

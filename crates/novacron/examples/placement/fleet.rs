@@ -1,15 +1,15 @@
 //! Nodes that nobody runs, as their agents would have reported them.
 
 use anyhow::{Result, anyhow};
+use novacron_agent::Clock;
 use novacron_control as control;
 use novacron_model::node::{HypervisorReport, NodeReport, NodeSpec};
 use novacron_model::vm::{VmSpec, VmStatus};
 use novacron_model::{Bytes, Name, Node, Object, Vm, key};
+use novacron_sim::SystemClock;
 use novacron_store::{Snapshot, State, Txn, object};
 use serde_json::json;
 use uuid::Uuid;
-
-use crate::clock;
 
 /// What guests may use of a node. CPUs are promised once.
 #[derive(Debug, Clone, Copy)]
@@ -31,14 +31,15 @@ pub fn state(nodes: usize, size: Size) -> Result<Snapshot> {
 /// What exists in each cluster from the start.
 pub fn bootstrap() -> Result<Txn> {
     let nothing = Snapshot::new(State::default().into());
-    Ok(control::bootstrap(&nothing, clock::now(), &mut Uuid::now_v7)?)
+    Ok(control::bootstrap(&nothing, SystemClock.now(), &mut Uuid::now_v7)?)
 }
 
 pub fn node(number: usize, size: Size) -> Result<Txn> {
     let nothing = Snapshot::new(State::default().into());
     let name = name(number)?;
     let spec = NodeSpec { cpu_overcommit: 1.0, memory_reserved: Bytes(0), ..NodeSpec::default() };
-    let mut txn = control::node::register(&nothing, clock::now(), Uuid::now_v7(), &name, spec)?;
+    let mut txn =
+        control::node::register(&nothing, SystemClock.now(), Uuid::now_v7(), &name, spec)?;
     let family = key::object::<Node>(None, name.as_str());
     object::put_section(&mut txn, &nothing, &family, "report", &report(&name, size), Vec::new())?;
     Ok(txn)
@@ -62,7 +63,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
         version: env!("CARGO_PKG_VERSION").to_owned(),
         hostname: name.to_string(),
         boot_id: "1".to_owned(),
-        started: clock::now(),
+        started: SystemClock.now(),
         cpus: size.cpus,
         cpu_model: "sim".to_owned(),
         memory: size.memory,
@@ -77,7 +78,7 @@ fn report(name: &Name, size: Size) -> NodeReport {
 pub fn vm(cpus: u32, memory: Bytes) -> Result<Object<Vm>> {
     let meta = json!({
         "name": "vm", "project": "default", "uid": Uuid::nil(), "owner": "bench", "revision": 0,
-        "generation": 1, "created": clock::now(),
+        "generation": 1, "created": SystemClock.now(),
     });
     let meta = serde_json::from_value(meta).map_err(|error| anyhow!("a VM's meta: {error}"))?;
     Ok(Object {

@@ -7,19 +7,21 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::join_all;
+use novacron_agent::Clock;
 use novacron_control::published::Published;
 use novacron_control::{Request, Resource};
+use novacron_leader::control_loop;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::vm::VmSpec;
 use novacron_model::{Project, Secret, Vm, project};
 use novacron_raft::{Options, RaftStore};
+use novacron_sim::SystemClock;
 use novacron_store::{Snapshot, Store, Txn, object};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use crate::fleet::{self, Size};
 use crate::trace::{Arrival, Arrivals};
-use crate::{clock, control_loop};
 
 /// Transactions that are committed at once while the store is filled.
 const WRITERS: usize = 512;
@@ -44,7 +46,8 @@ async fn measure(dir: &Path, nodes: usize, size: Size, vms: usize) -> Result<f64
     commit(&store, arrivals.map(|(n, vm)| create(&at, n, vm)).collect::<Result<_>>()?).await?;
     let end = CancellationToken::new();
     let began = Instant::now();
-    let planning = tokio::spawn(control_loop::run(store.clone(), end.clone()));
+    let planning =
+        tokio::spawn(control_loop::run(store.clone(), Arc::new(SystemClock), end.clone()));
     while placed(&store.snapshot()) < i64::try_from(vms)? {
         ensure!(began.elapsed() < PATIENCE, "{} of {vms} VMs", placed(&store.snapshot()));
         tokio::time::sleep(LOOK).await;
@@ -75,7 +78,7 @@ fn create(at: &Snapshot, number: usize, vm: Arrival) -> Result<Txn> {
     let project = object::get::<Project>(at, None, project::DEFAULT)?.context("no project")?;
     let mut request = Request {
         at,
-        now: clock::now(),
+        now: SystemClock.now(),
         actor: "bench",
         owner: "bench",
         fresh_uid: &mut Uuid::now_v7,

@@ -8,12 +8,6 @@ mod packing;
 mod rule;
 mod trace;
 
-#[path = "../../src/clock.rs"]
-#[expect(dead_code, reason = "the daemon needs more of it")]
-mod clock;
-#[path = "../../src/control_loop.rs"]
-mod control_loop;
-
 use anyhow::{Result, bail};
 use fleet::Size;
 use novacron_model::Bytes;

@@ -15,13 +15,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use novacron_agent::Clock;
 use novacron_control::{self as control, Planners};
 use novacron_model::Time;
 use novacron_store::{Change, CommitError, Key, Revision, Selection, Snapshot, Store};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
-
-use crate::clock;
 
 /// How many families are looked at in one state.
 const ROUND: usize = 1024;
@@ -29,9 +28,10 @@ const ROUND: usize = 1024;
 const PAUSE_MS: i64 = 1000;
 
 /// Runs until `end`. Plans for everything first, then for what changes.
-pub async fn run(store: Arc<dyn Store>, end: CancellationToken) {
+pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
     let mut driver = Driver {
         store,
+        clock,
         planners: Planners::default(),
         queue: BTreeSet::new(),
         sweep: VecDeque::new(),
@@ -42,6 +42,7 @@ pub async fn run(store: Arc<dyn Store>, end: CancellationToken) {
 
 struct Driver {
     store: Arc<dyn Store>,
+    clock: Arc<dyn Clock>,
     planners: Planners,
     /// Families to look at, each once.
     queue: BTreeSet<Key>,
@@ -57,7 +58,7 @@ impl Driver {
             let at = self.store.snapshot();
             let mut watch = self.store.watch(Selection::Prefix(String::new()), at.revision());
             self.queue.extend(control::families(&at));
-            let mut audit = clock::now();
+            let mut audit = self.clock.now();
             loop {
                 audit = self.audit(audit).await;
                 self.look().await;
@@ -70,7 +71,7 @@ impl Driver {
                         Some(Err(_)) => break,
                         Some(Ok(changes)) => self.hear(&changes),
                     },
-                    () = sleep_until(self.next_timer().min(audit)) => {}
+                    () = sleep_until(&*self.clock, self.next_timer().min(audit)) => {}
                 }
             }
         }
@@ -78,7 +79,7 @@ impl Driver {
 
     /// Compares counters with objects when it is time; returns when to do so again.
     async fn audit(&mut self, due: Time) -> Time {
-        let now = clock::now();
+        let now = self.clock.now();
         if now < due {
             return due;
         }
@@ -111,7 +112,7 @@ impl Driver {
             self.sweep.extend(std::mem::take(&mut self.queue));
         }
         let round: Vec<Key> = self.sweep.drain(..ROUND.min(self.sweep.len())).collect();
-        let plans = self.planners.round(&self.store.snapshot(), &round, clock::now());
+        let plans = self.planners.round(&self.store.snapshot(), &round, self.clock.now());
         let mut commits = Vec::new();
         for (family, plan) in round.iter().zip(plans) {
             if let Some(wake) = plan.wake {
@@ -142,7 +143,7 @@ impl Driver {
         if refused {
             self.queue.extend(round.iter().cloned());
         } else if failed {
-            let later = Time(clock::now().0 + PAUSE_MS);
+            let later = Time(self.clock.now().0 + PAUSE_MS);
             self.timers.entry(later).or_default().extend(round.iter().cloned());
         }
     }
@@ -150,13 +151,13 @@ impl Driver {
     /// When to look at something again; now, if something is left in the queue.
     fn next_timer(&self) -> Time {
         if !(self.queue.is_empty() && self.sweep.is_empty()) {
-            return clock::now();
+            return self.clock.now();
         }
         self.timers.first_key_value().map_or(Time(i64::MAX), |(time, _)| *time)
     }
 
     fn ring(&mut self) {
-        let now = clock::now();
+        let now = self.clock.now();
         while let Some(entry) = self.timers.first_entry().filter(|entry| *entry.key() <= now) {
             self.queue.extend(entry.remove());
         }
@@ -164,7 +165,7 @@ impl Driver {
 }
 
 /// Sleeps in short stretches, so that a clock that was set takes effect soon.
-async fn sleep_until(time: Time) {
-    let millis = time.since(clock::now()).min(10_000);
+async fn sleep_until(clock: &dyn Clock, time: Time) {
+    let millis = time.since(clock.now()).min(10_000);
     tokio::time::sleep(Duration::from_millis(millis)).await;
 }

@@ -1,0 +1,58 @@
+//! Begins the leader's work when this member is elected, and ends it when another one is.
+
+use std::sync::Arc;
+
+use novacron_model::{Error, Result};
+use novacron_raft::RaftStore;
+use novacron_store::Store;
+use tokio::task::JoinError;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use crate::control_loop;
+use crate::leases::{Leases, watch_nodes};
+use crate::steward::tend;
+
+/// Does the leader's work whenever this node leads. Should the control loop ever end by itself,
+/// everything ends: a server that answers but plans nothing would look well.
+pub async fn lead(
+    leases: Arc<Leases>,
+    store: Arc<RaftStore>,
+    end: CancellationToken,
+) -> Result<()> {
+    let (mut leader, own) = (store.leader(), store.number());
+    loop {
+        let leads = leader.wait_for(|leader| *leader == Some(own));
+        if end.run_until_cancelled(leads).await.is_none_or(|leads| leads.is_err()) {
+            return Ok(());
+        }
+        info!("this node leads the cluster");
+        let term = end.child_token();
+        let shared: Arc<dyn Store> = store.clone();
+        let planning = control_loop::run(shared, leases.clocks.clone(), term.clone());
+        let mut planning = tokio::spawn(planning);
+        let tending = tokio::spawn(tend(store.clone(), term.clone()));
+        let watching = watch_nodes(leases.clone(), store.clone(), term.clone());
+        let watching = tokio::spawn(watching);
+        let ended = tokio::select! {
+            ended = &mut planning => Some(ended),
+            _ = leader.wait_for(|leader| *leader != Some(own)) => None,
+            () = end.cancelled() => None,
+        };
+        term.cancel();
+        tending.await.map_err(failed("the care of members has failed"))?;
+        watching.await.map_err(failed("the watch over nodes has failed"))?;
+        match ended {
+            None => planning.await.map_err(failed("the control loop has failed"))?,
+            Some(_) if end.is_cancelled() => {}
+            Some(ended) => {
+                end.cancel();
+                return ended.map_err(failed("the control loop has ended"));
+            }
+        }
+    }
+}
+
+fn failed(what: &str) -> impl FnOnce(JoinError) -> Error {
+    move |why| Error::internal(format!("{what}: {why}"))
+}
