@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use serde::Deserialize;
 
 /// Floors from the ground up. `dev-dependencies` may reach anywhere but up to the binary.
-const FLOORS: [(&str, u8); 16] = [
+const FLOORS: [(&str, u8); 17] = [
     ("novacron-model", 0),
     ("novacron-store", 1),
     ("novacron-host", 1),
@@ -20,6 +20,7 @@ const FLOORS: [(&str, u8); 16] = [
     ("novacron-raft", 2),
     ("novacron-agent", 3),
     ("novacron-api", 3),
+    ("novacron-raft-sim", 3),
     ("novacron-leader", 4),
     ("novacron-sim", 4),
     ("novacron", 5),
@@ -27,7 +28,7 @@ const FLOORS: [(&str, u8); 16] = [
 ];
 
 /// Edges that the floors alone would allow but the design does not.
-const NEVER: [(&str, &str); 10] = [
+const NEVER: [(&str, &str); 12] = [
     ("novacron-host", "novacron-store"),
     ("novacron-cli", "novacron-store"),
     ("novacron-pki", "novacron-store"),
@@ -38,6 +39,8 @@ const NEVER: [(&str, &str); 10] = [
     ("novacron-api", "novacron-raft"),
     ("novacron-api", "novacron-host"),
     ("novacron-sim", "novacron-raft"),
+    ("novacron-sim", "novacron-raft-sim"),
+    ("novacron", "novacron-raft-sim"),
 ];
 
 #[derive(Deserialize)]

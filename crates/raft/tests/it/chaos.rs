@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use novacron_raft::{Options, RaftStore, Wanted};
+use novacron_raft_sim::{Chance, Cluster, Faults, Switchboard, quick};
 use novacron_store::txn::Append;
 use novacron_store::{
     Change, CommitError, Compacted, CounterAdd, Put, Revision, Selection, Snapshot, Store, Txn,
@@ -19,9 +20,7 @@ use serde_json::value::RawValue;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{Cluster, Switchboard, quick};
 use crate::history::History;
-use crate::sim_disk::{Chance, Faults};
 
 const MEMBERS: u64 = 5;
 const CLIENTS: u64 = 4;

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use novacron_raft::{NoPeers, Options, RaftStore};
+use novacron_raft_sim::SimDisk;
 use novacron_store::{CommitError, Store, Txn};
 
 use crate::ledger::{Ledger, raise};
 use crate::power_loss::small;
-use crate::sim_disk::SimDisk;
 
 async fn until(what: &str, holds: impl Fn() -> bool) {
     let start = Instant::now();

@@ -6,10 +6,10 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use novacron_raft::{Options, RaftStore};
+use novacron_raft_sim::Chance;
 use novacron_store::Store;
 
 use crate::ledger::{Ledger, raise};
-use crate::sim_disk::Chance;
 
 const WRITERS: usize = 6;
 const ROUNDS: u64 = 12;

@@ -8,14 +8,13 @@ use std::time::Duration;
 use futures::future::join;
 use novacron_model::Time;
 use novacron_raft::{Backup, NoPeers, Options, RaftStore, backup};
+use novacron_raft_sim::{Chance, Cluster, SimDisk, quick};
 use novacron_store::{
     Change, CommitError, Compacted, Precondition, Revision, Selection, Store, Watch,
 };
 use tokio::time::sleep;
 
-use crate::cluster::{Cluster, quick};
 use crate::ledger::{Ledger, raise};
-use crate::sim_disk::{Chance, SimDisk};
 
 /// All lose their power at the same moment, again and again, while writers write.
 async fn live_through_power_cuts(members: u64, seed: u64) {

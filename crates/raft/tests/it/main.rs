@@ -2,7 +2,6 @@
 
 mod backup;
 mod chaos;
-mod cluster;
 mod contract;
 mod damage;
 mod full_disk;
@@ -13,7 +12,6 @@ mod lessons;
 mod members;
 mod power_loss;
 mod restart;
-mod sim_disk;
 mod succession;
 mod survivor;
 mod wire;

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use novacron_raft::{Options, RaftStore};
+use novacron_raft_sim::{Chance, Cluster, quick};
 use novacron_store::contract::Fixture;
 use novacron_store::{CommitError, Put, Store, Txn};
 
-use crate::cluster::{Cluster, quick};
 use crate::ledger::{Ledger, raise};
-use crate::sim_disk::Chance;
 
 /// A follower keeps the contract of every store.
 struct Follower {

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use novacron_raft::{NoPeers, Options, RaftStore};
+use novacron_raft_sim::{Chance, Faults, SimDisk};
 use novacron_store::{CommitError, Store};
 
 use crate::ledger::{Ledger, raise};
-use crate::sim_disk::{Chance, Faults, SimDisk};
 
 const WRITERS: usize = 4;
 

@@ -1,9 +1,9 @@
 //! The leader is lost, in simulated time.
 
+use novacron_raft_sim::{Cluster, quick};
 use novacron_store::Store;
 use tokio::time::Instant;
 
-use crate::cluster::{Cluster, quick};
 use crate::ledger::raise;
 
 #[tokio::test(start_paused = true)]

@@ -4,10 +4,9 @@
 use std::collections::BTreeSet;
 
 use novacron_raft::{OpenError, RaftStore, Survivor};
+use novacron_raft_sim::{Cluster, quick};
 use novacron_store::{Put, Store, Txn};
 use serde_json::value::to_raw_value;
-
-use crate::cluster::{Cluster, quick};
 
 async fn write(store: &RaftStore, key: &str) {
     let value = to_raw_value(&key).expect("is JSON");

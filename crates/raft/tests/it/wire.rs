@@ -11,12 +11,12 @@ use hyper::{Request, Response, StatusCode};
 use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, Purpose, member_name};
 use novacron_raft::wire::{Body, Caller, Handler, Links, connect_pinned, full, refuse, serve};
 use novacron_raft::{CallError, Options, Peer, Peers, RaftStore, Wanted};
+use novacron_raft_sim::quick;
 use novacron_store::Store;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::cluster::quick;
 use crate::ledger::raise;
 
 /// Answers members only.

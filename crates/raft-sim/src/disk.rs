@@ -9,28 +9,11 @@ use std::time::Duration;
 use novacron_raft::disk::{Disk, DiskFile};
 use tokio::time::Instant;
 
+use crate::Chance;
+
 const SECTOR: usize = 512;
 /// Milliseconds that a simulated write may take, this one excluded.
 const DELAY: u64 = 12;
-
-/// Repeatable chance.
-#[derive(Clone)]
-pub struct Chance(u64);
-
-impl Chance {
-    pub fn new(seed: u64) -> Self {
-        Self(seed)
-    }
-
-    /// A number below `bound`. (splitmix64, public domain, by Sebastiano Vigna)
-    pub fn below(&mut self, bound: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (z ^ (z >> 31)) % bound
-    }
-}
 
 /// What the disk does wrong.
 #[derive(Clone, Default)]
@@ -39,8 +22,12 @@ pub struct Faults {
     pub power_off_after: Option<u64>,
     /// The n-th sync from now fails, once.
     pub fail_sync_after: Option<u64>,
+    /// No file can be given this name.
+    pub refuse_name: Option<&'static str>,
     /// Writes of the log take up to so many milliseconds more.
     pub slow: u64,
+    /// Nothing that was not synced outlives a power cut, so that no damage tells of the loss.
+    pub forget: bool,
     /// Planted: syncs report success and do nothing.
     pub ignore_syncs: bool,
 }
@@ -120,6 +107,11 @@ impl SimDisk {
     pub fn power_cycle(&self) -> Self {
         let mut inner = self.lock();
         inner.off = true;
+        if inner.faults.forget {
+            inner.unsynced_names.clear();
+            inner.files.iter_mut().for_each(|file| file.now.clone_from(&file.durable));
+            inner.files.iter_mut().for_each(|file| file.dirty.clear());
+        }
         let mut chance = inner.chance.clone();
         let mut names = inner.durable_names.clone();
         let survive = chance.below(inner.unsynced_names.len() as u64 + 1);
@@ -233,6 +225,9 @@ impl Disk for SimDisk {
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut inner = self.lock();
         inner.step()?;
+        if inner.faults.refuse_name == Some(to) {
+            return Err(io::Error::from_raw_os_error(5));
+        }
         let number = *inner.names.get(from).ok_or(io::ErrorKind::NotFound)?;
         inner.set_name(to, Some(number));
         inner.set_name(from, None);
