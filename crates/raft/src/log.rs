@@ -30,7 +30,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{EntryPayload, LogState, OptionalSend, RaftLogReader};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 pub use durable::Durable;
 pub use index::Index;
@@ -54,11 +54,19 @@ pub struct Log {
     disk: Arc<dyn Disk>,
     index: Arc<Mutex<Index>>,
     writer: Writer,
+    /// Up to where entries may be purged.
+    reached: Option<watch::Receiver<Option<LogId>>>,
 }
 
 impl Log {
     pub fn new(disk: Arc<dyn Disk>, index: Arc<Mutex<Index>>, writer: Writer) -> Self {
-        Self { disk, index, writer }
+        Self { disk, index, writer, reached: None }
+    }
+
+    /// Purges nothing beyond this entry. Openraft asks for that while the leader's snapshot is still being
+    /// installed, and a crash in between would leave neither the entries nor the snapshot.
+    pub fn behind(self, reached: watch::Receiver<Option<LogId>>) -> Self {
+        Self { reached: Some(reached), ..self }
     }
 
     pub fn last_log_id(&self) -> Option<LogId> {
@@ -220,6 +228,11 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
+        if let Some(reached) = &mut self.reached {
+            let replaced = reached.wait_for(|reached| *reached >= Some(log_id)).await.map(drop);
+            let lacking = io::Error::other("the leader's snapshot could not be put in its place");
+            replaced.map_err(|_| StorageIOError::write_snapshot(None, &lacking))?;
+        }
         let purged = self.ask(|done| Command::Purge { upto: log_id, done }).await;
         Ok(purged.map_err(|error| StorageIOError::write_logs(&error))?)
     }

@@ -9,7 +9,7 @@ use novacron_store::hub::Touched;
 use novacron_store::{Hub, State, version};
 use openraft::storage::RaftStateMachine;
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder, Snapshot};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
 use crate::Options;
 use crate::disk::{Disk, is_full};
@@ -63,6 +63,8 @@ pub struct Machine {
     shared: Arc<Shared>,
     log: Durable,
     applied: Option<LogId>,
+    /// Closed when the machine has failed.
+    reached: watch::Sender<Option<LogId>>,
     membership: Membership,
     /// Entries and bytes since the last snapshot began.
     entries: u64,
@@ -102,6 +104,7 @@ impl Machine {
             shared: shared.clone(),
             log,
             applied,
+            reached: watch::Sender::new(applied),
             membership: membership.unwrap_or_default(),
             entries: 0,
             bytes: 0,
@@ -109,6 +112,11 @@ impl Machine {
             max_bytes: options.snapshot_bytes,
         };
         (machine, shared)
+    }
+
+    /// The last entry of the newest snapshot: of an own one that was begun, or of the leader's once it is in its place.
+    pub fn reached(&self) -> watch::Receiver<Option<LogId>> {
+        self.reached.subscribe()
     }
 
     fn apply_batch(state: &mut State, batch: &Batch, touched: &mut Vec<Touched>) -> Outcomes {
@@ -176,6 +184,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
+        self.reached.send_replace(self.applied);
         self.entries = 0;
         self.bytes = 0;
         let id = self.applied.map_or_else(String::new, |applied| applied.to_string());
@@ -224,6 +233,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         *lock(&self.shared.snapshot) = Some(meta.clone());
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.shared.hub.reset(revision);
+        self.reached.send_replace(self.applied);
         Ok(())
     }
 

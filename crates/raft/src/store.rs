@@ -119,7 +119,7 @@ impl RaftStore {
             awaited: awaited.clone(),
             log: durable.clone(),
         };
-        let raft = start(&options, network, log, machine).await?;
+        let raft = start(&options, network, log.behind(machine.reached()), machine).await?;
         pipeline.start(raft.clone());
         let space_thread = space.keep().map_err(io)?;
         let leader = watch::Sender::new(None);

@@ -12,6 +12,7 @@ mod lessons;
 mod members;
 mod power_loss;
 mod restart;
+mod snapshots;
 mod succession;
 mod survivor;
 mod wire;
