@@ -15,4 +15,5 @@ mod steward;
 mod term;
 
 pub use leases::{Clocks, Leases, Told};
+pub use steward::listens_to;
 pub use term::lead;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_control::member::{Candidate, voters};
+use novacron_control::member::{Candidate, voters, was_given};
 use novacron_model::{Member, Name, Node, Object};
 use novacron_raft::{RaftStore, Wanted};
 use novacron_store::{Snapshot, Store, object};
@@ -15,6 +15,17 @@ use tracing::warn;
 const LOOK: Duration = Duration::from_millis(500);
 /// How long one change may take; a majority may be out of reach.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Whether a member listens to what Raft says on another one with a copy of the state: to all but those that it knows
+/// to be removed. Who has joined while it was away may lead by now, and alone can tell it so.
+pub fn listens_to(store: &RaftStore, number: u64) -> bool {
+    if store.may_be_member(number) {
+        return true;
+    }
+    let at = store.snapshot();
+    let is_it = |member: &Object<Member>| member.spec.number == number && member.spec.replica;
+    !was_given(&at, number) || object::list::<Member>(&at, None).iter().any(is_it)
+}
 
 /// Brings members and voters to what they should be, step by step.
 pub async fn tend(store: Arc<RaftStore>, term: CancellationToken) {

@@ -63,8 +63,7 @@ impl Handler for Door {
     }
 
     fn store(&self, member: u64) -> Option<Arc<RaftStore>> {
-        // A member that has just joined knows of nobody yet, and is told so by this very call.
-        self.member.store().ok().filter(|store| store.may_be_member(member)).cloned()
+        self.member.store().ok().filter(|store| novacron_leader::listens_to(store, member)).cloned()
     }
 }
 
