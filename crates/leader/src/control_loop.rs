@@ -31,6 +31,7 @@ const PAUSE_MS: i64 = 1000;
 pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
     let mut driver = Driver {
         store,
+        rung: clock.now(),
         clock,
         planners: Planners::default(),
         queue: BTreeSet::new(),
@@ -50,6 +51,8 @@ struct Driver {
     sweep: VecDeque<Key>,
     /// Families to look at again at a time.
     timers: BTreeMap<Time, BTreeSet<Key>>,
+    /// When they were looked at last.
+    rung: Time,
 }
 
 impl Driver {
@@ -158,6 +161,10 @@ impl Driver {
 
     fn ring(&mut self) {
         let now = self.clock.now();
+        // After a clock was set back, what was to wait for a second would wait for as long as that.
+        if now < std::mem::replace(&mut self.rung, now) {
+            self.queue.extend(std::mem::take(&mut self.timers).into_values().flatten());
+        }
         while let Some(entry) = self.timers.first_entry().filter(|entry| *entry.key() <= now) {
             self.queue.extend(entry.remove());
         }
