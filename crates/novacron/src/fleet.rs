@@ -67,7 +67,7 @@ async fn start(args: &Args, place: usize, token: &Invitation) -> Result<SimNode>
     let timing =
         Timing { observe: SELDOM, guest_agent: SELDOM, sample: SELDOM, ..Timing::default() };
     let machine = SimNode::new(name, Options { timing, ..Options::default() });
-    let keeper = Arc::new(SimKeeper::new(machine.world.clone()));
+    let keeper = Arc::new(SimKeeper::new(machine.world.clone(), 1.0));
     let agent = AgentConfig {
         secrets: uplink.clone(),
         leasing: Some(Leasing { lessor: uplink, keeper }),

@@ -16,7 +16,7 @@ const SECTOR: usize = 512;
 const DELAY: u64 = 12;
 
 /// What the disk does wrong.
-#[derive(Clone, Default)]
+#[derive(Clone, Copy, Default)]
 pub struct Faults {
     /// The power is cut at this many operations from now.
     pub power_off_after: Option<u64>,

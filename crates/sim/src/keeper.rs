@@ -20,6 +20,7 @@ pub struct SimKeeper(Arc<Shared>);
 struct Shared {
     world: SimWorld,
     booted: Instant,
+    rate: f64,
     state: Mutex<State>,
 }
 
@@ -32,9 +33,10 @@ struct State {
 }
 
 impl SimKeeper {
-    /// Watches until nobody has it any more; must be called within a runtime.
-    pub fn new(world: SimWorld) -> Self {
-        let shared = Shared { world, booted: Instant::now(), state: Mutex::default() };
+    /// Watches until nobody has it any more; must be called within a runtime. `rate`: seconds of
+    /// its clock in a true one.
+    pub fn new(world: SimWorld, rate: f64) -> Self {
+        let shared = Shared { world, booted: Instant::now(), rate, state: Mutex::default() };
         let keeper = Self(Arc::new(shared));
         tokio::spawn(watch(Arc::downgrade(&keeper.0)));
         keeper
@@ -59,8 +61,12 @@ impl Shared {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    fn now(&self) -> Duration {
+        self.booted.elapsed().mul_f64(self.rate)
+    }
+
     fn look(&self) {
-        let (now, mut state) = (self.booted.elapsed(), self.lock());
+        let (now, mut state) = (self.now(), self.lock());
         if state.idle || state.lease.is_some_and(|lease| lease.holds(now)) {
             return;
         }
@@ -75,7 +81,7 @@ impl Shared {
 #[async_trait]
 impl Keeper for SimKeeper {
     fn now(&self) -> Duration {
-        self.0.booted.elapsed()
+        self.0.now()
     }
 
     async fn set(&self, lease: Lease) -> Result<()> {

@@ -1,11 +1,9 @@
 //! `RaftStore`: the contract, and what must survive bad days.
 
 mod backup;
-mod chaos;
 mod contract;
 mod damage;
 mod full_disk;
-mod history;
 mod kill;
 mod ledger;
 mod lessons;

@@ -8,6 +8,7 @@ use novacron_model::request::StopRequest;
 use novacron_model::task::TaskState;
 use novacron_model::vm::{RestartPolicy, Run, VmSpec, VmState};
 use novacron_model::{Object, Seconds, Task, Vm, Volume};
+use novacron_raft_sim::Chance;
 use novacron_store::{Store, object};
 use tokio::time::sleep;
 
@@ -17,7 +18,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 const STEPS: u64 = 60;
 
 /// More with `NOVACRON_SEEDS=1000`.
-pub fn seeds() -> u64 {
+fn seeds() -> u64 {
     std::env::var("NOVACRON_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(25)
 }
 
@@ -25,10 +26,12 @@ pub fn seeds() -> u64 {
 async fn whatever_happens_the_world_becomes_what_the_specs_say() {
     for seed in 0..seeds() {
         let mut stage = Stage::new().await;
-        let mut dice = Dice(seed);
+        let mut chance = Chance::new(seed);
         for _ in 0..STEPS {
-            step(&mut stage, &mut dice).await;
-            sleep(Duration::from_millis(dice.roll(dice.clone().weight()))).await;
+            step(&mut stage, &mut chance).await;
+            // Mostly short pauses, sometimes long ones.
+            let longest = chance.clone().pick(&[5, 20, 200, 30_000]);
+            sleep(Duration::from_millis(chance.below(longest))).await;
             check_always(&stage, seed);
         }
         heal(&mut stage);
@@ -36,20 +39,20 @@ async fn whatever_happens_the_world_becomes_what_the_specs_say() {
     }
 }
 
-async fn step(stage: &mut Stage, dice: &mut Dice) {
-    let name = NAMES[usize::try_from(dice.roll(3)).unwrap()];
+async fn step(stage: &mut Stage, chance: &mut Chance) {
+    let name = chance.pick(&NAMES);
     let uid = stage.hand.get::<Vm>(name).unwrap().map(|vm| vm.meta.uid);
     let world = stage.machine.world.clone();
-    match (dice.roll(20), uid) {
-        (0..=3, _) => create(stage, dice, name).await,
+    match (chance.below(20), uid) {
+        (0..=3, _) => create(stage, chance, name).await,
         (4..=5, _) => act(stage, name, vm::start).await,
         (6..=8, _) => {
-            let force = dice.roll(2) == 0;
-            let body = StopRequest { timeout: Some(Seconds(dice.roll(20))), force };
+            let force = chance.below(2) == 0;
+            let body = StopRequest { timeout: Some(Seconds(chance.below(20))), force };
             act(stage, name, |request, vm| vm::stop(request, vm, &body)).await;
         }
         (9, _) => {
-            let body = StopRequest { timeout: Some(Seconds(5)), force: dice.roll(2) == 0 };
+            let body = StopRequest { timeout: Some(Seconds(5)), force: chance.below(2) == 0 };
             act(stage, name, |request, vm| vm::restart(request, vm, &body)).await;
         }
         (10, _) => act(stage, name, vm::pause).await,
@@ -59,8 +62,8 @@ async fn step(stage: &mut Stage, dice: &mut Dice) {
         (14, Some(uid)) => world.power_off(uid),
         (15, Some(uid)) => world.deafen(uid),
         (16, Some(uid)) => world.fill_disk(uid),
-        (17, _) => stage.store.set_full(dice.roll(3) == 0),
-        (18, _) if dice.roll(4) == 0 => {
+        (17, _) => stage.store.set_full(chance.below(3) == 0),
+        (18, _) if chance.below(4) == 0 => {
             stage.kill_agent().await;
             world.reboot();
             stage.start_agent();
@@ -72,10 +75,10 @@ async fn step(stage: &mut Stage, dice: &mut Dice) {
     }
 }
 
-async fn create(stage: &Stage, dice: &mut Dice, name: &str) {
+async fn create(stage: &Stage, chance: &mut Chance, name: &str) {
     let policies = [RestartPolicy::OnFailure, RestartPolicy::Always, RestartPolicy::Never];
-    let restart = policies[usize::try_from(dice.roll(3)).unwrap()];
-    let run = if dice.roll(4) == 0 { Run::Stopped } else { Run::Running };
+    let restart = chance.pick(&policies);
+    let run = if chance.below(4) == 0 { Run::Stopped } else { Run::Running };
     // Refused while the name is taken.
     drop(stage.hand.create::<Vm>(name, VmSpec { run, restart, ..spec() }).await);
 }
@@ -147,23 +150,4 @@ fn no_open_task(stage: &Stage) -> bool {
 
 fn vms(stage: &Stage) -> Vec<Object<Vm>> {
     object::list::<Vm>(&stage.store.snapshot(), None)
-}
-
-/// `SplitMix64` (Steele, Lea, Flood 2014).
-#[derive(Clone)]
-pub struct Dice(pub u64);
-
-impl Dice {
-    pub fn roll(&mut self, sides: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % sides
-    }
-
-    /// Mostly short pauses, sometimes long ones.
-    fn weight(mut self) -> u64 {
-        [5, 20, 200, 30_000][usize::try_from(self.roll(4)).unwrap()]
-    }
 }

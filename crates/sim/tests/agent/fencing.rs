@@ -4,34 +4,33 @@ use std::time::Duration;
 
 use novacron_control::{fence, vm};
 use novacron_model::node::{Health, NodeState};
-use novacron_model::pool::{PoolKind, PoolSpec};
 use novacron_model::vm::{Disk, Ha, RestartPolicy, Run, VmSpec, VmState};
-use novacron_model::{Bytes, Name, Node, Pool, Result, Vm, key};
+use novacron_model::{Bytes, Name, Node, Result, Vm, key};
 use novacron_store::{Selection, Store, Txn, object};
 use tokio::time::sleep;
 
 use crate::failover::{MACHINES, get, is_up, launch, state};
-use crate::lab::{Fault, Lab};
+use crate::lab::{Lab, SHARED, name, number};
 use crate::stage::Stage;
 
 /// Says that a machine is off.
-pub async fn fence(lab: &Lab, own: usize) -> Result<()> {
-    let name = lab.machines[own].node.name.as_str();
-    lab.hand.act::<Node>(name, fence::fence).await.map(drop)
+pub async fn fence(lab: &Lab, own: u64) -> Result<()> {
+    lab.hand.act::<Node>(name(own).as_str(), fence::fence).await.map(drop)
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_fenced_machine_that_ran_all_the_time_ends_what_was_given_away_before_it_is_ready() {
-    let lab = Lab::new(MACHINES, Fault::None).await;
+    let lab = Lab::new(MACHINES).await;
     let free = launch(&lab, "free", Ha::None).await;
     let home = lab.runs_on(free)[0];
     assert!(fence(&lab, home).await.is_err(), "it answers");
-    lab.net.cut(home);
+    lab.board.isolate(home);
     lab.wait_until("the loss", |lab| state(lab, home) == NodeState::Lost).await;
     fence(&lab, home).await.unwrap();
     // What the operator was warned of, and what the oracle is for.
-    lab.wait_until("both", |lab| lab.runs_on(free).len() == 2 && !lab.doubled().is_empty()).await;
-    lab.net.join(home);
+    lab.wait_until("both", |lab| lab.runs_on(free).len() == 2 && !lab.lookout.doubled().is_empty())
+        .await;
+    lab.heal_lines();
     lab.wait_until("the node", |lab| {
         let (vm, seen) = (get(lab, "free"), state(lab, home));
         assert!(seen != NodeState::Ready || is_up(lab, &vm), "it still runs {vm:?}");
@@ -43,19 +42,11 @@ async fn a_fenced_machine_that_ran_all_the_time_ends_what_was_given_away_before_
 
 /// A VM without failover whose disk all nodes reach; it is stopped.
 async fn on_shared_pool(lab: &Lab) {
-    let spec = PoolSpec { kind: PoolKind::Dir, path: Some("/srv/nfs".to_owned()), shared: true };
-    lab.hand.create::<Pool>("nfs", spec).await.unwrap();
-    lab.wait_until("the pool", |lab| {
-        let pool = lab.hand.get::<Pool>("nfs").unwrap().unwrap();
-        let reaches = |name: &str| pool.status.on(name).is_some_and(|usage| usage.error.is_none());
-        lab.machines.iter().all(|machine| reaches(machine.node.name.as_str()))
-    })
-    .await;
     let root = Disk {
         name: Name::new("root").unwrap(),
         volume: None,
         size: Some(Bytes::gib(1)),
-        pool: Some(Name::new("nfs").unwrap()),
+        pool: Some(Name::new(SHARED).unwrap()),
         image: None,
         owned: true,
         bus: None,
@@ -68,25 +59,24 @@ async fn on_shared_pool(lab: &Lab) {
 
 /// A daemon stands still after it has said that it starts a VM, and goes on when that runs elsewhere.
 async fn held_up_before_the_start(fault: bool) -> Lab {
-    let lab = Lab::new(MACHINES, Fault::None).await;
+    let lab = Lab::new(MACHINES).await;
     on_shared_pool(&lab).await;
     if fault {
-        lab.machines[0].node.pools.ignore_claims();
+        lab.machines[&1].node.pools.ignore_claims();
     }
     let home = get(&lab, "db").status.placement.unwrap().node.unwrap();
-    let home = lab.machines.iter().position(|machine| machine.node.name == home).unwrap();
+    let home = number(&home);
     let mut changes =
         lab.store.watch(Selection::Prefix("vm/".into()), lab.store.snapshot().revision());
     lab.hand.act::<Vm>("db", vm::start).await.unwrap();
     while get(&lab, "db").status.runtime.is_none_or(|runtime| runtime.state != VmState::Starting) {
         changes.next().await.unwrap().unwrap();
     }
-    lab.net.halt(home, true);
+    lab.pause(home, Duration::from_secs(12));
     lab.wait_until("the loss", |lab| state(lab, home) == NodeState::Lost).await;
     assert!(lab.runs_on(get(&lab, "db").meta.uid).is_empty(), "it was held up in time");
     fence(&lab, home).await.unwrap();
     lab.wait_until("db elsewhere", |lab| is_up(lab, &get(lab, "db"))).await;
-    lab.net.halt(home, false);
     lab.wait_until("the node", |lab| state(lab, home) == NodeState::Ready).await;
     sleep(Duration::from_secs(30)).await;
     assert!(is_up(&lab, &get(&lab, "db")) && get(&lab, "db").spec.run == Run::Running);
@@ -119,6 +109,9 @@ async fn a_fenced_node_starts_nothing_before_the_others_know_that_it_is_back() {
 
 #[tokio::test(start_paused = true)]
 async fn a_disk_that_was_opened_elsewhere_since_is_not_opened_by_who_comes_late() {
-    assert!(held_up_before_the_start(false).await.doubled().is_empty());
-    assert!(!held_up_before_the_start(true).await.doubled().is_empty(), "the oracle is blind");
+    assert!(held_up_before_the_start(false).await.lookout.doubled().is_empty());
+    assert!(
+        !held_up_before_the_start(true).await.lookout.doubled().is_empty(),
+        "the oracle is blind"
+    );
 }

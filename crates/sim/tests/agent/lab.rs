@@ -1,432 +1,257 @@
-//! Several machines with leases, of which one leads, and a network that can be cut. Time is paused
-//! and jumps.
+//! A whole cluster in one process. Stores, leaders, leases and agents are the daemon's own; disks, lines, clocks and
+//! hosts are simulated, and go wrong on demand. Time is paused and jumps.
 //!
-//! What Raft would do is done by hand here: a majority elects a leader when the former is gone, and
-//! that one may go on for a while without knowing it. Everything else is the real thing.
+//! ```text
+//!  machine: disk, clock, guests, keeper ── outlives ──▶ daemon: store, the leader's work, agent
+//!  daemons ◀── ways: Raft, leases, guests' memory ──▶ daemons
+//!  from outside: `overview` of all stores, `lookout` over all guests
+//! ```
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard};
+mod clock;
+mod daemon;
+mod lookout;
+mod overview;
+mod planted;
+mod ways;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
-use async_trait::async_trait;
-use futures::FutureExt;
-use futures::future::BoxFuture;
-use novacron_agent::lease::{Answer, Leasing, Lessor};
-use novacron_agent::{Agent, AgentConfig, AgentHandle, Clock, Timing};
-use novacron_control::health::{Roster, begin};
+use novacron_control::member::was_given;
 use novacron_control::node::register;
 use novacron_model::member::{MemberRole, MemberSpec, MemberStatus};
 use novacron_model::node::NodeSpec;
-use novacron_model::{DataKey, Member, Name, Object, Time, Vm};
-use novacron_sim::{Hand, Neighbourhood, Options, SimKeeper, SimNode, run_planners};
-use novacron_store::{
-    CommitError, MemStore, Revision, Selection, Snapshot, Store, Txn, Watch, object,
-};
+use novacron_model::pool::{PoolKind, PoolSpec};
+use novacron_model::{Bytes, Member, Name, Object, Pool, Vm};
+use novacron_raft_sim::{Chance, Cluster, Faults, Switchboard, quick};
+use novacron_sim::{Hand, Options, SimKeeper, SimNode};
+use novacron_store::{Store, Txn, object};
 use serde_json::json;
-use tokio::task::AbortHandle;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::stage::VirtualClock;
-use crate::witness::{Gate, Witness};
+use daemon::Daemon;
+use ways::Lessors;
 
-const PATIENCE: Duration = Duration::from_mins(15);
-/// Without a leader for this long, a majority elects one.
-const ELECTION: Duration = Duration::from_secs(2);
+pub use clock::OwnClock;
+pub use lookout::Lookout;
+pub use overview::Overview;
+pub use planted::Planted;
 
-/// What goes wrong by itself, to see that it is seen.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Fault {
-    None,
-    /// Keepers end nobody.
-    LeaseIgnored,
-    /// A leader answers without asking whether it still is one.
-    DeposedAnswers,
-    /// A new leader calls nodes lost that it has never heard.
-    NoPatience,
-}
+/// The pool that all nodes reach.
+pub const SHARED: &str = "nfs";
+const PATIENCE: Duration = Duration::from_mins(3);
+/// A line that is well takes less than this.
+const LATENCY_MS: u64 = 3;
+/// Leaves 4 GiB for guests, so that nodes are full at times.
+const RESERVED: Bytes = Bytes::gib(60);
 
 pub struct Lab {
-    pub store: Arc<MemStore>,
+    pub store: Arc<Overview>,
     pub hand: Hand,
-    pub machines: Vec<Machine>,
-    pub net: Arc<Net>,
-    doubled: Arc<Mutex<BTreeSet<Uuid>>>,
-    tasks: Vec<AbortHandle>,
+    pub board: Switchboard,
+    /// By the numbers of their members.
+    pub machines: BTreeMap<u64, Machine>,
+    /// So many run guests; those that come later are witnesses.
+    pub hosts: u64,
+    pub lookout: Lookout,
+    pub planted: Option<Planted>,
+    cluster: Cluster,
+    lessors: Lessors,
+    options: Options,
+    chance: Chance,
 }
 
 pub struct Machine {
     pub node: SimNode,
+    pub clock: Arc<OwnClock>,
     keeper: SimKeeper,
-    pub agent: Option<AgentHandle>,
+    daemon: Option<Daemon>,
 }
 
-/// A machine's clock, which somebody may set.
-struct OwnClock {
-    true_time: VirtualClock,
-    ahead_ms: AtomicI64,
-}
-
-impl Clock for OwnClock {
-    fn now(&self) -> Time {
-        Time(self.true_time.now().0 + self.ahead_ms.load(Ordering::Relaxed))
+impl Machine {
+    /// Neither a daemon nor a guest runs.
+    pub fn is_off(&self) -> bool {
+        self.daemon.is_none() && self.node.world.guests().is_empty()
     }
 }
 
-/// Who reaches whom, and who leads.
-pub struct Net {
-    store: Arc<MemStore>,
-    /// Of each machine.
-    clocks: Vec<Arc<OwnClock>>,
-    born: Instant,
-    names: Vec<String>,
-    pub gates: Vec<Gate>,
-    fault: Fault,
-    neighbours: Neighbourhood,
-    lines: Mutex<Lines>,
+/// Of the node whose member has this number.
+pub fn name(number: u64) -> Name {
+    Name::new(format!("n{number}")).unwrap()
 }
 
-#[derive(Default)]
-struct Lines {
-    /// Reach nobody; with what they knew last.
-    cut: BTreeMap<usize, Snapshot>,
-    halted: BTreeSet<usize>,
-    /// No daemon runs.
-    down: BTreeSet<usize>,
-    leader: Option<usize>,
-    /// Of those who think that they lead, with what they do about it.
-    leading: BTreeMap<usize, (Roster, AbortHandle)>,
-}
-
-impl Lines {
-    fn takes_part(&self, own: usize) -> bool {
-        !(self.cut.contains_key(&own) || self.halted.contains(&own) || self.down.contains(&own))
-    }
-}
-
-impl Net {
-    fn lock(&self) -> MutexGuard<'_, Lines> {
-        self.lines.lock().unwrap()
-    }
-
-    fn now(&self) -> Duration {
-        self.born.elapsed()
-    }
-
-    fn members(&self) -> std::ops::Range<usize> {
-        0..self.names.len()
-    }
-
-    /// The leader, if a majority follows it.
-    fn leader(&self) -> Option<usize> {
-        let lines = self.lock();
-        let there = self.members().filter(|own| lines.takes_part(*own)).count();
-        lines.leader.filter(|own| lines.takes_part(*own) && there * 2 > self.names.len())
-    }
-
-    pub fn cut(&self, own: usize) {
-        self.neighbours.lose(&Name::new(&self.names[own]).unwrap());
-        let known = self.store.snapshot();
-        self.lock().cut.entry(own).or_insert(known);
-    }
-
-    pub fn join(&self, own: usize) {
-        self.neighbours.find(&Name::new(&self.names[own]).unwrap());
-        self.lock().cut.remove(&own);
-    }
-
-    /// The daemon stands still, or goes on.
-    pub fn halt(&self, own: usize, halted: bool) {
-        if halted {
-            self.lock().halted.insert(own)
-        } else {
-            self.lock().halted.remove(&own)
-        };
-        self.gates[own].open(!halted);
-    }
-
-    /// Sets a machine's clock so many milliseconds before the true time, or behind it.
-    pub fn set_clock(&self, own: usize, ahead_ms: i64) {
-        self.clocks[own].ahead_ms.store(ahead_ms, Ordering::Relaxed);
-    }
-
-    fn set_down(&self, own: usize, down: bool) {
-        let mut lines = self.lock();
-        if !down {
-            lines.down.remove(&own);
-            return;
-        }
-        lines.down.insert(own);
-        // Who comes back does not remember that it led.
-        lines.leader = lines.leader.filter(|leader| *leader != own);
-        if let Some((_, work)) = lines.leading.remove(&own) {
-            work.abort();
-        }
-    }
-
-    fn judge(&self, own: usize) -> Vec<novacron_control::health::Verdict> {
-        let (at, now, time) = (self.known(own), self.now(), self.clocks[own].now());
-        let mut lines = self.lock();
-        let leading = lines.leading.get_mut(&own);
-        leading.map_or(Vec::new(), |(it, _)| it.judge(&at, &self.names[own], now, time))
-    }
-
-    /// What a member has of the state.
-    fn known(&self, own: usize) -> Snapshot {
-        self.lock().cut.get(&own).cloned().unwrap_or_else(|| self.store.snapshot())
-    }
-}
-
-/// Elections, and those who hear of them.
-async fn reign(net: Arc<Net>) {
-    let mut silent = Duration::ZERO;
-    loop {
-        let look = Duration::from_millis(100);
-        sleep(look).await;
-        silent = if net.leader().is_some() { Duration::ZERO } else { silent + look };
-        {
-            let mut lines = net.lock();
-            let (leader, thinking) = (lines.leader, lines.leading.keys().copied());
-            let told: Vec<usize> =
-                thinking.filter(|own| leader != Some(*own) && lines.takes_part(*own)).collect();
-            for (_, work) in told.iter().filter_map(|own| lines.leading.remove(own)) {
-                work.abort();
-            }
-        }
-        let there: Vec<usize> = {
-            let lines = net.lock();
-            net.members().filter(|own| lines.takes_part(*own)).collect()
-        };
-        if silent > ELECTION && there.len() * 2 > net.names.len() {
-            let chosen = there[usize::try_from(net.now().as_millis()).unwrap() / 100 % there.len()];
-            enthrone(&net, chosen).await;
-        }
-    }
-}
-
-async fn enthrone(net: &Arc<Net>, own: usize) {
-    let txn = begin(&net.names[own], net.clocks[own].now()).unwrap();
-    let tenure = net.store.commit(txn).await.unwrap();
-    let (begun, clock) = (net.now(), net.clocks[own].clone());
-    let begun = if net.fault == Fault::NoPatience { Duration::ZERO } else { begun };
-    let replica: Arc<dyn Store> = Arc::new(Replica { net: net.clone(), own });
-    let judging = watch_nodes(net.clone(), own);
-    let work = tokio::spawn(async move { tokio::join!(run_planners(replica, clock), judging) });
-    let mut lines = net.lock();
-    lines.leader = Some(own);
-    let former = lines.leading.insert(own, (Roster::new(tenure, begun), work.abort_handle()));
-    if let Some((_, work)) = former {
-        work.abort();
-    }
-}
-
-async fn watch_nodes(net: Arc<Net>, own: usize) {
-    let replica = Replica { net: net.clone(), own };
-    loop {
-        sleep(Duration::from_millis(250)).await;
-        net.gates[own].pass().await;
-        for verdict in net.judge(own) {
-            if replica.commit(verdict.txn.clone()).await.is_ok()
-                && let Some((roster, _)) = net.lock().leading.get_mut(&own)
-            {
-                roster.stored(&verdict);
-            }
-        }
-    }
-}
-
-/// A member's way to the store: behind while it is cut off, and silent.
-struct Replica {
-    net: Arc<Net>,
-    own: usize,
-}
-
-impl Store for Replica {
-    fn snapshot(&self) -> Snapshot {
-        self.net.known(self.own)
-    }
-
-    fn watch(&self, what: Selection, from: Revision) -> Watch {
-        self.net.store.watch(what, from)
-    }
-
-    fn commit(&self, txn: Txn) -> BoxFuture<'_, Result<Revision, CommitError>> {
-        async move {
-            sleep(Duration::from_millis(1)).await;
-            self.net.gates[self.own].pass().await;
-            let is_cut = || self.net.lock().cut.contains_key(&self.own);
-            if is_cut() || self.net.leader().is_none() {
-                sleep(Duration::from_millis(500)).await;
-                return Err(CommitError::NoLeader);
-            }
-            let done = self.net.store.commit(txn).await;
-            sleep(Duration::from_millis(1)).await;
-            self.net.gates[self.own].pass().await;
-            if is_cut() { Err(CommitError::Unknown("cut off".to_owned())) } else { done }
-        }
-        .boxed()
-    }
-}
-
-struct Line {
-    net: Arc<Net>,
-    own: usize,
-}
-
-#[async_trait]
-impl Lessor for Line {
-    async fn renew(&self) -> Answer {
-        let Self { net, own } = self;
-        net.gates[*own].pass().await;
-        let thinks = net.lock().leading.contains_key(own);
-        let Some(leader) = (if thinks { Some(*own) } else { net.leader() }) else {
-            return Answer::Refused;
-        };
-        sleep(Duration::from_millis(2)).await;
-        net.gates[leader].pass().await;
-        let cut = || [own, &leader].iter().any(|it| net.lock().cut.contains_key(*it));
-        let leads = net.leader() == Some(leader) || net.fault == Fault::DeposedAnswers;
-        if !leads || (cut() && leader != *own) {
-            return Answer::Refused;
-        }
-        let (at, now) = (net.known(leader), net.now());
-        let asked = net
-            .lock()
-            .leading
-            .get_mut(&leader)
-            .and_then(|(roster, _)| roster.ask(&at, &net.names[*own], now));
-        sleep(Duration::from_millis(2)).await;
-        net.gates[*own].pass().await;
-        if cut() && leader != *own {
-            return Answer::Refused;
-        }
-        asked.map_or(Answer::Refused, Answer::Granted)
-    }
+pub fn number(node: &Name) -> u64 {
+    node.as_str()[1..].parse().unwrap()
 }
 
 impl Lab {
-    pub async fn new(count: usize, fault: Fault) -> Self {
-        let born = Instant::now();
-        let clock: Arc<dyn Clock> = Arc::new(VirtualClock { born });
-        let store = Arc::new(MemStore::new());
-        let names: Vec<String> = (1..=count).map(|number| format!("n{number}")).collect();
-        let gates = (0..count).map(|_| Gate::default()).collect();
-        let own_clock = |_| {
-            let ahead_ms = AtomicI64::new(0);
-            Arc::new(OwnClock { true_time: VirtualClock { born }, ahead_ms })
+    pub async fn new(hosts: u64) -> Self {
+        Self::seeded(hosts, 0, None).await
+    }
+
+    pub async fn seeded(hosts: u64, seed: u64, planted: Option<Planted>) -> Self {
+        // The daemon's timers, with which leases must get along.
+        let novacron_raft::Options { heartbeat, election, .. } = novacron_raft::Options::default();
+        let raft = novacron_raft::Options { heartbeat, election, snapshot_entries: 100, ..quick() };
+        let mut cluster = Cluster::simulated(1, seed, raft).await;
+        cluster.skew = 30;
+        let (board, clock) =
+            (cluster.board.clone(), Arc::new(VirtualClock { born: Instant::now() }));
+        board.guard(novacron_leader::listens_to);
+        let store = Arc::new(Overview::of(board.clone()));
+        let mut lab = Self {
+            hand: Hand { store: store.clone(), clock },
+            lookout: Lookout::new(store.clone()),
+            store,
+            board,
+            machines: BTreeMap::new(),
+            hosts,
+            planted,
+            cluster,
+            lessors: Lessors::default(),
+            options: Options::default(),
+            chance: Chance::new(!seed),
         };
-        let timing = Timing { relist: Duration::from_secs(5), ..Timing::default() };
-        let data_key = DataKey::new([7; 32]);
-        let options = Options { clock: clock.clone(), data_key, timing, ..Options::default() };
-        let net = Arc::new(Net {
-            store: store.clone(),
-            clocks: (0..count).map(own_clock).collect(),
-            born,
-            names,
-            gates,
-            fault,
-            neighbours: options.neighbours.clone(),
-            lines: Mutex::default(),
-        });
-        let hand = Hand { store: store.clone(), clock };
-        let doubled = Arc::<Mutex<BTreeSet<Uuid>>>::default();
-        let mut lab = Self { store, hand, machines: Vec::new(), net, doubled, tasks: Vec::new() };
-        for own in 0..count {
-            lab.add(own, options.clone()).await;
-        }
-        let worlds = lab.machines.iter().map(|machine| machine.node.world.clone()).collect();
-        let watching = tokio::spawn(watch_guests(worlds, lab.doubled.clone()));
-        let reigning = tokio::spawn(reign(lab.net.clone()));
-        lab.tasks = vec![watching.abort_handle(), reigning.abort_handle()];
-        lab.wait_until("a project", |lab| lab.hand.get::<Vm>("x").is_ok()).await;
+        lab.form().await;
+        planted::plant(&lab);
         lab
     }
 
-    async fn add(&mut self, own: usize, options: Options) {
-        let clock = self.net.clocks[own].clone();
-        let (name, now) = (Name::new(&self.net.names[own]).unwrap(), clock.now());
-        let options = Options { clock, ..options };
-        let (at, uid) = (self.store.snapshot(), Uuid::now_v7());
-        let txn = register(&at, now, uid, &name, NodeSpec::default()).unwrap();
-        self.store.commit(txn).await.unwrap();
+    /// The first member lets the others in, and all find the shared pool.
+    async fn form(&mut self) {
+        let now = self.hand.clock.now();
+        let first = novacron_control::bootstrap(&self.store.snapshot(), now, &mut Uuid::now_v7);
+        self.store.commit(first.unwrap()).await.unwrap();
+        for own in 1..=self.hosts {
+            assert!(self.enlist(MemberRole::Auto).await);
+            let spec = NodeSpec { memory_reserved: RESERVED, ..NodeSpec::default() };
+            let node = register(&self.store.snapshot(), now, Uuid::now_v7(), &name(own), spec);
+            self.store.commit(node.unwrap()).await.unwrap();
+        }
+        let spec =
+            PoolSpec { kind: PoolKind::Dir, path: Some("/srv/nfs".to_owned()), shared: true };
+        self.hand.create::<Pool>(SHARED, spec).await.unwrap();
+        self.heal().await;
+        self.wait_until("the cluster", |lab| {
+            let pool = lab.hand.get::<Pool>(SHARED).unwrap().unwrap().status;
+            let reaches = |own| pool.on(name(own).as_str()).is_some_and(|it| it.error.is_none());
+            (1..=lab.hosts).all(reaches) && lab.store.has_members_wanted()
+        })
+        .await;
+    }
+
+    /// Lists one more member, whose machine comes with the next [`Lab::start`]; whether that is known to be done.
+    pub async fn enlist(&self, role: MemberRole) -> bool {
+        let (at, now) = (self.store.snapshot(), self.hand.clock.now());
+        let number = (1..u64::MAX).find(|number| !was_given(&at, *number)).unwrap();
         let meta = json!({
-            "name": name, "uid": uid, "owner": "lab", "revision": 0, "generation": 1, "created": now,
+            "name": name(number), "uid": Uuid::now_v7(), "owner": "lab", "revision": 0, "generation": 1,
+            "created": now,
         });
-        let spec = MemberSpec {
-            number: own as u64 + 1,
-            address: String::new(),
-            role: MemberRole::Auto,
-            replica: true,
-        };
         let meta = serde_json::from_value(meta).unwrap();
+        let spec = MemberSpec { number, address: format!("m{number}"), role, replica: true };
         let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
         let mut txn = Txn::new();
         object::create(&mut txn, None, &member, Vec::new()).unwrap();
-        self.store.commit(txn).await.unwrap();
-        let node = SimNode::new(name, options);
-        let keeper = self.keeper(&node);
-        self.machines.push(Machine { node, keeper, agent: None });
-        self.start(own);
+        self.store.commit(txn).await.is_ok()
     }
 
-    fn keeper(&self, node: &SimNode) -> SimKeeper {
-        let keeper = SimKeeper::new(node.world.clone());
-        if self.net.fault == Fault::LeaseIgnored {
-            keeper.ignore();
+    /// Lines and disks are well again, and the daemons of all members run. Clocks stay as they were set.
+    pub async fn heal(&mut self) {
+        self.heal_lines();
+        for own in self.store.members() {
+            self.start(own).await;
+            self.set_disk(own, Faults::default());
         }
-        keeper
+    }
+
+    pub fn heal_lines(&self) {
+        self.board.heal();
+        self.board.delay(LATENCY_MS);
     }
 
     /// Starts the machine's daemon, unless it runs.
-    pub fn start(&mut self, own: usize) {
-        let (net, machine) = (self.net.clone(), &mut self.machines[own]);
-        if machine.agent.is_some() {
+    pub async fn start(&mut self, own: u64) {
+        if !self.machines.contains_key(&own) {
+            self.add(own);
+        } else if self.board.member(own).is_some() {
             return;
         }
-        net.set_down(own, false);
-        let mut witness = Witness::new(machine.node.world.clone(), machine.node.pools.clone());
-        witness.gate = net.gates[own].clone();
-        let lessor = Arc::new(Line { net: net.clone(), own });
-        let keeper = Arc::new(machine.keeper.clone());
-        let config = AgentConfig {
-            hypervisor: Arc::new(witness),
-            leasing: Some(Leasing { lessor, keeper }),
-            ..machine.node.config()
-        };
-        let agent = Agent::start(config, Arc::new(Replica { net, own }));
-        machine.agent = Some(machine.node.connected(agent));
+        self.kill(own).await;
+        match self.cluster.try_start(own).await {
+            Ok(()) => {}
+            Err(_) if self.planted == Some(Planted::SkippedSyncs) => return,
+            Err(error) => panic!("the store of member {own} does not open: {error}"),
+        }
+        self.set_disk(own, Faults::default());
+        self.machine(own).daemon = Some(Daemon::start(self, own));
     }
 
-    /// Ends the machine's daemon: as planned, or where it stands.
-    pub async fn stop(&mut self, own: usize, planned: bool) {
-        self.net.halt(own, false);
-        let Some(agent) = self.machines[own].agent.take() else { return };
-        if planned {
-            agent.shutdown().await;
-        } else {
-            agent.kill().await;
+    fn add(&mut self, own: u64) {
+        if own > 1 {
+            self.cluster.add_disk(own);
         }
-        self.net.set_down(own, true);
+        // Leases allow for clocks that are wrong by a hundredth.
+        let rate = self.chance.pick(&[0.99, 1.0, 1.01]);
+        let clock = Arc::new(OwnClock::new(self.hand.clock.clone(), rate));
+        let node =
+            SimNode::new(name(own), Options { clock: clock.clone(), ..self.options.clone() });
+        self.lookout.add(own, &node.world);
+        let keeper = SimKeeper::new(node.world.clone(), rate);
+        self.machines.insert(own, Machine { node, clock, keeper, daemon: None });
+    }
+
+    fn machine(&mut self, own: u64) -> &mut Machine {
+        self.machines.get_mut(&own).unwrap()
+    }
+
+    /// Ends the machine's daemon as planned.
+    pub async fn stop(&mut self, own: u64) {
+        if let Some(daemon) = &self.machines[&own].daemon {
+            daemon.take_leave().await;
+        }
+        self.kill(own).await;
+    }
+
+    /// Ends the machine's daemon where it stands; what it has not synced may be lost. Guests go on.
+    pub async fn kill(&mut self, own: u64) {
+        // What it alone knows is not to be lost from sight.
+        self.store.snapshot();
+        self.cluster.crash(own);
+        if let Some(daemon) = self.machine(own).daemon.take() {
+            daemon.kill().await;
+        }
     }
 
     /// The machine loses its power, and is booted when its daemon is started next.
-    pub async fn cut_power(&mut self, own: usize) {
-        self.stop(own, false).await;
-        self.machines[own].node.world.reboot();
-        self.machines[own].keeper = self.keeper(&self.machines[own].node);
+    pub async fn cut_power(&mut self, own: u64) {
+        self.kill(own).await;
+        let machine = self.machine(own);
+        machine.node.world.reboot();
+        machine.keeper = SimKeeper::new(machine.node.world.clone(), machine.clock.rate);
     }
 
-    /// Uids of VMs that ran twice at the same time.
-    pub fn doubled(&self) -> BTreeSet<Uuid> {
-        self.doubled.lock().unwrap().clone()
+    /// The daemon stands still for so long; its keeper and its guests do not.
+    pub fn pause(&self, own: u64, time: Duration) {
+        if let Some(daemon) = &self.machines[&own].daemon {
+            self.cluster.pause(own, time);
+            daemon.gate.close_for(time);
+        }
+    }
+
+    /// What the disk of a daemon that runs does wrong from now on.
+    pub fn set_disk(&self, own: u64, faults: Faults) {
+        let ignore_syncs = self.planted == Some(Planted::SkippedSyncs);
+        self.cluster.set_faults(own, Faults { ignore_syncs, forget: ignore_syncs, ..faults });
     }
 
     /// The machines on which a VM runs.
-    pub fn runs_on(&self, uid: Uuid) -> Vec<usize> {
-        let running = |own: usize| self.machines[own].node.world.running();
-        let runs = |own: &usize| running(*own).iter().any(|(guest, _)| *guest == uid);
-        self.net.members().filter(runs).collect()
+    pub fn runs_on(&self, uid: Uuid) -> Vec<u64> {
+        let running = |own: &u64| self.machines[own].node.world.running();
+        (1..=self.hosts).filter(|own| running(own).iter().any(|(guest, _)| *guest == uid)).collect()
     }
 
     pub async fn wait_until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
@@ -443,24 +268,8 @@ impl Lab {
     }
 }
 
-impl Drop for Lab {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(AbortHandle::abort);
-        self.net.lock().leading.values().for_each(|(_, work)| work.abort());
-    }
-}
-
-async fn watch_guests(
-    worlds: Vec<novacron_host::hypervisor::sim::SimWorld>,
-    doubled: Arc<Mutex<BTreeSet<Uuid>>>,
-) {
-    loop {
-        let mut seen = BTreeSet::new();
-        for (uid, _) in worlds.iter().flat_map(novacron_host::hypervisor::sim::SimWorld::running) {
-            if !seen.insert(uid) {
-                doubled.lock().unwrap().insert(uid);
-            }
-        }
-        sleep(Duration::from_millis(10)).await;
-    }
+/// Plays a story in a runtime of its own, with which all that its lab has started ends.
+pub fn play<T>(story: impl Future<Output = T>) -> T {
+    let mut runtime = tokio::runtime::Builder::new_current_thread();
+    runtime.enable_time().start_paused(true).build().unwrap().block_on(story)
 }

@@ -16,28 +16,23 @@ use novacron_host::{Capabilities, Handle, Hypervisor, Machine, Observed, Stop};
 use novacron_model::Result;
 use novacron_model::volume::IoLimits;
 use novacron_sim::SimPools;
-use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 /// Lets a daemon pass, or halts it as SIGSTOP would.
-#[derive(Clone)]
-pub struct Gate(Arc<watch::Sender<bool>>);
-
-impl Default for Gate {
-    fn default() -> Self {
-        Self(Arc::new(watch::Sender::new(true)))
-    }
-}
+#[derive(Clone, Default)]
+pub struct Gate(Arc<Mutex<Option<Instant>>>);
 
 impl Gate {
-    pub fn open(&self, open: bool) {
-        self.0.send_replace(open);
+    pub fn close_for(&self, time: Duration) {
+        *self.0.lock().unwrap() = Some(Instant::now() + time);
     }
 
     pub async fn pass(&self) {
-        // The sender lives as long as `self`.
-        let _ = self.0.subscribe().wait_for(|open| *open).await;
+        let opens = *self.0.lock().unwrap();
+        if let Some(opens) = opens.filter(|opens| *opens > Instant::now()) {
+            sleep_until(opens).await;
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The oracle of simulated days: what clients asked and heard, in the order in which it happened, held
+//! What clients asked and heard, in the order in which it happened, held
 //! against the one order that the store has in the end. Every write appends its id to a stream, so
 //! the stream is that order, and a read tells how much of it there was.
 //!
@@ -107,9 +107,15 @@ impl History {
                 _ => latest_asked = latest_asked.max(write.asked),
             }
         }
-        let lost = self.writes.iter().find(|(id, write)| {
-            matches!(write.outcome, Outcome::Done(_)) && !places.contains_key(id)
-        });
+        self.check_kept(order)
+    }
+
+    /// Whether it has all writes that were acknowledged.
+    pub fn check_kept(&self, order: &[u64]) -> Result<(), String> {
+        let lost = self
+            .writes
+            .iter()
+            .find(|(id, write)| matches!(write.outcome, Outcome::Done(_)) && !order.contains(id));
         lost.map_or(Ok(()), |(id, _)| Err(format!("write {id} was acknowledged and is lost")))
     }
 
