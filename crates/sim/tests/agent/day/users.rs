@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use novacron_control::{task, vm};
 use novacron_model::request::{MigrateRequest, StopRequest};
-use novacron_model::vm::{Ha, VmSpec};
+use novacron_model::vm::{Ha, MigrationMode, VmSpec};
 use novacron_model::{Name, Result, Task, Vm};
 use novacron_raft_sim::Chance;
 use novacron_sim::Hand;
@@ -73,5 +73,6 @@ async fn ask(hand: &Hand, hosts: u64, chance: &mut Chance) -> Result<Option<Uuid
 /// One of the ways in which a migration can be asked for.
 fn migration(hosts: u64, chance: &mut Chance) -> MigrateRequest {
     let to = (chance.below(2) == 0).then(|| name(1 + chance.below(hosts)));
-    MigrateRequest { to, ..MigrateRequest::default() }
+    let mode = (chance.below(3) == 0).then_some(MigrationMode::PostCopy);
+    MigrateRequest { to, mode, ..MigrateRequest::default() }
 }
