@@ -89,7 +89,11 @@ impl Touched {
 
     /// What it has written, roughly.
     fn bytes(&self) -> usize {
-        let records = self.records().filter(|record| record.revision == self.revision);
+        // Not by its own revision: a worker takes several transactions over as one.
+        let records = self.families.iter().flat_map(|change| {
+            let newest = change.records.iter().map(|record| record.revision).max();
+            change.records.iter().filter(move |record| Some(record.revision) == newest)
+        });
         let records: usize = records.map(|record| record.value.get().len() + 128).sum();
         let entries: usize =
             self.entries.iter().map(|(_, entry)| entry.value.get().len() + 128).sum();
