@@ -86,7 +86,9 @@ fn settle_in(at: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> R
     let is_own =
         |member: &Object<Member>| member.name() == name.as_str() && member.spec.number == number;
     if members.iter().all(is_own) && members.len() == 1 {
-        return Ok(Txn::new());
+        let mut txn = Txn::new();
+        roll::leap(&mut txn, at)?;
+        return Ok(txn);
     }
     let namesake = members.iter().find(|member| member.name() == name.as_str());
     let mut txn = match namesake {

@@ -98,7 +98,9 @@ async fn membership(args: &Args, config: &Config, data: &DataDir) -> Result<Memb
 
 /// Lets others reach this node, if there are any, and waits until it has what they have.
 async fn enter(data: &DataDir, member: &Arc<Member>, store: &RaftStore, asked: bool) -> Result<()> {
-    if asked || member.has_others()? {
+    let listens = asked || member.has_others()?;
+    // Members that a restored state names may still call, with the later terms of their own cluster.
+    if listens && !Membership::is_marked_alone(data.path()) {
         member.listen().await?;
     }
     let mut waited = false;
@@ -111,6 +113,9 @@ async fn enter(data: &DataDir, member: &Arc<Member>, store: &RaftStore, asked: b
     }
     bootstrap(store).await?;
     member.start_over(data.path()).await?;
+    if listens {
+        member.listen().await?;
+    }
     // A node that has just joined is a member before it hears of itself.
     Ok(member.register().await?)
 }

@@ -442,3 +442,14 @@ fn no_member_falls_behind_in_the_moment_of_an_activation() {
     join(&mut world, "cc", "n4").unwrap();
     assert!(world.commit(&up).is_err(), "nobody has asked the new one");
 }
+
+#[test]
+fn who_joined_after_a_backup_counts_as_removed_where_that_is_restored() {
+    let (mut world, name) = (World::single(), Name::new("a").unwrap());
+    // The first time it is the founder, the second time a backup of that.
+    for is_restored in [false, true] {
+        let uid = world.fresh_uid();
+        world.commit(&member::start_over(&world.at(), world.now, uid, &name, 1).unwrap()).unwrap();
+        assert_eq!(member::was_given(&world.at(), 2), is_restored);
+    }
+}
