@@ -14,6 +14,8 @@ use crate::{clock, identity};
 
 /// Pause before something is decided anew on a state that may be newer by then.
 const PAUSE: Duration = Duration::from_millis(50);
+/// Each waits for a leader for a while.
+const TRIES: u32 = 4;
 
 impl Member {
     /// Stands in the list of members under its own name, number and address.
@@ -27,6 +29,14 @@ impl Member {
             register(at, clock::now(), identity::fresh_uid(), name, number, address)
         };
         self.until_settled(register).await?;
+        // It is told at a start after a join or an upgrade, which is when leaders change.
+        for _ in 1..TRIES {
+            match self.until_settled(|at| version::tell(at, name, knows)).await {
+                Ok(()) => return Ok(()),
+                Err(error) => tracing::warn!(%error, "a member's version was not noted"),
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
         self.until_settled(|at| version::tell(at, name, knows)).await
     }
 
