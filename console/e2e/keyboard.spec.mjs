@@ -79,11 +79,15 @@ test('a VM is cloned', async () => {
 })
 
 test('an image is uploaded', async () => {
+  // The browser hears a moment later that it is to tell of choosers: a key would overtake that.
+  const choosing = page.waitForEvent('filechooser')
   await open('images', 'tiny')
   await tabTo('Upload')
   await page.keyboard.press('Enter')
   await page.getByRole('dialog').waitFor()
-  const [chooser] = await Promise.all([page.waitForEvent('filechooser'), page.keyboard.press('Space')])
+  await page.locator('input[type=file]:focus').waitFor({ state: 'attached' })
+  await page.keyboard.press('Space')
+  const chooser = await choosing
   await chooser.setFiles({ name: 'by-key.raw', mimeType: 'application/octet-stream', buffer: diskContent() })
   await tabTo('Upload')
   await page.keyboard.press('Enter')
