@@ -45,7 +45,7 @@ impl Own<'_> {
     pub fn spawn(&self, words: &[String], more: &[&str]) -> Result<Child> {
         let mut command = Command::new(&words[0]);
         command.args(self.command(words)?).args(more);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        command.stdin(Stdio::null()).stdout(Stdio::null());
         Ok(command.spawn()?)
     }
 

@@ -1,9 +1,10 @@
 //! A guest with something in its memory goes from node to node, against the same pair of QEMU driven by hand.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use novacron_lab::Lab;
 use serde_json::{Value, json};
 
@@ -127,7 +128,7 @@ fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     let mut source = Qmp::connect(&run.join("qmp.sock"))?;
     let line = format!("unix:{}", dir.path().join("line").display());
     let logs = [run.join("serial.live"), dir.path().join("serial.live")];
-    std::fs::write(dir.path().join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
+    make_keys(dir.path())?;
     let keys = tls.then_some(dir.path());
     let mut guest = None;
     let moved = times.add(&logs, || {
@@ -155,6 +156,15 @@ fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     Ok(lab.ready("a")?)
 }
 
+/// With parameters for Diffie-Hellman: QEMU would take seconds to find some of its own.
+fn make_keys(dir: &Path) -> Result<()> {
+    std::fs::write(dir.join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
+    let words = "genpkey -genparam -algorithm DH -pkeyopt group:ffdhe2048 -out dh-params.pem";
+    let made = Command::new("openssl").args(words.split(' ')).current_dir(dir).status();
+    ensure!(made.context("openssl")?.success(), "openssl has made no parameters");
+    Ok(())
+}
+
 /// One channel and all of the line, as between daemons on two cores; TLS with the keys in this folder.
 fn set_up(qemu: &mut Qmp, endpoint: &str, keys: Option<&Path>) -> Result<()> {
     let multifd = json!({"capabilities": [{"capability": "multifd", "state": true}]});
@@ -163,8 +173,11 @@ fn set_up(qemu: &mut Qmp, endpoint: &str, keys: Option<&Path>) -> Result<()> {
         "max-bandwidth": 100_u64 << 30, "multifd-channels": 1, "multifd-compression": "none",
     });
     if let Some(dir) = keys {
-        let keys =
-            json!({"qom-type": "tls-creds-psk", "id": "tls", "endpoint": endpoint, "dir": dir});
+        let keys = json!({
+            "qom-type": "tls-creds-psk", "id": "tls", "endpoint": endpoint, "dir": dir,
+            // As between daemons: a cipher that the CPU has instructions for.
+            "priority": "NORMAL:-CIPHER-ALL:+AES-128-GCM",
+        });
         qemu.call("object-add", &keys)?;
         parameters["tls-creds"] = "tls".into();
     }
