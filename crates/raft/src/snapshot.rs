@@ -79,9 +79,9 @@ fn write_aside(disk: &dyn Disk, meta: &SnapshotMeta, state: &State) -> io::Resul
     chunks::write(&head, state, &mut |chunk| {
         file.write_at(chunk, at)?;
         at += chunk.len() as u64;
-        Ok(())
+        // Piece by piece: commits would wait at the disk behind all of it.
+        file.sync()
     })?;
-    file.sync()?;
     Ok(at)
 }
 

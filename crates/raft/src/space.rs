@@ -256,8 +256,10 @@ pub fn create_zeroed(disk: &dyn Disk, name: &str, bytes: u64) -> io::Result<Arc<
             let len = zeros.len().min(usize::try_from(bytes - at).unwrap_or(usize::MAX));
             file.write_at(&zeros[..len], at)?;
             at += len as u64;
+            // Piece by piece: commits would wait at the disk behind all of it.
+            file.sync()?;
         }
-        file.sync()
+        Ok(())
     };
     let file = disk.create(name)?;
     if let Err(error) = write(&*file) {
