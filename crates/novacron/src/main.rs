@@ -31,6 +31,11 @@ use rustls::crypto::aws_lc_rs;
 
 use config::Config;
 
+/// A commit copies some nodes of persistent maps and frees as many: with glibc's allocator that is a quarter of a busy
+/// member's time.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 #[derive(Parser)]
 #[command(name = "novacron", version, about = novacron_cli::ABOUT, disable_help_subcommand = true)]
 struct Program {

@@ -37,7 +37,7 @@ impl Snapshot {
     }
 
     pub fn get(&self, key: &str) -> Option<&Record> {
-        self.state.records().get(key)
+        self.state.records().get(key).map(Arc::as_ref)
     }
 
     /// Records whose key starts with `prefix`, in key order, from `start` (itself included) on.
@@ -46,7 +46,7 @@ impl Snapshot {
         self.state
             .records()
             .range::<_, str>(state::from(start))
-            .map(|(_, record)| record)
+            .map(|(_, record)| &**record)
             .take_while(move |record| record.key.as_str().starts_with(prefix))
     }
 

@@ -21,7 +21,8 @@ use crate::txn::{Append, CommitError, CounterAdd, Precondition, Put, Txn};
 #[derive(Debug, Clone, Default)]
 pub struct State {
     revision: Revision,
-    records: OrdMap<Key, Record>,
+    /// Behind pointers, because a write copies its neighbours in the map.
+    records: OrdMap<Key, Arc<Record>>,
     /// (name, value, key), in order.
     index: OrdSet<(String, String, Key)>,
     counters: OrdMap<String, i64>,
@@ -66,7 +67,7 @@ impl State {
         self.revision
     }
 
-    pub(crate) fn records(&self) -> &OrdMap<Key, Record> {
+    pub(crate) fn records(&self) -> &OrdMap<Key, Arc<Record>> {
         &self.records
     }
 
@@ -94,7 +95,7 @@ impl State {
     }
 
     pub fn family(&self, family: &str) -> Vec<&Record> {
-        let side_by_side = self.records.range::<_, str>(from(family)).map(|(_, record)| record);
+        let side_by_side = self.records.range::<_, str>(from(family)).map(|(_, record)| &**record);
         side_by_side.take_while(|record| record.key.family() == family).collect()
     }
 
@@ -219,9 +220,9 @@ impl State {
     }
 
     /// Gives the record that was there.
-    fn insert(&mut self, record: Record) -> Option<Record> {
+    fn insert(&mut self, record: Record) -> Option<Arc<Record>> {
         let (key, index) = (record.key.clone(), record.index.clone());
-        let former = self.records.insert(key.clone(), record);
+        let former = self.records.insert(key.clone(), Arc::new(record));
         match &former {
             Some(same) if same.index == index => return former,
             Some(former) => self.remove_rows(former),
@@ -260,7 +261,7 @@ impl State {
 
     /// Everything, item by item, in an order that [`State::load`] takes.
     pub fn dump(&self) -> impl Iterator<Item = Item> + '_ {
-        let records = self.records.values().cloned().map(Item::Record);
+        let records = self.records.values().map(|record| Item::Record(Record::clone(record)));
         let counters = self.counters.iter().map(|(name, n)| Item::Counter(name.clone(), *n));
         let streams = self.streams.iter().flat_map(|(name, stream)| {
             let head = Item::Stream { name: name.clone(), next: stream.next, hash: stream.hash };

@@ -26,6 +26,10 @@ use tracing::subscriber::NoSubscriber;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
+/// As in the daemon.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 const LASTS: Duration = Duration::from_hours(24);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
