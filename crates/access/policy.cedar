@@ -4,10 +4,10 @@
 // Whoever administers a place may do everything in it.
 permit (principal == Role::"admin", action, resource);
 
-// Operators keep it running. Who else is let in, machines included, is not theirs, nor is a copy of all secrets.
+// Operators keep it running. Who else is let in, machines included, is not theirs, nor are secrets and their key.
 permit (principal == Role::"operator", action, resource)
 when { resource in Area::"work" || resource in Area::"machines" }
-unless { resource == Kind::"join-token" || action == Action::"backup" };
+unless { resource == Kind::"join-token" || action in [Action::"backup", Action::"rotate-key"] };
 permit (principal == Role::"operator", action == Action::"update", resource == Kind::"project");
 
 // Members work with what lies in projects.

@@ -9,7 +9,7 @@ use novacron_host::Hypervisor;
 use novacron_host::load::Load;
 use novacron_model::node::Cell;
 use novacron_model::vm::CloudInit;
-use novacron_model::{Bytes, DataKey, Name, Result, Secret, Time};
+use novacron_model::{Bytes, Keyring, Name, Result, Secret, Time};
 use novacron_store::Key;
 use uuid::Uuid;
 
@@ -74,7 +74,7 @@ pub trait Secrets: Send + Sync + 'static {
 }
 
 #[async_trait]
-impl Secrets for DataKey {
+impl Secrets for Keyring {
     async fn open(&self, _vm: &Key, secret: &Secret) -> Result<String> {
         Self::open(self, secret)
     }

@@ -6,11 +6,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use novacron_model::{Bytes, DataKey, Error, Result};
+use novacron_model::{Bytes, Error, Result};
 
 use crate::cluster::{Alone, Cluster};
 use crate::gateway::ByteStream;
 use crate::history::History;
+use crate::keys::Keys;
 use crate::nodes::{NoOthers, Nodes, Upwards};
 
 /// Everything that [`crate::serve`] needs beside the store and the gateway.
@@ -32,8 +33,8 @@ pub struct ApiConfig {
     pub node: String,
     /// Hosts and guests are simulated.
     pub simulated: bool,
-    /// Seals secrets on their way into the store; a node without a copy of the state has none.
-    pub data_key: Option<DataKey>,
+    /// Seal secrets on their way into the store; a node without a copy of the state has none.
+    pub keys: Option<Arc<dyn Keys>>,
     /// Free space of the store's disk, and whether only deletes are taken.
     pub store_space: StoreSpace,
     /// The whole state, as a file to begin anew from.
@@ -68,7 +69,7 @@ impl ApiConfig {
     pub fn new(
         data_dir: impl Into<PathBuf>,
         node: impl Into<String>,
-        data_key: impl Into<Option<DataKey>>,
+        keys: Option<Arc<dyn Keys>>,
     ) -> Self {
         let node = node.into();
         Self {
@@ -81,7 +82,7 @@ impl ApiConfig {
             cluster: Arc::new(Alone { node: node.clone() }),
             node,
             simulated: false,
-            data_key: data_key.into(),
+            keys,
             store_space: Arc::new(|| (Bytes(0), false)),
             backup: Arc::new(|| Err(Error::unsupported("this server makes no backups"))),
             nodes: Arc::new(NoOthers),

@@ -9,6 +9,7 @@ mod account;
 mod figures;
 mod history;
 mod inputs;
+mod keys;
 mod limits;
 mod mutation;
 mod placement;
@@ -122,6 +123,13 @@ async fn subscribe(
 /// An object as the value of a field.
 fn shown(shown: &Shown) -> async_graphql::Result<Option<FieldValue<'static>>> {
     Ok(Some(FieldValue::owned_any(shown.value().map_err(failed)?)))
+}
+
+/// What REST would answer, as the value of a field.
+fn answered(
+    answer: Answer<impl serde::Serialize>,
+) -> async_graphql::Result<Option<FieldValue<'static>>> {
+    Ok(Some(FieldValue::owned_any(serde_json::to_value(answer.map_err(failed)?)?)))
 }
 
 /// A refusal as GraphQL tells it, with the problem's fields as extensions.

@@ -48,6 +48,8 @@ pub fn routes() -> Router<Arc<Api>> {
         .route("/v1/cluster", get(system::cluster))
         .route("/v1/cluster/activate", post(version::activate))
         .route("/v1/cluster/balance", get(placement::balance).post(placement::apply_balance))
+        .route("/v1/cluster/key", get(system::data_key))
+        .route("/v1/cluster/key/rotate", post(system::rotate_data_key))
         .route("/v1/system", get(system::system))
         .route("/v1/catalogue", get(system::catalogue))
         .route("/v1/system/backup", get(system::backup))

@@ -1,6 +1,7 @@
 //! `novacron cluster …`: the nodes as one cluster – who belongs to it, who votes, who may join.
 
 mod balance;
+mod key;
 mod status;
 mod token;
 
@@ -39,6 +40,9 @@ pub enum ClusterCommand {
     /// What lets nodes join
     #[command(subcommand)]
     Token(token::TokenCommand),
+    /// The key that seals secrets
+    #[command(subcommand)]
+    Key(key::KeyCommand),
     /// Let members vote whatever the others do
     Promote(Names),
     /// Take members' votes
@@ -96,6 +100,7 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
         ClusterCommand::Status => status::show(session).await,
         ClusterCommand::Members(args) => list::list(session, &NOUN, &args, |_| true).await,
         ClusterCommand::Token(command) => token::run(session, command).await,
+        ClusterCommand::Key(command) => key::run(session, command).await,
         ClusterCommand::Promote(Names { names }) => each(session, &names, "promote").await,
         ClusterCommand::Demote(Names { names }) => each(session, &names, "demote").await,
         ClusterCommand::Remove(RemoveArgs { names, yes, force }) => {

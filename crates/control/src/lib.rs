@@ -54,6 +54,7 @@ pub mod bootstrap;
 pub mod capacity;
 pub mod coming;
 mod copying;
+pub mod data_key;
 mod failover;
 pub mod fence;
 pub mod grant;

@@ -12,7 +12,7 @@
 mod join;
 mod recover;
 mod remove;
-mod roll;
+pub(crate) mod roll;
 pub mod version;
 mod voters;
 

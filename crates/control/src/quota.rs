@@ -19,7 +19,7 @@ use novacron_model::{
 };
 use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot as At, Txn, object};
 use serde::Deserialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::value::RawValue;
 
 use crate::admission::{Admitted, Request, Resource, unchanged, unchanged_record};
 use crate::journal::{self, CONTROL, Note};
@@ -286,8 +286,7 @@ pub(crate) fn recount(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
         return Ok(());
     }
     unchanged_record(txn, at, RECOUNTED);
-    let value = to_raw_value(&now).map_err(|error| Error::internal(error.to_string()))?;
-    txn.puts.push(Put { key: Key::new(RECOUNTED), value, index: Vec::new() });
+    txn.puts.push(Put::json(Key::new(RECOUNTED), &now)?);
     let add = |(name, delta)| CounterAdd { name, delta, min: None, max: None };
     txn.counters.extend(missing.into_iter().map(add));
     Ok(())

@@ -43,7 +43,7 @@ pub const ALL: [Permitted; 22] = [
     permitted("pool", MACHINES, KEPT),
     permitted("quota", MACHINES, KEPT),
     permitted("cluster", MACHINES, &["read", "balance", "activate"]),
-    permitted("system", MACHINES, &["backup", "metrics"]),
+    permitted("system", MACHINES, &["backup", "rotate-key", "metrics"]),
 ];
 
 const VM: &[&str] = &[

@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use chacha20poly1305::aead::{Aead, KeyInit};
 use chacha20poly1305::{XChaCha20Poly1305, XNonce};
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 use utoipa::ToSchema;
 
 use crate::error::{Error, Result};
@@ -59,6 +60,12 @@ impl DataKey {
     /// The key itself, for another voter.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
+    }
+
+    /// 16 hex digits that name the key, and tell nothing of it.
+    pub fn id(&self) -> String {
+        let hash = Sha256::new_with_prefix("id of a data key").chain_update(self.0).finalize();
+        format!("{:016x}", hash[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)))
     }
 
     /// Seals a plain secret; other forms pass unchanged. `nonce` must be random and never reused.

@@ -7,6 +7,7 @@
 //!  of Member:  door ◀── other members, joiners, workers (`tending`)
 //!              removal ─▶ its end, once it is no member any more
 //!              leases ─▶ who is there, and may run what would start elsewhere
+//!              keys ─▶ a new data key for the others
 //!              view ─▶ what the API says of the cluster
 //!  of Worker:  uplink ─▶ the members with a copy, one of which feeds its store
 //! ```
@@ -20,6 +21,7 @@ mod door;
 mod images;
 mod inside;
 mod joining;
+mod keys;
 mod leases;
 mod listed;
 mod membership;
@@ -40,7 +42,7 @@ use novacron_api::ForMembers;
 use novacron_control::worker::Rights;
 use novacron_leader::Leases;
 use novacron_model::member::MemberRole;
-use novacron_model::{DataKey, Error, JoinToken, Member as Listed, Name, Object};
+use novacron_model::{Error, JoinToken, Member as Listed, Name, Object};
 use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, PublicKey, Purpose, member_name};
 use novacron_raft::wire::Links;
 use novacron_raft::{Options, RaftStore};
@@ -51,6 +53,7 @@ use tracing::warn;
 use crate::clock::HostClocks;
 use crate::config::Config;
 use crate::data_dir::DataDir;
+use crate::key_file::KeyFile;
 use crate::nodes::Surroundings;
 
 pub use around::Others;
@@ -76,7 +79,7 @@ pub struct Member {
     authority: Authority,
     identity: Identity,
     key: MemberKey,
-    data_key: DataKey,
+    pub keys: Arc<KeyFile>,
     pub around: Arc<Around>,
     inside: Inside,
     port: Port,
@@ -107,7 +110,7 @@ impl Member {
             authority,
             identity,
             key,
-            data_key: data.data_key()?,
+            keys: Arc::new(KeyFile::open(data.path())?),
             around: Around::new(links),
             inside: Inside::default(),
             port: Port::new(config),
@@ -158,7 +161,7 @@ impl Member {
             node: self.name.clone(),
             neighbours: self.around.clone(),
             lessor: Arc::new(leases::Line(self.clone())),
-            secrets: Arc::new(self.data_key.clone()),
+            secrets: Arc::new(self.keys.ring.clone()),
         }
     }
 

@@ -15,6 +15,7 @@ mod gateway;
 mod history;
 mod identity;
 mod keeper;
+mod key_file;
 mod log_ring;
 mod logging;
 mod nodes;

@@ -12,8 +12,8 @@ use novacron_host::image::Limits;
 use novacron_host::keeper::ProcessKeeper;
 use novacron_host::load::HostLoad;
 use novacron_host::storage::QemuImg;
-use novacron_model::Name;
 use novacron_model::node::NodeSpec;
+use novacron_model::{Keyring, Name};
 use novacron_sim::Options as SimOptions;
 use novacron_store::{CommitError, Store};
 
@@ -116,12 +116,12 @@ fn facts(hardware: Hardware) -> HostFacts {
 pub async fn simulated(
     count: usize,
     config: &Config,
-    data: &DataDir,
+    keys: Keyring,
     store: &Arc<dyn Store>,
 ) -> Result<Vec<AgentHandle>> {
     let options = SimOptions {
         clock: Arc::new(clock::HostClocks),
-        data_key: data.data_key()?,
+        keys,
         timing: timing(config),
         cells: 2,
         ..SimOptions::default()

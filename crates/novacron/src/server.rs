@@ -10,10 +10,10 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use clap::Args as ClapArgs;
 use novacron_agent::AgentHandle;
-use novacron_api::{ApiConfig, History, Readiness, ServerHandle, TlsFiles};
+use novacron_api::{ApiConfig, History, Keys, Readiness, ServerHandle, TlsFiles};
 use novacron_cli::Globals;
 use novacron_leader::lead;
-use novacron_model::{Bytes, DataKey, Invitation, Name};
+use novacron_model::{Bytes, Invitation, Name};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, Store};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -168,7 +168,7 @@ async fn serve(
     tokio::spawn(cluster::watch_own(store.clone(), own, end.clone()));
     let shared: Arc<dyn Store> = store.clone();
     let agents = match args.sim {
-        Some(count) => nodes::simulated(count, config, data, &shared).await?,
+        Some(count) => nodes::simulated(count, config, member.ring().clone(), &shared).await?,
         None if member.is_witness()? => Vec::new(),
         None => {
             nodes::register(&*shared, &member.name).await?;
@@ -264,7 +264,7 @@ async fn serve_api(
         nodes: Arc::new(cluster::Others { around: member.around.clone(), here }),
         history: Some(past),
         readiness: readiness.clone(),
-        ..api_config(config, data, answering(agents), Some(data.data_key()?))
+        ..api_config(config, data, answering(agents), Some(member.clone()))
     };
     let server = novacron_api::serve(api, shared, gateway)
         .await
@@ -275,7 +275,12 @@ async fn serve_api(
 }
 
 /// What the settings say.
-fn api_config(config: &Config, data: &DataDir, node: String, key: Option<DataKey>) -> ApiConfig {
+fn api_config(
+    config: &Config,
+    data: &DataDir,
+    node: String,
+    keys: Option<Arc<dyn Keys>>,
+) -> ApiConfig {
     let tls = config.tls.cert.clone().zip(config.tls.key.clone());
     ApiConfig {
         listen: vec![config.api.listen],
@@ -284,7 +289,7 @@ fn api_config(config: &Config, data: &DataDir, node: String, key: Option<DataKey
         group: config.api.group.clone(),
         tls: tls.map(|(cert, key)| TlsFiles { cert, key }),
         metrics_vms: config.figures.metrics_vms,
-        ..ApiConfig::new(data.path(), node, key)
+        ..ApiConfig::new(data.path(), node, keys)
     }
 }
 

@@ -19,7 +19,7 @@ use futures::StreamExt;
 use novacron_api::gateway::ByteStream;
 use novacron_model::{Error, Event, Level, Node};
 use novacron_raft::{Copies, OpenError, RaftStore, backup, upgrade};
-use novacron_store::{Store, Txn, events, object};
+use novacron_store::{Snapshot, Store, Txn, events, object};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -106,6 +106,9 @@ async fn copy_before_upgrade(
     Ok(Ok(()))
 }
 
+/// A state, and the files that belong to it by their names.
+type Taken = (Snapshot, BTreeMap<String, Vec<u8>>);
+
 /// Makes backups of a running node.
 #[derive(Clone)]
 pub struct Source {
@@ -117,10 +120,10 @@ pub struct Source {
 impl Source {
     /// The state as it is now, as a stream.
     pub fn stream(&self) -> novacron_model::Result<ByteStream> {
-        let files = self.files().map_err(|error| Error::unavailable(error.to_string()))?;
+        let taken = self.take().map_err(|error| Error::unavailable(error.to_string()))?;
         let (source, (sender, receiver)) = (self.clone(), mpsc::channel(4));
         tokio::task::spawn_blocking(move || {
-            let written = source.write(files, &mut |piece| {
+            let written = source.write(taken, &mut |piece| {
                 let piece = Bytes::copy_from_slice(piece);
                 sender.blocking_send(Ok(piece)).map_err(|_| io::ErrorKind::BrokenPipe.into())
             });
@@ -185,10 +188,10 @@ impl Source {
         if !copies.is_due(now) {
             return Ok(None);
         }
-        let files = self.files()?;
+        let taken = self.take()?;
         let path = copies.add(now, |file| {
             let mut out = io::BufWriter::new(file);
-            self.write(files, &mut |piece| out.write_all(piece))?;
+            self.write(taken, &mut |piece| out.write_all(piece))?;
             out.flush()
         });
         let named = |error: io::Error| {
@@ -199,13 +202,15 @@ impl Source {
 
     fn write(
         &self,
-        files: BTreeMap<String, Vec<u8>>,
+        (at, files): Taken,
         sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
     ) -> io::Result<()> {
-        backup::write(&self.store.snapshot(), &self.node, clock::now(), files, sink)
+        backup::write(&at, &self.node, clock::now(), files, sink)
     }
 
-    fn files(&self) -> io::Result<BTreeMap<String, Vec<u8>>> {
+    fn take(&self) -> io::Result<Taken> {
+        // The state first: a key is in its file before any state names it.
+        let at = self.store.snapshot();
         let mut files = BTreeMap::new();
         for name in FILES {
             match fs::read(self.data.join(name)) {
@@ -215,7 +220,7 @@ impl Source {
                 }
             }
         }
-        Ok(files)
+        Ok((at, files))
     }
 }
 

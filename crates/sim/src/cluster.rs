@@ -11,7 +11,7 @@ use novacron_agent::{
 use novacron_control::node::register;
 use novacron_host::hypervisor::sim::{SimHypervisor, SimWorld};
 use novacron_model::node::{Cell, NodeSpec};
-use novacron_model::{Bytes, DataKey, Error, Name, Result, Time};
+use novacron_model::{Bytes, DataKey, Error, Keyring, Name, Result, Time};
 use novacron_store::Store;
 use uuid::Uuid;
 
@@ -26,7 +26,7 @@ const MEMORY: Bytes = Bytes::gib(64);
 #[derive(Clone)]
 pub struct Options {
     pub clock: Arc<dyn Clock>,
-    pub data_key: DataKey,
+    pub keys: Keyring,
     pub timing: Timing,
     pub shared: SharedPools,
     pub neighbours: Neighbourhood,
@@ -39,7 +39,7 @@ impl Default for Options {
         let (clock, timing) = (Arc::new(SystemClock), Timing::default());
         Self {
             clock,
-            data_key: DataKey::new([0; 32]),
+            keys: DataKey::new([0; 32]).into(),
             timing,
             shared: SharedPools::default(),
             neighbours: Neighbourhood::default(),
@@ -99,7 +99,7 @@ impl SimNode {
             hypervisor: Arc::new(SimHypervisor::new(self.world.clone())),
             pools: Arc::new(self.pools.clone()),
             cidata: Arc::new(NoCidata),
-            secrets: Arc::new(self.options.data_key.clone()),
+            secrets: Arc::new(self.options.keys.clone()),
             clock: self.options.clock.clone(),
             host: HostFacts {
                 hostname: self.name.to_string(),

@@ -55,7 +55,7 @@ fn joined_sections(records: &[&Record]) -> String {
     format!("{{{}}}", fields.join(","))
 }
 
-fn decode<T: DeserializeOwned>(record: &Record) -> Result<T> {
+pub(crate) fn decode<T: DeserializeOwned>(record: &Record) -> Result<T> {
     serde_json::from_str(record.value.get()).map_err(|error| undecodable(&record.key, &error))
 }
 
@@ -85,7 +85,7 @@ pub fn bare<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
 
 /// One status section, without the rest of its object.
 pub fn section<T: DeserializeOwned>(at: &Snapshot, family: &str, name: &str) -> Result<Option<T>> {
-    at.get(&key::section(family, name)).map(decode).transpose()
+    at.read(&key::section(family, name))
 }
 
 /// All objects of a kind in a project (or everywhere), in name order. Records that cannot be

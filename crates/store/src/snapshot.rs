@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use novacron_model::chain::{Hash, Line};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
@@ -48,6 +49,11 @@ impl Snapshot {
             .range::<_, str>(state::from(start))
             .map(|(_, record)| &**record)
             .take_while(move |record| record.key.as_str().starts_with(prefix))
+    }
+
+    /// What a record holds, if there is one. `Err`: this version cannot read it.
+    pub fn read<T: DeserializeOwned>(&self, key: &str) -> novacron_model::Result<Option<T>> {
+        self.get(key).map(crate::object::decode).transpose()
     }
 
     /// All records of a family.

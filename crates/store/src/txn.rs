@@ -50,6 +50,14 @@ pub struct Put {
     pub index: Vec<(String, String)>,
 }
 
+impl Put {
+    /// A record without index rows.
+    pub fn json(key: Key, value: &impl Serialize) -> Result<Self> {
+        let value = to_raw_value(value).map_err(|error| Error::internal(error.to_string()))?;
+        Ok(Self { key, value, index: Vec::new() })
+    }
+}
+
 /// Adds to a counter within limits that are checked when applied. Absent counters are zero; a
 /// counter that returns to zero is forgotten.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

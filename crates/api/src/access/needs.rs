@@ -77,6 +77,8 @@ const FURTHER: &[Further] = &[
     ("POST /v1/cluster/activate", "activateCluster", System, "cluster:activate"),
     ("GET /v1/cluster/balance", "balance", System, "cluster:read"),
     ("POST /v1/cluster/balance", "applyBalance", System, "cluster:balance"),
+    ("GET /v1/cluster/key", "dataKey", System, "cluster:read"),
+    ("POST /v1/cluster/key/rotate", "rotateDataKey", System, "system:rotate-key"),
     ("GET /v1/system/backup", "-", System, "system:backup"),
     ("GET /metrics", "-", System, "system:metrics"),
     ("GET /v1/watch", "-", Anywhere, ""),

@@ -8,14 +8,13 @@ use novacron_model::session::{
 use novacron_model::token::TokenPurpose;
 use novacron_model::{Code, Error, User, password};
 
-use super::sessions::key;
 use super::sign_in::confirm;
 use super::{Caller, Credential, Visitor, factor};
 use crate::audit::Deed;
-use crate::edge;
 use crate::problem::Answer;
 use crate::resource::commit;
 use crate::state::Api;
+use crate::{edge, keys};
 
 /// The account of who is asking. Whom the machine has let in has none.
 fn own(api: &Api, caller: &Caller) -> Answer<Account> {
@@ -60,7 +59,7 @@ pub async fn choose_second_factor(
     let account = own(api, caller)?;
     let (second_factor, codes) = match (&asked.secret, &asked.code) {
         (Some(secret), Some(code)) => {
-            let (factor, codes) = factor::set_up(key(api)?, secret, code, edge::now())?;
+            let (factor, codes) = factor::set_up(&keys::current(api)?, secret, code, edge::now())?;
             (Some(factor), codes)
         }
         (Some(_), None) => return Err(Error::invalid("code", "type the code that is shown").into()),
@@ -68,7 +67,7 @@ pub async fn choose_second_factor(
     };
     confirm(api, Visitor::of(caller), &account, &asked.password).await?;
     let shown = asked.second_factor.as_deref();
-    let shown = factor::read(key(api)?, &account.credentials, shown, edge::now());
+    let shown = factor::read(keys::ring(api)?, &account.credentials, shown, edge::now());
     // Who is signed in stays so: it is the input that is wrong.
     let wrong = || Error::new(Code::Denied, "the present second factor is to be shown, too");
     let shown = shown.ok().flatten().ok_or_else(|| wrong().at("second_factor"))?;

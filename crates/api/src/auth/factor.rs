@@ -3,7 +3,7 @@
 
 use novacron_control::user::credentials::{Credentials, SecondFactor, Shown};
 use novacron_model::session::SecondFactorOffer;
-use novacron_model::{Code, DataKey, Error, Result, Secret, Time};
+use novacron_model::{Code, DataKey, Error, Keyring, Result, Secret, Time};
 use qrcodegen::{QrCode, QrCodeEcc};
 use totp_rs::{Builder, Totp};
 
@@ -43,7 +43,7 @@ pub fn set_up(
 
 /// What was shown beside a right password; `None`: it is wrong.
 pub fn read(
-    key: &DataKey,
+    keys: &Keyring,
     credentials: &Credentials,
     shown: Option<&str>,
     now: Time,
@@ -54,7 +54,7 @@ pub fn read(
         let error = Error::new(Code::Unauthenticated, message).at(FIELD);
         return Err(error.hint("a recovery code does, too"));
     };
-    let totp = totp(&key.open(&factor.secret)?)?;
+    let totp = totp(&keys.open(&factor.secret)?)?;
     if let Some(step) = totp.check(&digits(shown), seconds(now)) {
         return Ok(Some(Shown::Step(step)));
     }
@@ -103,15 +103,19 @@ mod tests {
         let stored = serde_json::to_string(&credentials).unwrap();
         assert!(!stored.contains(&offer.secret) && !stored.contains(&codes[0]));
 
-        let shown = |text: &str, at: Time| read(&key, &credentials, Some(text), at).unwrap();
+        let shown =
+            |text: &str, at: Time| read(&key.clone().into(), &credentials, Some(text), at).unwrap();
         let later = now.plus(novacron_model::Seconds(60));
         let spaced = format!(" {} {}", &code(later)[..3], &code(later)[3..]);
         assert!(matches!(shown(&spaced, later), Some(Shown::Step(_))));
         assert!(matches!(shown(&codes[3].to_uppercase(), later), Some(Shown::Recovery(_))));
         assert_eq!(shown(&code(now), now.plus(novacron_model::Seconds(600))), None);
-        let missing = read(&key, &credentials, None, now).unwrap_err();
+        let missing = read(&key.clone().into(), &credentials, None, now).unwrap_err();
         assert_eq!(missing.field.as_deref(), Some(FIELD));
-        assert_eq!(read(&key, &Credentials::default(), None, now).unwrap(), Some(Shown::Nothing));
+        assert_eq!(
+            read(&key.clone().into(), &Credentials::default(), None, now).unwrap(),
+            Some(Shown::Nothing)
+        );
     }
 
     #[test]

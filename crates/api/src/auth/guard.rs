@@ -13,11 +13,11 @@ use novacron_model::token::TokenPurpose;
 use novacron_model::{Code, Error, Token};
 use novacron_store::object;
 
-use super::{Caller, Peer, Visitor, access, address_of, origin, sessions, tokens};
+use super::{Caller, Peer, Visitor, access, address_of, origin, tokens};
 use crate::problem::{Answer, Refusal};
 use crate::relay::Vouched;
 use crate::state::Api;
-use crate::{audit, edge, forward};
+use crate::{audit, edge, forward, keys};
 
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);
@@ -121,7 +121,7 @@ fn by_secret(api: &Api, secret: &str) -> Option<Caller> {
 
 fn by_session(api: &Api, access: &str) -> Option<Caller> {
     let now = edge::now();
-    let name = access::verify(sessions::key(api).ok()?, access, now)?;
+    let name = access::verify(&keys::current(api).ok()?, access, now)?;
     let at = api.store.snapshot();
     let session = object::get::<Token>(&at, None, &name).ok()??;
     let holds = session.spec.purpose == TokenPurpose::Session && token::lets_in(&at, now, &session);

@@ -5,15 +5,15 @@ use novacron_control::session::{self, LIFETIME, Renewal};
 use novacron_control::user::credentials::Credentials;
 use novacron_model::session::{Account, Session, SessionTokens};
 use novacron_model::token::TokenPurpose;
-use novacron_model::{Code, DataKey, Error, Result, Token, User};
+use novacron_model::{Code, Error, Token, User};
 use novacron_store::object;
 
 use super::{Caller, Credential, Visitor, access};
 use crate::audit::Deed;
-use crate::edge;
 use crate::problem::{Answer, Refusal};
 use crate::resource::{IfMatch, Operations, Target, Typed, commit};
 use crate::state::Api;
+use crate::{edge, keys};
 
 /// Where a browser sends its refresh token, and nowhere else.
 const REFRESH_PATH: &str = "/v1/session";
@@ -24,17 +24,11 @@ pub struct Granted {
     pub tokens: SessionTokens,
 }
 
-/// The key that sessions are proven with.
-pub fn key(api: &Api) -> Result<&DataKey> {
-    let none = || Error::unsupported("this node knows no users");
-    api.config.data_key.as_ref().ok_or_else(none)
-}
-
 /// What the holder of a session gets to show, by its name and the number of its renewal.
 pub fn grant(api: &Api, name: &str, number: u64) -> Answer<Granted> {
     let token = object::expect::<Token>(&api.store.snapshot(), None, name)?;
-    let (access, expires) = access::sign(key(api)?, name, edge::now())?;
-    let refresh = access::sign_refresh(key(api)?, name, number);
+    let (access, expires) = access::sign(&keys::current(api)?, name, edge::now())?;
+    let refresh = access::sign_refresh(&keys::current(api)?, name, number);
     let session = describe(api, &Caller::token(&token));
     Ok(Granted { session, tokens: SessionTokens { access, expires, refresh } })
 }
@@ -62,7 +56,7 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
 
 /// Renews a session for who shows its refresh token.
 pub async fn renew(api: &Api, visitor: Visitor, refresh: &str) -> Answer<Granted> {
-    let shown = access::verify_refresh(key(api)?, refresh);
+    let shown = access::verify_refresh(&keys::current(api)?, refresh);
     let (name, number) = shown.ok_or_else(Refusal::unauthenticated)?;
     let caller = visitor.nobody();
     let deed = Deed::on::<Token>("renew", &name);

@@ -11,13 +11,13 @@ use novacron_model::{Code, Error, Name, Time, User, password};
 
 use super::attempts::Source;
 use super::passwords::NOBODY;
-use super::sessions::{self, Granted, key};
+use super::sessions::{self, Granted};
 use super::{Visitor, factor};
 use crate::audit::Deed;
-use crate::edge;
 use crate::problem::{Answer, Refusal};
 use crate::resource::commit;
 use crate::state::Api;
+use crate::{edge, keys};
 
 pub async fn sign_in(api: &Api, visitor: Visitor, asked: SignIn) -> Answer<Granted> {
     let shown = asked.second_factor.as_deref();
@@ -60,7 +60,7 @@ async fn by_invitation(
     let (_, account) = invited(&api.store.snapshot(), now, &hash)?;
     password::check("password", new, account.user.name())?;
     locked(api, visitor, account.user.name(), Some(&account), now)?;
-    let Some(shown) = factor::read(key(api)?, &account.credentials, shown, now)? else {
+    let Some(shown) = factor::read(keys::ring(api)?, &account.credentials, shown, now)? else {
         return Err(refused(api, visitor, account.user.name(), Some(&account)).await);
     };
     let new = api.passwords.hash(new).await?;
@@ -89,7 +89,7 @@ async fn by_password(
         Some(account) if right => account,
         account => return Err(refused(api, visitor, &name, account.as_ref()).await),
     };
-    let Some(shown) = factor::read(key(api)?, &account.credentials, shown, now)? else {
+    let Some(shown) = factor::read(keys::ring(api)?, &account.credentials, shown, now)? else {
         return Err(refused(api, visitor, &name, Some(&account)).await);
     };
     enter(api, visitor, &account, &shown).await

@@ -39,7 +39,10 @@ pub(super) fn root(types: &Types) -> Object {
     }
     let root = root.field(exec(components.clone())).field(ticket(components.clone()));
     let root = account::changes(&components).into_iter().fold(root, Object::field);
-    root.field(sign_in_link()).field(placement::apply_balance()).field(activate_cluster())
+    root.field(sign_in_link())
+        .field(placement::apply_balance())
+        .field(activate_cluster())
+        .field(super::keys::rotate())
 }
 
 fn activate_cluster() -> Field {

@@ -28,6 +28,7 @@ pub(super) fn root(_types: &Types) -> Object {
     let root = further.fold(root, Object::field);
     root.field(event_list())
         .field(cluster_field())
+        .field(super::keys::status())
         .field(catalogue_field())
         .field(system_field())
         .field(session_field())

@@ -40,7 +40,20 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .json_answer(200, "It is active, or was already.", "ClusterVersion")
         .problems(&[409])
         .at(paths, "post", "/v1/cluster/activate");
+    data_key(paths);
     probes(paths);
+}
+
+fn data_key(paths: &mut Map<String, Value>) {
+    system("get_data_key", "Says which key seals secrets, and since when.")
+        .json_answer(200, "Nothing of the key itself.", "KeyStatus")
+        .problems(&[406])
+        .at(paths, "get", "/v1/cluster/key");
+    system("rotate_data_key", "Seals all secrets under a new key; everybody signs in again.")
+        .describe("Every member with a copy of the state must answer. Tokens stay valid.")
+        .json_answer(200, "The new key is in use.", "KeyStatus")
+        .problems(&[409])
+        .at(paths, "post", "/v1/cluster/key/rotate");
 }
 
 fn system(id: &str, summary: &str) -> Operation {

@@ -8,6 +8,7 @@ use novacron_model::chain::Verification;
 use novacron_model::figures::{FigureList, Figures};
 use novacron_model::image::Uploaded;
 use novacron_model::join_token::NewJoinToken;
+use novacron_model::keyring::KeyStatus;
 use novacron_model::placement::{Explanation, Rehearsal};
 use novacron_model::quota::Counted;
 use novacron_model::request::{
@@ -112,6 +113,7 @@ fn model(rows: &[Row]) -> Components {
     collect::<NewToken>(&mut found);
     collect::<NewJoinToken>(&mut found);
     collect::<ClusterView>(&mut found);
+    collect::<KeyStatus>(&mut found);
     collect::<System>(&mut found);
     collect::<Explanation>(&mut found);
     collect::<Rehearsal>(&mut found);

@@ -1,16 +1,16 @@
 //! From a request to a committed transaction: admit on a snapshot, commit, and when the world has
 //! moved meanwhile, admit again on a fresh one.
 
-use novacron_control::{Admitted, Request, admission, quota};
-use novacron_model::{Error, Object, Project, Secret};
+use novacron_control::{Admitted, Request, admission, data_key, quota};
+use novacron_model::{Object, Project, Secret};
 use novacron_store::{CommitError, Txn, object};
 use uuid::Uuid;
 
 use crate::audit::{self, Deed};
 use crate::auth::Caller;
-use crate::edge;
 use crate::problem::Answer;
 use crate::state::Api;
+use crate::{edge, keys};
 
 /// How often a request is admitted anew before it gives up.
 const ATTEMPTS: usize = 16;
@@ -53,10 +53,7 @@ fn decide<T>(
             Some(object::expect(&at, None, name)?)
         }
     };
-    let seal = |secret: &Secret| match &api.config.data_key {
-        Some(key) => edge::seal(key, secret),
-        None => Err(Error::unsupported("this node has no key to seal secrets with")),
-    };
+    let seal = |secret: &Secret| edge::seal(&data_key::current(&at, keys::ring(api)?)?, secret);
     let now = edge::now();
     let owner = caller.user.as_ref().map_or(&*caller.actor, |user| user.name.as_str());
     let mut request = Request {
@@ -73,6 +70,7 @@ fn decide<T>(
     // Who has no copy of the state sees no counters.
     if api.config.upwards.is_none() {
         quota::charge(&at, &mut admitted.txn, now)?;
+        data_key::keep_current(&at, &mut admitted.txn);
     }
     audit::record(api, caller, deed, &request, &mut admitted)?;
     Ok((admitted, value))

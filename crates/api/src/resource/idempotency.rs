@@ -24,7 +24,7 @@ const SWEEP: usize = 16;
 pub struct Claim {
     /// The record's key: made from caller and `Idempotency-Key`.
     key: String,
-    /// Hash over what was asked for.
+    /// Hash over what was asked for, salted with the key, which is not stored: a password in it cannot be guessed.
     request: String,
 }
 
@@ -42,7 +42,7 @@ impl Claim {
     pub fn new(actor: &str, key: &str, path: &str, body: &serde_json::Value) -> Self {
         Self {
             key: format!("{PREFIX}{}", edge::sha256_hex(format!("{actor}\n{key}"))),
-            request: edge::sha256_hex(format!("{path}\n{body}")),
+            request: edge::sha256_hex(format!("{key}\n{path}\n{body}")),
         }
     }
 }

@@ -12,6 +12,7 @@ use novacron_model::{Code, Error};
 use super::call::Call;
 use super::streams::outward;
 use crate::edge;
+use crate::keys;
 use crate::problem::Answer;
 use crate::state::Api;
 
@@ -82,4 +83,15 @@ pub async fn ca(State(api): State<Arc<Api>>) -> Answer<Response> {
     let authority = api.authority.as_ref().ok_or_else(none)?;
     let media = [(header::CONTENT_TYPE, "application/x-pem-file")];
     Ok((media, authority.ca_pem.clone()).into_response())
+}
+
+pub async fn data_key(call: Call) -> Answer<Response> {
+    call.params(&[])?;
+    call.accepts("application/json")?;
+    Ok(Json(keys::status(&call.api)?).into_response())
+}
+
+pub async fn rotate_data_key(call: Call) -> Answer<Response> {
+    call.params(&[])?;
+    Ok(Json(keys::rotate(&call.api, &call.caller).await?).into_response())
 }

@@ -283,8 +283,7 @@ async fn a_long_data_directory_has_its_socket() {
     std::fs::create_dir_all(&deep).unwrap();
     let store = std::sync::Arc::new(novacron_store::MemStore::new());
     let node = std::sync::Arc::new(crate::harness::Node::default());
-    let key = novacron_model::DataKey::new([1; 32]);
-    let config = novacron_api::ApiConfig::new(&deep, "n1", key);
+    let config = novacron_api::ApiConfig::new(&deep, "n1", None);
     let handle = novacron_api::serve(config, store, node).await.unwrap();
     assert!(handle.socket.as_os_str().len() > 108);
     // Clients reach it as the server made it: through the directory's descriptor.

@@ -18,7 +18,7 @@ use novacron_model::node::NodeSpec;
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
 use novacron_model::volume::DiskFormat;
-use novacron_model::{DataKey, Error, Image, Name, Object, Result, Time, Vm, Volume};
+use novacron_model::{DataKey, Error, Image, Keyring, Name, Object, Result, Time, Vm, Volume};
 use novacron_store::{MemStore, Store};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde_json::{Value, json};
@@ -54,7 +54,8 @@ impl Server {
 
     pub async fn start_on(store: Arc<MemStore>, change: impl FnOnce(&mut ApiConfig)) -> Self {
         let data = tempfile::tempdir().unwrap();
-        let mut config = ApiConfig::new(data.path(), "n1", DataKey::new([7; 32]));
+        let mut config =
+            ApiConfig::new(data.path(), "n1", Some(Arc::new(Keyring::from(DataKey::new([7; 32])))));
         config.listen = vec!["127.0.0.1:0".parse().unwrap()];
         config.readiness.set(true);
         change(&mut config);

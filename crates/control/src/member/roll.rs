@@ -5,7 +5,6 @@
 use novacron_model::{Error, Member, Result};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 use serde::{Deserialize, Serialize};
-use serde_json::value::to_raw_value;
 
 use crate::admission::unchanged_record;
 
@@ -46,6 +45,11 @@ pub(super) fn touch(txn: &mut Txn, at: &Snapshot) -> Result<()> {
     write(txn, at, &read(at)?)
 }
 
+/// The transaction holds only if nobody has joined or gone since this state.
+pub(crate) fn unchanged(txn: &mut Txn, at: &Snapshot) {
+    unchanged_record(txn, at, KEY);
+}
+
 fn read(at: &Snapshot) -> Result<Roll> {
     let wrong = |error: serde_json::Error| Error::internal(format!("record {KEY}: {error}"));
     let noted = at.get(KEY).map(|record| serde_json::from_str(record.value.get()).map_err(wrong));
@@ -57,7 +61,6 @@ fn read(at: &Snapshot) -> Result<Roll> {
 
 fn write(txn: &mut Txn, at: &Snapshot, roll: &Roll) -> Result<()> {
     unchanged_record(txn, at, KEY);
-    let value = to_raw_value(roll).map_err(|error| Error::internal(error.to_string()))?;
-    txn.puts.push(Put { key: Key::new(KEY), value, index: Vec::new() });
+    txn.puts.push(Put::json(Key::new(KEY), roll)?);
     Ok(())
 }

@@ -5,7 +5,6 @@ use novacron_model::cluster::ClusterVersion;
 use novacron_model::{Error, Level, Member, Name, Object, Result, key};
 use novacron_store::version::{ACTIVE, FIRST, active};
 use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
-use serde_json::value::to_raw_value;
 
 use super::roll;
 use crate::admission::{Admitted, Request, unchanged_record};
@@ -75,7 +74,6 @@ pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
 }
 
 pub(super) fn raise(txn: &mut Txn, to: u32) -> Result<()> {
-    let value = to_raw_value(&to).map_err(|error| Error::internal(error.to_string()))?;
-    txn.puts.push(Put { key: Key::new(ACTIVE), value, index: Vec::new() });
+    txn.puts.push(Put::json(Key::new(ACTIVE), &to)?);
     Ok(())
 }

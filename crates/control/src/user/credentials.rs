@@ -1,9 +1,8 @@
 //! What a user signs in with. It lies in a record of its own, beside the user's, which nothing shows.
 
-use novacron_model::{Error, Object, Result, Secret, User};
+use novacron_model::{Object, Result, Secret, User};
 use novacron_store::{Key, Put, Snapshot, Txn};
 use serde::{Deserialize, Serialize};
-use serde_json::value::to_raw_value;
 use uuid::Uuid;
 
 use crate::admission::unchanged_record;
@@ -43,9 +42,7 @@ pub enum Shown {
 
 impl Credentials {
     pub fn of(at: &Snapshot, user: &Object<User>) -> Result<Self> {
-        let Some(record) = at.get(&key(user.meta.uid)) else { return Ok(Self::default()) };
-        let broken = |error| Error::internal(format!("record {}: {error}", record.key));
-        serde_json::from_str(record.value.get()).map_err(broken)
+        Ok(at.read(&key(user.meta.uid))?.unwrap_or_default())
     }
 
     /// Takes away what was shown, if it is still good.
@@ -69,8 +66,7 @@ impl Credentials {
     pub(crate) fn put(&self, txn: &mut Txn, at: &Snapshot, user: &Object<User>) -> Result<()> {
         let key = key(user.meta.uid);
         unchanged_record(txn, at, &key);
-        let value = to_raw_value(self).map_err(|error| Error::internal(error.to_string()))?;
-        txn.puts.push(Put { key: Key::new(&key), value, index: Vec::new() });
+        txn.puts.push(Put::json(Key::new(&key), self)?);
         Ok(())
     }
 }

@@ -20,6 +20,7 @@ use tracing::info;
 
 use super::images::IMAGES;
 use super::inside::Visitor;
+use super::keys::{self, KEY};
 use super::leases::{self, LEASE};
 use super::messages::{Admission, JOIN, JoinRequest, Keys, to_bytes, to_text};
 use super::{Member, tending};
@@ -47,6 +48,7 @@ impl Handler for Door {
             };
             match (request.method(), path) {
                 (&Method::POST, LEASE) => self.lease(number, request).await,
+                (&Method::POST, KEY) => self.key(number, request).await,
                 (&Method::CONNECT, _) => match self.visitor(number) {
                     Ok(visitor) => self.member.inside.tunnel(visitor, request),
                     Err(refused) => *refused,
@@ -80,6 +82,20 @@ impl Door {
         match serde_json::to_vec(&told) {
             Ok(answer) => Response::new(full(answer)),
             Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        }
+    }
+
+    /// A member gives this one a new data key.
+    async fn key(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
+        if !self.member.around.member(number).is_some_and(|giver| giver.spec.replica) {
+            return refuse(StatusCode::FORBIDDEN, "only who has the keys makes another");
+        }
+        match keys::take(&self.member, request.into_body()).await {
+            Ok(()) => Response::new(full(Vec::new())),
+            Err(error) => {
+                tracing::warn!(%error, "a new data key was not taken");
+                refuse(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            }
         }
     }
 
@@ -136,7 +152,7 @@ impl Door {
         info!(name = %asked.name, number = joined.number, version = %asked.version, "a node joins");
         let keys = || Keys {
             ca_key: self.member.authority.key_pem(),
-            data_key: to_text(self.member.data_key.as_bytes()),
+            data_key: to_text(&self.member.keys.ring.to_bytes()),
         };
         let worker = || tending::credentials(&self.member, &key, joined.number);
         Ok(Admission {

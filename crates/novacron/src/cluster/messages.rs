@@ -56,7 +56,7 @@ pub struct Admission {
 pub struct Keys {
     /// Of the CA, PEM.
     pub ca_key: String,
-    /// The key that opens the cluster's secrets, base64.
+    /// The keys that open the cluster's secrets, base64.
     pub data_key: String,
 }
 

@@ -15,7 +15,7 @@ use novacron_api::Cluster;
 use novacron_control::member::was_given;
 use novacron_model::key::NODE_INDEX;
 use novacron_model::vm::migration::LEFT;
-use novacron_model::{Code, Error, Member as Listed, Name, Object, Result};
+use novacron_model::{Code, Error, Member as Listed, Name, Object, Result, Secret, Vm};
 use novacron_pki::{PublicKey, Purpose, member_name};
 use novacron_raft::wire::{Body, full, refuse, streamed};
 use novacron_store::share::Patch;
@@ -163,16 +163,16 @@ fn frame(patch: &Patch) -> Result<Bytes> {
 fn open(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let (node, Unseal { vm, secret }) = asked(member, number, body)?;
     let at = member.store()?.snapshot();
-    if !holds(&at, vm.as_str(), node.as_str(), &serde_json::to_string(&secret).unwrap_or_default())
-    {
-        let message = format!("no VM on node \"{node}\" has this secret");
-        return Err(Error::new(Code::Denied, message));
-    }
-    member.data_key.open(&secret)
+    // Compared as plain text: it may have been sealed anew since the worker has read it.
+    let plain = |secret: &Secret| member.keys.ring.open(secret).ok();
+    let own = password(&at, vm.as_str(), node.as_str()).as_ref().and_then(plain);
+    plain(&secret).filter(|asked| Some(asked) == own.as_ref()).ok_or_else(|| {
+        Error::new(Code::Denied, format!("no VM on node \"{node}\" has this secret"))
+    })
 }
 
-/// Whether a VM has a secret, and is on a node or on its way there.
-fn holds(at: &Snapshot, vm: &str, node: &str, secret: &str) -> bool {
+/// The secret of a VM, if that is on a node or on its way there.
+fn password(at: &Snapshot, vm: &str, node: &str) -> Option<Secret> {
     let row = (NODE_INDEX.to_owned(), node.to_owned());
     // What it has left there are files at most.
     let is_left = |record: &Record| {
@@ -180,7 +180,7 @@ fn holds(at: &Snapshot, vm: &str, node: &str, secret: &str) -> bool {
     };
     let mut records = at.family(vm).into_iter();
     let is_there = records.any(|record| record.index.contains(&row) && !is_left(record));
-    is_there && at.get(vm).is_some_and(|spec| spec.value.get().contains(secret))
+    object::bare::<Vm>(at, vm).ok()?.filter(|_| is_there)?.spec.cloud_init?.password
 }
 
 /// What a worker shows to others, and whom it can ask. It does not pass for the cluster itself, to which those who

@@ -71,7 +71,7 @@ fn check_files(backup: &Backup) -> Result<()> {
     if let Some(name) = stranger {
         bail!("the backup brings a file {name:?} that this version does not know");
     }
-    if files.get(FILES[0]).is_none_or(|key| key.len() != 32) {
+    if files.get(FILES[0]).is_none_or(|key| novacron_model::Keyring::from_bytes(key).is_none()) {
         bail!("the backup brings no data key");
     }
     Ok(())

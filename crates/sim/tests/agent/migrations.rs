@@ -56,8 +56,8 @@ impl Worlds {
     async fn with(disks: usize) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(VirtualClock { born: Instant::now() });
         let timing = Timing { observe: Duration::from_secs(1), ..Timing::default() };
-        let data_key = DataKey::new([7; 32]);
-        let options = Options { clock: clock.clone(), data_key, timing, ..Options::default() };
+        let keys = DataKey::new([7; 32]).into();
+        let options = Options { clock: clock.clone(), keys, timing, ..Options::default() };
         let store: Arc<dyn Store> = Arc::new(FullStore::default());
         let planners = tokio::spawn(run_planners(store.clone(), clock.clone()));
         let hand = Hand { store: store.clone(), clock: clock.clone() };

@@ -50,8 +50,8 @@ impl Stage {
     pub async fn with(prepare: impl FnOnce(&mut Witness)) -> Self {
         let clock: Arc<dyn Clock> = Arc::new(VirtualClock { born: Instant::now() });
         let timing = Timing { observe: Duration::from_secs(5), ..Timing::default() };
-        let data_key = DataKey::new([7; 32]);
-        let options = Options { clock: clock.clone(), data_key, timing, ..Options::default() };
+        let keys = DataKey::new([7; 32]).into();
+        let options = Options { clock: clock.clone(), keys, timing, ..Options::default() };
         let machine = SimNode::new(Name::new("n1").unwrap(), options);
         let store = Arc::new(FullStore::default());
         let everyone: Arc<dyn Store> = store.clone();

@@ -1,0 +1,21 @@
+//! The data key.
+
+use async_graphql::dynamic::{Field, FieldFuture, TypeRef};
+
+use super::{answered, api, caller};
+use crate::keys;
+
+pub(super) fn status() -> Field {
+    Field::new("dataKey", TypeRef::named_nn("KeyStatus"), |ctx| {
+        FieldFuture::new(async move {
+            caller(&ctx)?;
+            answered(keys::status(api(&ctx)?))
+        })
+    })
+}
+
+pub(super) fn rotate() -> Field {
+    Field::new("rotateDataKey", TypeRef::named_nn("KeyStatus"), |ctx| {
+        FieldFuture::new(async move { answered(keys::rotate(api(&ctx)?, caller(&ctx)?).await) })
+    })
+}

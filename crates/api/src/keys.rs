@@ -1,0 +1,79 @@
+//! The cluster's data keys as the API uses them, and their rotation. Its steps are [`data_key`]'s.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use novacron_control::data_key;
+use novacron_model::keyring::KeyStatus;
+use novacron_model::{DataKey, Error, Keyring, Member, Object, Result, Scope};
+use novacron_store::Key;
+
+use crate::audit::Deed;
+use crate::auth::Caller;
+use crate::edge;
+use crate::problem::Answer;
+use crate::resource::commit;
+use crate::state::Api;
+
+/// Where data keys are kept.
+#[async_trait]
+pub trait Keys: Send + Sync + 'static {
+    /// Those of this node.
+    fn ring(&self) -> &Keyring;
+
+    /// Returns once this node and all these members have a further key, for as long as they have their state.
+    async fn spread(&self, key: &DataKey, to: &[Object<Member>]) -> Result<()>;
+}
+
+/// Beside a store that is in memory, too.
+#[async_trait]
+impl Keys for Keyring {
+    fn ring(&self) -> &Keyring {
+        self
+    }
+
+    async fn spread(&self, key: &DataKey, _to: &[Object<Member>]) -> Result<()> {
+        self.add(key.clone());
+        Ok(())
+    }
+}
+
+fn kept(api: &Api) -> Result<&Arc<dyn Keys>> {
+    let none =
+        || Error::unsupported("this node is a worker: it has no data key, and knows no users");
+    api.config.keys.as_ref().ok_or_else(none)
+}
+
+/// What opens secrets.
+pub(crate) fn ring(api: &Api) -> Result<&Keyring> {
+    Ok(kept(api)?.ring())
+}
+
+/// What seals secrets and proves sessions.
+pub(crate) fn current(api: &Api) -> Result<DataKey> {
+    data_key::current(&api.store.snapshot(), ring(api)?)
+}
+
+pub(crate) fn status(api: &Api) -> Answer<KeyStatus> {
+    Ok(data_key::status(&api.store.snapshot(), ring(api)?)?)
+}
+
+/// Makes a new key the current one, and seals all secrets under it.
+pub(crate) async fn rotate(api: &Api, caller: &Caller) -> Answer<KeyStatus> {
+    let deed = |verb| Deed { kind: "system", scope: Scope::Cluster, verb, name: "" };
+    let (key, keys) = (DataKey::new(edge::random_bytes()?), kept(api)?);
+    let holders = data_key::holders(&api.store.snapshot());
+    keys.spread(&key, &holders).await?;
+    commit::admitted(api, caller, deed("rotate-key"), None, |request| {
+        Ok((data_key::switch(request, &key, &holders)?, ()))
+    })
+    .await?;
+    let mut next = Some(Key::new(""));
+    while let Some(from) = next {
+        let resealed = commit::admitted(api, caller, deed("reseal"), None, |request| {
+            Ok(data_key::reseal(request, keys.ring(), &from)?)
+        });
+        next = resealed.await?.0;
+    }
+    status(api)
+}

@@ -1,0 +1,88 @@
+//! The data keys that a node has: the one that seals now, and those that did before. Which one that is, the store
+//! says by its id.
+
+use std::sync::{Arc, PoisonError, RwLock};
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::error::{Error, Result};
+use crate::secret::{DataKey, Secret};
+use crate::units::Time;
+
+/// Never empty, oldest first. Clones share their keys.
+#[derive(Debug, Clone)]
+pub struct Keyring(Arc<RwLock<Vec<DataKey>>>);
+
+impl From<DataKey> for Keyring {
+    fn from(key: DataKey) -> Self {
+        Self(Arc::new(RwLock::new(vec![key])))
+    }
+}
+
+impl Keyring {
+    /// Reads keys that stand one behind the other; `None`: these are not one or more of 32 bytes.
+    pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
+        let (keys @ [_, ..], []) = bytes.as_chunks() else { return None };
+        Some(Self(Arc::new(RwLock::new(keys.iter().copied().map(DataKey::new).collect()))))
+    }
+
+    pub fn to_bytes(&self) -> Vec<u8> {
+        self.with(|keys| keys.iter().flat_map(|key| *key.as_bytes()).collect())
+    }
+
+    pub fn add(&self, key: DataKey) {
+        self.0.write().unwrap_or_else(PoisonError::into_inner).push(key);
+    }
+
+    /// The key with this [`DataKey::id`]; without one, the cluster's first.
+    pub fn find(&self, id: Option<&str>) -> Option<DataKey> {
+        self.with(|keys| match id {
+            Some(id) => keys.iter().rfind(|key| key.id() == id).cloned(),
+            None => keys.first().cloned(),
+        })
+    }
+
+    /// The plain text of a secret, under whichever key it was sealed.
+    pub fn open(&self, secret: &Secret) -> Result<String> {
+        let opened = self.with(|keys| keys.iter().rev().find_map(|key| key.open(secret).ok()));
+        opened.ok_or_else(|| Error::internal("no data key of this node opens a sealed secret"))
+    }
+
+    fn with<T>(&self, look: impl FnOnce(&[DataKey]) -> T) -> T {
+        look(&self.0.read().unwrap_or_else(PoisonError::into_inner))
+    }
+}
+
+/// What may be told of the data key.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct KeyStatus {
+    /// Names the key, and tells nothing of it.
+    pub id: String,
+    /// Absent: it is the cluster's first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub since: Option<Time>,
+    /// How many secrets the state holds.
+    pub secrets: u64,
+    /// How many of them are sealed under a former key, because a rotation was cut short. The next one takes them along.
+    pub stale: u64,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ring_opens_what_any_of_its_keys_has_sealed() {
+        let [old, new, foreign] = [1, 2, 3].map(|byte| DataKey::new([byte; 32]));
+        let seal = |key: &DataKey| key.seal(&Secret::Plain("x".into()), [0; 24]).unwrap();
+        let ring = Keyring::from(old.clone());
+        ring.add(new.clone());
+        let ring = Keyring::from_bytes(&ring.to_bytes()).unwrap();
+        assert!(ring.open(&seal(&old)).is_ok() && ring.open(&seal(&new)).is_ok());
+        assert!(ring.open(&seal(&foreign)).is_err());
+        assert_eq!(ring.find(None).unwrap().id(), old.id());
+        assert!(ring.find(Some(&foreign.id())).is_none());
+        assert!(Keyring::from_bytes(&[]).is_none() && Keyring::from_bytes(&[0; 33]).is_none());
+    }
+}

@@ -1,0 +1,60 @@
+//! How a new data key reaches the members with a copy of the state.
+
+use async_trait::async_trait;
+use http_body_util::{BodyExt, Limited};
+use hyper::Request;
+use hyper::body::Incoming;
+use novacron_api::Keys;
+use novacron_model::{DataKey, Error, Keyring, Member as Listed, Object, Result};
+use novacron_pki::member_name;
+use novacron_raft::wire::full;
+use tokio::time::{Duration, timeout};
+
+use super::Member;
+
+/// Where a member is given a key: the body is its bytes.
+pub const KEY: &str = "/member/key";
+const PATIENCE: Duration = Duration::from_secs(15);
+
+#[async_trait]
+impl Keys for Member {
+    fn ring(&self) -> &Keyring {
+        &self.keys.ring
+    }
+
+    async fn spread(&self, key: &DataKey, to: &[Object<Listed>]) -> Result<()> {
+        for other in to.iter().filter(|other| other.spec.number != self.number) {
+            let (node, silent) = (other.name(), |_| anyhow::anyhow!("it does not answer"));
+            let given = timeout(PATIENCE, give(self, node, key)).await.map_err(silent).flatten();
+            given.map_err(|why| {
+                Error::conflict(format!(
+                    "node \"{node}\" did not take a new key, so the old one stays: {why}"
+                ))
+                .hint("start or upgrade it, or remove it from the cluster")
+            })?;
+        }
+        let kept = keep(self, key.clone()).await;
+        kept.map_err(|why| Error::unavailable(format!("a new key cannot be written here: {why}")))
+    }
+}
+
+async fn give(member: &Member, node: &str, key: &DataKey) -> anyhow::Result<()> {
+    let peer = member.around.peer(node)?;
+    let request = Request::post(format!("https://{}{KEY}", member_name(peer.number)));
+    let request = request.body(full(key.as_bytes().to_vec()))?;
+    let status = member.around.links.request(&peer, request).await?.status();
+    anyhow::ensure!(status.is_success(), "it answers {status}");
+    Ok(())
+}
+
+/// Keeps what another member gives.
+pub async fn take(member: &Member, body: Incoming) -> anyhow::Result<()> {
+    let body = Limited::new(body, size_of::<DataKey>()).collect().await;
+    let bytes = body.map_err(anyhow::Error::from_boxed)?.to_bytes();
+    keep(member, DataKey::new(bytes.as_ref().try_into()?)).await
+}
+
+async fn keep(member: &Member, key: DataKey) -> anyhow::Result<()> {
+    let file = member.keys.clone();
+    Ok(tokio::task::spawn_blocking(move || file.add(key)).await??)
+}

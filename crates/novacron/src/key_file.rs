@@ -1,0 +1,85 @@
+//! `data.key`: the cluster's data keys, 32 bytes each, oldest first.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write};
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use anyhow::{Context, Result, bail};
+use novacron_model::{DataKey, Keyring};
+use novacron_raft::copies::write_whole;
+
+const NAME: &str = "data.key";
+
+#[derive(Debug)]
+pub struct KeyFile {
+    /// Nothing is in it that is not on the disk.
+    pub ring: Keyring,
+    /// The data directory; held while the file is written.
+    data: Mutex<PathBuf>,
+}
+
+impl KeyFile {
+    /// The first key is made at the first start, before the store is.
+    pub fn open(data: &Path) -> Result<Self> {
+        let path = data.join(NAME);
+        let shown = path.display();
+        if !path.exists() {
+            if data.join("store").exists() {
+                bail!(
+                    "{shown} is missing beside an existing store, whose secrets it opens; \
+                     `novacron state restore` brings both back from a copy"
+                );
+            }
+            let mut key = [0; 32];
+            File::open("/dev/urandom")?.read_exact(&mut key)?;
+            write(data, &key)?;
+        }
+        let bytes = fs::read(&path).with_context(|| format!("cannot read {shown}"))?;
+        let Some(ring) = Keyring::from_bytes(&bytes) else {
+            bail!(
+                "{shown} is damaged: it must have 32 bytes for each key; \
+                 `novacron state restore` brings it back from a copy"
+            );
+        };
+        Ok(Self { ring, data: Mutex::new(data.to_owned()) })
+    }
+
+    /// Takes the keys of a cluster that this node joins.
+    pub fn adopt(data: &Path, ring: &Keyring) -> io::Result<()> {
+        write(data, &ring.to_bytes())
+    }
+
+    /// Returns once a further key is durable.
+    pub fn add(&self, key: DataKey) -> io::Result<()> {
+        let data = self.data.lock().unwrap_or_else(PoisonError::into_inner);
+        write(&data, &[self.ring.to_bytes().as_slice(), key.as_bytes()].concat())?;
+        self.ring.add(key);
+        Ok(())
+    }
+}
+
+/// After a crash all of it is there, or what was before.
+fn write(data: &Path, keys: &[u8]) -> io::Result<()> {
+    write_whole(&data.join(NAME), |file| file.write_all(keys))?;
+    File::open(data)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_stay_and_their_loss_is_told() {
+        let dir = tempfile::tempdir().unwrap();
+        let (open, path) = (|| KeyFile::open(dir.path()), dir.path().join(NAME));
+        let first = open().unwrap().ring.to_bytes();
+        open().unwrap().add(DataKey::new([7; 32])).unwrap();
+        assert_eq!(open().unwrap().ring.to_bytes(), [first, vec![7; 32]].concat());
+        fs::write(&path, b"short").unwrap();
+        assert!(open().unwrap_err().to_string().contains("damaged"));
+        fs::remove_file(&path).unwrap();
+        fs::create_dir(dir.path().join("store")).unwrap();
+        assert!(open().unwrap_err().to_string().contains("missing"));
+    }
+}
