@@ -23,8 +23,9 @@ unless { context.reach == "system" };
 forbid (principal, action in [Action::"migrate", Action::"bridge", Action::"fetch"], resource)
 unless { context.reach == "system" };
 
-// What a role permits, and what others have made to get in with, is the whole system's business.
-forbid (principal, action, resource == Kind::"token")
+// What a role permits, what others have made to get in with, and whose word counts, is the whole system's business.
+forbid (principal, action, resource)
+when { resource == Kind::"token" || resource == Kind::"provider" }
 unless { context.reach == "system" };
 forbid (principal, action, resource == Kind::"role")
 unless { context.reach == "system" || action == Action::"read" };

@@ -9,6 +9,7 @@ pub mod joins;
 pub mod links;
 pub mod origin;
 pub mod passwords;
+pub mod providers;
 pub mod sessions;
 pub mod sign_in;
 pub mod tickets;

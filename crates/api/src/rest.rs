@@ -93,6 +93,8 @@ fn sessions() -> Router<Arc<Api>> {
     Router::new()
         .route("/v1/session", get(sessions::show).post(sessions::open).delete(sessions::end))
         .route("/v1/session/refresh", post(sessions::renew))
+        .route("/v1/session/providers", get(sessions::offer_providers))
+        .route("/v1/session/attempts", post(sessions::begin))
         .route("/v1/session/password", post(sessions::change_password))
         .route("/v1/session/second-factor", factor)
         .route("/v1/sign-in-links", post(sessions::link))

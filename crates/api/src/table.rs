@@ -11,7 +11,7 @@ use novacron_model::request::{
 use novacron_model::session::ResetPassword;
 use novacron_model::{
     Grant, Group, Image, JoinToken, Kind, Member, NameRule, Network, Node, Organization, Pool,
-    Project, Quota, Role, Scope, Snapshot, Task, Token, User, Vm, Volume,
+    Project, Provider, Quota, Role, Scope, Snapshot, Task, Token, User, Vm, Volume,
 };
 use serde_json::Value;
 use utoipa::openapi::{RefOr, Schema};
@@ -147,7 +147,7 @@ impl fmt::Debug for Row {
 }
 
 /// Every resource, in the order of the documentation.
-pub fn rows() -> [Row; 18] {
+pub fn rows() -> [Row; 19] {
     [
         row::<Organization>(ALL, &[]),
         row::<Project>(ALL, &[]),
@@ -164,6 +164,7 @@ pub fn rows() -> [Row; 18] {
         row::<Pool>(ALL, &[]),
         row::<Token>(ALL, &[]),
         row::<User>(ALL, USER_VERBS),
+        row::<Provider>(ALL, &[]),
         row::<Role>(ALL, &[]),
         row::<Grant>(ISSUE, &[]),
         row::<Quota>(ALL, &[]),

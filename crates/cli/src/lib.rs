@@ -37,6 +37,7 @@ mod output;
 mod pool;
 mod project;
 mod prompt;
+mod provider;
 mod quota;
 mod reference;
 mod role;
@@ -152,6 +153,9 @@ pub enum Command {
     /// Who may sign in, and services with tokens
     #[command(subcommand)]
     User(user::UserCommand),
+    /// Sign-in by Keycloak, Google, Microsoft, GitHub and their like
+    #[command(subcommand)]
+    Provider(provider::ProviderCommand),
     /// Your own password and second factor
     #[command(subcommand)]
     Account(account::AccountCommand),
@@ -227,6 +231,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Account(command) => account::run(&session, command).await,
         Command::Whoami => login::whoami(&session).await,
         Command::User(command) => user::run(&session, command).await,
+        Command::Provider(command) => provider::run(&session, command).await,
         Command::State(command) => state::run(&session, command).await,
         Command::Web => web::run(&session).await,
         // Done above, without a session.

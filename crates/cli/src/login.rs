@@ -1,10 +1,13 @@
 //! `novacron login`, `logout`, `whoami`: sessions on clusters, each kept in a context.
 
+use std::time::Duration;
+
 use clap::Args;
+use novacron_model::provider::{PENDING, SLOW_DOWN};
 use serde_json::{Value, json};
 
 use crate::client::login::tokens;
-use crate::client::{Call, Client};
+use crate::client::{Answer, Call, Client};
 use crate::context::address::Address;
 use crate::context::file::{Context, Contexts};
 use crate::context::trust;
@@ -19,6 +22,7 @@ const FACTS: &[Column] = &[
     Column::new("User", |session, _| text(session, "/user")),
     Column::new("Full name", |session, _| text(session, "/account/full_name")),
     Column::new("Kind", |session, _| text(session, "/account/kind")),
+    Column::new("Provider", |session, _| text(session, "/account/provider")),
     Column::new("Until", |session, _| text(session, "/expires")),
     Column::new("Second factor since", |session, _| text(session, "/account/second_factor")),
     Column::new("Recovery codes left", |session, _| text(session, "/account/recovery_codes")),
@@ -34,6 +38,9 @@ pub struct LoginArgs {
     /// Code of the second factor; asked for where one is needed
     #[arg(long, value_name = "CODE")]
     code: Option<String>,
+    /// Sign in by this identity provider, with a browser on any machine
+    #[arg(long, value_name = "PROVIDER", conflicts_with_all = ["user", "code"])]
+    provider: Option<String>,
     /// SHA-256 that the certificate authority must have, instead of asking
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
@@ -43,22 +50,10 @@ pub struct LoginArgs {
 /// password comes from stdin.
 pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
     let (name, mut context) = target(globals, &args, &Contexts::load()?).await?;
-    let user = match args.user {
-        Some(user) => user,
-        None => prompt::line("Name: ")?,
-    };
-    let password = prompt::hidden("Password: ", "password")?;
     let client = Client::new(context.endpoint()?, None);
-    let mut asked = json!({"user": user, "password": password, "tokens": true});
-    if let Some(code) = args.code {
-        asked["second_factor"] = code.into();
-    }
-    let answer = match client.call(Call::post("/v1/session", &asked)).await {
-        Err(failure) if failure.field.as_deref() == Some("second_factor") => {
-            asked["second_factor"] = prompt::hidden("Code of the second factor: ", "code")?.into();
-            client.call(Call::post("/v1/session", &asked)).await?
-        }
-        answer => answer?,
+    let answer = match &args.provider {
+        Some(provider) => by_provider(&client, provider).await?,
+        None => by_password(&client, args).await?,
     };
     let who = text(&answer.value, "/user");
     context.session = Some(tokens(answer.value)?);
@@ -69,6 +64,45 @@ pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
     contexts.current = Some(name.clone());
     contexts.save()?;
     output::line(format!("signed in as {who}; context \"{name}\" is in use"))
+}
+
+async fn by_password(client: &Client, args: LoginArgs) -> Result<Answer> {
+    let user = match args.user {
+        Some(user) => user,
+        None => prompt::line("Name: ")?,
+    };
+    let password = prompt::hidden("Password: ", "password")?;
+    let mut asked = json!({"user": user, "password": password, "tokens": true});
+    if let Some(code) = args.code {
+        asked["second_factor"] = code.into();
+    }
+    match client.call(Call::post("/v1/session", &asked)).await {
+        Err(failure) if failure.field.as_deref() == Some("second_factor") => {
+            asked["second_factor"] = prompt::hidden("Code of the second factor: ", "code")?.into();
+            client.call(Call::post("/v1/session", &asked)).await
+        }
+        answer => answer,
+    }
+}
+
+/// Asks until the user has agreed at the provider, or the attempt has expired (RFC 8628, section 3.5).
+async fn by_provider(client: &Client, name: &str) -> Result<Answer> {
+    let call = Call::post("/v1/session/attempts", &json!({"provider": name, "device": true}));
+    let begun = client.call(call).await?.value;
+    let [url, code] = ["/url", "/user_code"].map(|field| table::one_line(&text(&begun, field)));
+    output::note(format!("open {url}\nand agree there to the code {code}"));
+    let asked = json!({"provider": {"name": name, "attempt": begun["attempt"]}, "tokens": true});
+    let mut pause = Duration::from_secs(begun["interval"].as_u64().unwrap_or(0).clamp(1, 60));
+    loop {
+        tokio::time::sleep(pause).await;
+        match client.call(Call::post("/v1/session", &asked)).await {
+            Err(failure) if failure.field.as_deref() == Some(PENDING) => {}
+            Err(failure) if failure.field.as_deref() == Some(SLOW_DOWN) => {
+                pause += Duration::from_secs(5);
+            }
+            answer => return answer,
+        }
+    }
 }
 
 /// The context to sign in with, as it is or as it will be.

@@ -11,7 +11,7 @@ use crate::noun::Noun;
 use crate::session::Session;
 use crate::table::{Column, age, labels, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
-use crate::{grant, output};
+use crate::{grant, output, provider};
 
 pub const NOUN: Noun = Noun::of::<Role>(&[
     Column::new("Name", |role, _| text(role, "/meta/name")),
@@ -30,9 +30,9 @@ fn permissions(role: &Value, between: &str) -> String {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum RoleCommand {
-    /// Give a role to a user, in the project in use unless said otherwise
+    /// Give a role to a user or a group, in the project in use unless said otherwise
     Grant(GrantArgs),
-    /// Take a role back from a user
+    /// Take a role back from a user or a group
     Revoke(GrantArgs),
     /// Create a role of your own
     Create {
@@ -86,8 +86,14 @@ pub struct GrantArgs {
     #[arg(value_name = "ROLE")]
     role: String,
     /// Who gets it
-    #[arg(long, value_name = "USER")]
-    user: String,
+    #[arg(long, value_name = "USER", required_unless_present = "group")]
+    user: Option<String>,
+    /// Everybody in this group of an identity provider; * for all whom it knows
+    #[arg(long, value_name = "GROUP", conflicts_with = "user", requires = "provider")]
+    group: Option<String>,
+    /// Whose group that is
+    #[arg(long, value_name = "PROVIDER", conflicts_with = "user")]
+    provider: Option<String>,
     /// In all projects of an organization
     #[arg(long, value_name = "NAME", conflicts_with = "system")]
     organization: Option<String>,
@@ -99,7 +105,9 @@ pub struct GrantArgs {
 impl GrantArgs {
     /// What the grant says.
     fn spec(&self, session: &Session) -> Value {
-        let mut spec = json!({"role": self.role, "user": {"name": self.user}});
+        let mut spec = json!({"role": self.role});
+        put(&mut spec, "user", self.user.as_ref().map(|name| json!({"name": name})));
+        put(&mut spec, "group", self.group.clone());
         put(&mut spec, "organization", self.organization.clone());
         if !self.system && self.organization.is_none() {
             spec["project"] = session.project.as_str().into();
@@ -110,6 +118,12 @@ impl GrantArgs {
 
 pub async fn run(session: &Session, command: RoleCommand) -> Result<()> {
     match command {
+        RoleCommand::Grant(ref args @ GrantArgs { provider: Some(ref name), .. }) => {
+            provider::assign(session, name, &args.spec(session), true).await
+        }
+        RoleCommand::Revoke(ref args @ GrantArgs { provider: Some(ref name), .. }) => {
+            provider::assign(session, name, &args.spec(session), false).await
+        }
         RoleCommand::Grant(args) => {
             let draft = json!({"meta": {}, "spec": args.spec(session)});
             let answer = session.create(&grant::NOUN, &draft).await?;
@@ -146,17 +160,28 @@ async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
     };
     let all = ListArgs::default();
     let held = list::objects(session, &grant::NOUN.collection(""), &all, same).await?;
-    let Some(held) = held.first() else {
-        let message = format!("user \"{}\" does not have role \"{}\" there", args.user, args.role);
+    let Some(first) = held.first() else {
+        let message = format!(
+            "user \"{}\" does not have role \"{}\" there",
+            text(&wanted, "/user/name"),
+            args.role
+        );
         return Err(Failure::new(NOT_FOUND, message)
             .hint("`novacron grant list` shows who has which, and where"));
     };
-    let path = grant::NOUN.path("", &text(held, "/meta/name"));
-    session.client.call(Call::delete(path)).await?;
-    if session.is_table() {
-        return output::line(format!("{} no more", sentence(held)));
+    // It may have been given by hand and by a group.
+    for grant in &held {
+        session.client.call(Call::delete(grant::NOUN.path("", &text(grant, "/meta/name")))).await?;
+        if let Some(name) = text(grant, "/meta/owner").strip_prefix("provider ") {
+            output::note(format!(
+                "a group of provider \"{name}\" gives it again at the next sign-in"
+            ));
+        }
     }
-    session.report("", held)
+    if session.is_table() {
+        return output::line(format!("{} no more", sentence(first)));
+    }
+    session.report("", first)
 }
 
 /// `user "ana" is member of project "team"`

@@ -22,6 +22,7 @@ pub const NOUN: Noun = Noun::of::<User>(&[
     Column::new("Last sign-in", |user, now| age(user, "/status/sign_in/at", now)).right(),
     Column::new("Age", |user, now| age(user, "/meta/created", now)).right(),
     Column::detail("Organization", |user, _| text(user, "/spec/organization")),
+    Column::detail("Provider", |user, _| text(user, "/status/identity/provider")),
     Column::detail("E-mail", |user, _| text(user, "/spec/email")),
     Column::detail("Labels", |user, _| labels(user)),
     Column::detail("Owner", |user, _| text(user, "/meta/owner")),
@@ -35,6 +36,8 @@ fn state(user: &Value, now: Time) -> String {
         "disabled".to_owned()
     } else if until.parse::<Time>().is_ok_and(|until| until > now) {
         format!("locked until {until}")
+    } else if let Some(provider) = user["status"]["identity"]["provider"].as_str() {
+        format!("by {provider}")
     } else if user["spec"]["kind"] == "person" && user["status"]["password"].is_null() {
         "invited".to_owned()
     } else {

@@ -189,6 +189,28 @@ impl Request<'_> {
         Ok(meta)
     }
 
+    /// A secret as it is to be stored: what a client has written, sealed, or the one that is `kept`.
+    pub(crate) fn secret(
+        &self,
+        field: &str,
+        new: Option<Secret>,
+        kept: Option<Secret>,
+    ) -> Result<Option<Secret>> {
+        let what = field.rsplit('.').next().unwrap_or(field);
+        let message = match new {
+            None | Some(Secret::Set { set: false }) => return Ok(None),
+            Some(Secret::Set { .. }) if kept.is_some() => return Ok(kept),
+            Some(Secret::Set { .. }) => format!("there is no {what} yet that could be kept"),
+            Some(Secret::Plain(plain)) if plain.is_empty() || plain.len() > SECRET_BYTES_MAX => {
+                format!("a {what} has between 1 and {SECRET_BYTES_MAX} bytes")
+            }
+            Some(plain @ Secret::Plain(_)) => return (self.seal)(&plain).map(Some),
+            sealed if sealed == kept => return Ok(kept),
+            Some(Secret::Sealed { .. }) => format!("write the {what} itself, or leave it out"),
+        };
+        Err(Error::invalid(field, message))
+    }
+
     pub(crate) fn note(
         &self,
         txn: &mut Txn,
@@ -330,6 +352,7 @@ pub(crate) fn fixed(field: &str) -> Error {
     Error::invalid(field, format!("{field} cannot be changed"))
 }
 
+const SECRET_BYTES_MAX: usize = 1024;
 const ANNOTATIONS_BYTES_MAX: usize = 64 << 10;
 
 pub(crate) fn check_notes(meta: &Meta) -> Result<()> {

@@ -2,13 +2,13 @@
 
 use novacron_model::grant::{GRANTEE_INDEX, GrantSpec, GrantStatus, PLACE_INDEX};
 use novacron_model::request::Draft;
-use novacron_model::{Error, Grant, Object, Project, Result, Role};
+use novacron_model::{Error, Grant, Meta, Name, Object, Project, ProjectName, Result, Role};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, unchanged};
 use crate::index::{self, Row, row};
-use crate::{organization, user};
+use crate::{organization, provider, user};
 
 /// The value of [`PLACE_INDEX`] of a grant on the whole system.
 const SYSTEM: &str = "system";
@@ -25,18 +25,13 @@ impl Resource for Grant {
         let mut txn = Txn::new();
         let mut spec = draft.spec;
         spec.user = user::named(request.at, &mut txn, &spec.user)?;
-        let role = role(request.at, &mut txn, &spec)?;
-        let place = place(request.at, &mut txn, &spec)?;
+        let rows = rows(request.at, &mut txn, &spec)?;
         let held = object::indexed::<Self>(request.at, GRANTEE_INDEX, &spec.user.uid.to_string());
-        if held.iter().any(|grant| grant.spec == spec) {
+        if held.iter().any(|grant| grant.spec == spec && !provider::has_given(grant)) {
             return Err(Error::conflict(format!("{} already", sentence(&spec))));
         }
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        let grant = Object::<Self> { meta, spec, status: GrantStatus::default() };
-        let mut rows = object::label_rows(&grant.meta);
-        rows.extend([row(GRANTEE_INDEX, &grant.spec.user.uid), place, role]);
-        object::create(&mut txn, None, &grant, rows)?;
-        request.note(&mut txn, "grant.created", &grant.reference(), sentence(&grant.spec))?;
+        add(request, &mut txn, meta, spec, rows)?;
         Ok(Admitted::done(txn))
     }
 
@@ -61,9 +56,29 @@ impl Resource for Grant {
     }
 }
 
-fn role(at: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<Row> {
-    let Some(found) = object::get::<Role>(at, None, spec.role.as_str())? else {
-        let message = format!("role \"{}\" does not exist", spec.role);
+/// The index rows of a grant, whose role and place must be there until the transaction is applied.
+pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<[Row; 3]> {
+    let role = role(at, txn, &spec.role)?;
+    let place = place(at, txn, spec.organization.as_ref(), spec.project.as_ref())?;
+    Ok([row(GRANTEE_INDEX, &spec.user.uid), place, role])
+}
+
+pub(crate) fn add(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    meta: Meta,
+    spec: GrantSpec,
+    rows: [Row; 3],
+) -> Result<()> {
+    let grant = Object::<Grant> { meta, spec, status: GrantStatus::default() };
+    let rows = object::label_rows(&grant.meta).into_iter().chain(rows).collect();
+    object::create(txn, None, &grant, rows)?;
+    request.note(txn, "grant.created", &grant.reference(), sentence(&grant.spec))
+}
+
+pub(crate) fn role(at: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
+    let Some(found) = object::get::<Role>(at, None, role.as_str())? else {
+        let message = format!("role \"{role}\" does not exist");
         return Err(
             Error::invalid("spec.role", message).hint("`novacron role list` shows what there is")
         );
@@ -72,8 +87,13 @@ fn role(at: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<Row> {
     Ok(row(index::ROLE, &found.meta.uid))
 }
 
-fn place(at: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<Row> {
-    match (&spec.organization, &spec.project) {
+pub(crate) fn place(
+    at: &Snapshot,
+    txn: &mut Txn,
+    organization: Option<&Name>,
+    project: Option<&ProjectName>,
+) -> Result<Row> {
+    match (organization, project) {
         (None, None) => Ok(row(PLACE_INDEX, SYSTEM)),
         (Some(name), None) => {
             let (_, uid) = organization::kept_by(at, txn, name, "spec.organization")?;

@@ -23,7 +23,9 @@
 //! | [`MAINTENANCE`] = [`OPEN`] | `node#maintenance` | nodes whose VMs leave, or come back |
 //! | [`AWAY`] = node name | `vm#away` | VMs that a node gets back after its maintenance |
 //! | [`USER`] = user uid | spec of tokens | a user's tokens and sessions |
-//! | [`ORGANIZATION`] = organization uid | spec of projects, users | what keeps an organization |
+//! | [`ORGANIZATION`] = organization uid | spec of projects, users, providers | what keeps an organization |
+//! | [`PROVIDER`] = provider uid | `user#identity` | who comes in by a provider |
+//! | [`SUBJECT`] = `provider uid/subject` | `user#identity` | the user that a provider means |
 //! | [`ROLE`] = role uid | spec of grants | what keeps a role |
 //! | [`novacron_model::grant::GRANTEE_INDEX`] = user uid | spec of grants | what a user may do |
 //! | [`novacron_model::grant::PLACE_INDEX`] = uid | spec of grants, tokens | who may do something there |
@@ -51,6 +53,8 @@ pub const AWAY: &str = "away";
 pub const USER: &str = "user";
 pub const ORGANIZATION: &str = "organization";
 pub const ROLE: &str = "role";
+pub const PROVIDER: &str = "provider";
+pub const SUBJECT: &str = "subject";
 
 /// The value of [`TASK`], [`PENDING`], [`LOST`] and [`MAINTENANCE`].
 pub const OPEN: &str = "open";

@@ -75,6 +75,7 @@ pub mod plan;
 mod planners;
 pub mod pool;
 pub mod project;
+pub mod provider;
 pub mod published;
 pub mod quota;
 mod reference;

@@ -20,6 +20,11 @@ pub(crate) fn kept_by(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) ->
     Ok(row(index::ORGANIZATION, &found.meta.uid))
 }
 
+/// Likewise for what may name one in `spec.organization`.
+pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, name: Option<&Name>) -> Result<Vec<Row>> {
+    name.into_iter().map(|name| kept_by(at, txn, name, "spec.organization")).collect()
+}
+
 impl Resource for Organization {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         token::check_description(&draft.spec.description)?;

@@ -6,8 +6,8 @@
 
 use std::net::IpAddr;
 
-use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::token::{Renewed, TokenPurpose, TokenSpec};
+use novacron_model::request::DraftMeta;
+use novacron_model::token::{Renewed, TokenPurpose, TokenSpec, TokenStatus};
 use novacron_model::user::LastSignIn;
 use novacron_model::{
     Code, Error, Level, Name, Object, Result, Seconds, Time, Token, User, UserRef, key,
@@ -22,8 +22,9 @@ use crate::user::sign_in::from;
 
 /// How long a session lasts at most; then its user signs in again.
 pub const LIFETIME: Seconds = Seconds(7 * 24 * 60 * 60);
-/// The same for browsers that the machine itself has let in.
-const LIFETIME_WITHOUT_USER: Seconds = Seconds(24 * 60 * 60);
+/// The same for browsers that the machine itself has let in, and for those of a provider, which may think otherwise
+/// of them tomorrow.
+const SHORT_LIFETIME: Seconds = Seconds(24 * 60 * 60);
 /// How many sessions a user may have; the oldest go.
 const SESSIONS_MAX: usize = 50;
 /// So long the number before the newest is taken, too: an answer may get lost, and two tabs may ask at once.
@@ -67,7 +68,7 @@ pub fn trade(
     Ok((Admitted::done(txn), session))
 }
 
-/// Adds a session; gives its name.
+/// Adds a session, also of a user whom the same transaction makes; gives its name.
 pub(crate) fn open(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -79,11 +80,13 @@ pub(crate) fn open(
     let who = user.map_or_else(|| "a browser".to_owned(), |user| user.name().to_owned());
     if let Some(user) = user {
         let family = key::object::<User>(None, user.name());
+        unchanged_record(txn, request.at, &family);
         let last = LastSignIn { at: request.now, address };
         object::put_section(txn, request.at, &family, SIGN_IN, &last, Vec::new())?;
         make_room(txn, request.at, user);
     }
-    let lifetime = if user.is_some() { LIFETIME } else { LIFETIME_WITHOUT_USER };
+    let local = user.is_some_and(|user| user.status.identity.is_none());
+    let lifetime = if local { LIFETIME } else { SHORT_LIFETIME };
     let spec = TokenSpec {
         purpose: TokenPurpose::Session,
         user: user.map(reference).transpose()?,
@@ -92,7 +95,14 @@ pub(crate) fn open(
         ..TokenSpec::default()
     };
     let meta = DraftMeta { name: name.clone(), ..DraftMeta::default() };
-    token::add(request, txn, Draft { meta, spec }, None)?;
+    let meta = request.new_meta::<Token>(txn, meta)?;
+    let rows = user.map(|user| index::row(index::USER, &user.meta.uid)).into_iter().collect();
+    object::create(
+        txn,
+        None,
+        &Object::<Token> { meta, spec, status: TokenStatus::default() },
+        rows,
+    )?;
     let text = format!("{who} signed in{}", from(address));
     let (object, kind, level) = (user.map(Object::reference), "user.signed_in", Level::Info);
     let actor = user.map_or(request.actor, Object::name);

@@ -20,7 +20,7 @@ pub fn issue(
     secret_hash: &str,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
-    add(request, &mut txn, draft, Some(secret_hash))?;
+    add(request, &mut txn, draft, secret_hash)?;
     Ok(Admitted::done(txn))
 }
 
@@ -69,12 +69,11 @@ impl Resource for Token {
     }
 }
 
-/// Adds a token; a session has no secret of its own, and no event either, as its opening is one.
 pub(crate) fn add(
     request: &mut Request<'_>,
     txn: &mut Txn,
     mut draft: Draft<Token>,
-    secret_hash: Option<&str>,
+    secret_hash: &str,
 ) -> Result<()> {
     check_description(&draft.spec.description)?;
     if draft.spec.expires.is_some_and(|expires| expires <= request.now) {
@@ -83,12 +82,8 @@ pub(crate) fn add(
     if draft.spec.purpose != TokenPurpose::Api && draft.spec.expires.is_none() {
         return Err(Error::invalid("spec.expires", "sign-in codes and sessions must expire"));
     }
-    let mut rows = Vec::new();
-    if let Some(hash) = secret_hash {
-        let hash = row(HASH_INDEX, hash);
-        txn.preconditions.push(Precondition::NoIndex(hash.0.clone(), hash.1.clone()));
-        rows.push(hash);
-    }
+    let mut rows = vec![row(HASH_INDEX, secret_hash)];
+    txn.preconditions.push(Precondition::NoIndex(HASH_INDEX.to_owned(), secret_hash.to_owned()));
     if let Some(user) = &mut draft.spec.user {
         *user = user::named(request.at, txn, user)?;
         rows.push(row(index::USER, &user.uid));
@@ -96,9 +91,6 @@ pub(crate) fn add(
     rows.extend(limits(request.at, txn, &draft.spec)?);
     let meta = request.new_meta::<Token>(txn, draft.meta)?;
     let token = Object::<Token> { meta, spec: draft.spec, status: TokenStatus::default() };
-    if token.spec.purpose == TokenPurpose::Session {
-        return object::create(txn, None, &token, rows);
-    }
     request.put_new(txn, &token, rows)
 }
 

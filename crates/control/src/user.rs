@@ -16,8 +16,18 @@ use crate::{grant, index, organization, quota};
 
 const TEXT_BYTES_MAX: usize = 256;
 /// Actors of events and owners of objects that are no users.
-const TAKEN: [&str; 7] =
-    ["root", "control", "scheduler", "schedule", "browser", "nobody", "system"];
+pub(crate) const TAKEN: [&str; 10] = [
+    "root",
+    "control",
+    "scheduler",
+    "schedule",
+    "browser",
+    "maintenance",
+    "nobody",
+    "unknown",
+    "others",
+    "system",
+];
 
 /// The user that is meant, if it is still there and not disabled.
 pub fn active(at: &Snapshot, user: &UserRef) -> Option<Object<User>> {
@@ -49,10 +59,7 @@ impl Resource for User {
         }
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        let field = "spec.organization";
-        let of = draft.spec.organization.as_ref();
-        let of = of.map(|name| organization::kept_by(request.at, &mut txn, name, field));
-        let rows = of.transpose()?.into_iter().collect();
+        let rows = organization::rows(request.at, &mut txn, draft.spec.organization.as_ref())?;
         let user = Object::<Self> { meta, spec: draft.spec, status: UserStatus::default() };
         request.put_new(&mut txn, &user, rows)?;
         Ok(Admitted::done(txn))
@@ -97,7 +104,7 @@ fn tokens(at: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
     object::indexed(at, index::USER, &user.meta.uid.to_string())
 }
 
-fn check(spec: &UserSpec) -> Result<()> {
+pub(crate) fn check(spec: &UserSpec) -> Result<()> {
     for (field, text) in [("spec.full_name", &spec.full_name), ("spec.email", &spec.email)] {
         if text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) {
             let message = format!("{field} is a line of at most {TEXT_BYTES_MAX} bytes");

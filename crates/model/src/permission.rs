@@ -19,7 +19,7 @@ const KEPT: &[&str] = &["read", "create", "update", "delete"];
 
 /// Everything that there is to be permitted. New kinds and verbs come in at any place: nothing that is stored
 /// counts them.
-pub const ALL: [Permitted; 22] = [
+pub const ALL: [Permitted; 23] = [
     permitted("vm", WORK, VM),
     permitted("volume", WORK, &["read", "create", "update", "delete", "export"]),
     // `fetch`: have a node get it from a URL.
@@ -37,6 +37,7 @@ pub const ALL: [Permitted; 22] = [
     permitted("role", TENANCY, KEPT),
     permitted("grant", TENANCY, &["read", "create", "delete"]),
     permitted("token", TENANCY, KEPT),
+    permitted("provider", TENANCY, KEPT),
     permitted("node", MACHINES, NODE),
     permitted("member", MACHINES, &["read", "update", "delete", "promote", "demote"]),
     permitted("join-token", MACHINES, &["read", "create", "delete"]),

@@ -4,10 +4,11 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::name::Name;
+use crate::provider::ProviderAnswer;
 use crate::units::Time;
 use crate::user::UserKind;
 
-/// Body of `POST /v1/session`: a name and a password, or the code of a link.
+/// Body of `POST /v1/session`: a name and a password, the code of a link, or a provider's answer.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignIn {
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -21,6 +22,8 @@ pub struct SignIn {
     /// The one-time code of a sign-in link or of an invitation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<ProviderAnswer>,
     /// Answer with tokens, in place of cookies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tokens: bool,
@@ -57,6 +60,9 @@ pub struct Account {
     pub name: Name,
     pub full_name: String,
     pub kind: UserKind,
+    /// The identity provider that the user comes in by, in place of a password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<Name>,
     /// Since when signing in takes a second factor.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_factor: Option<Time>,

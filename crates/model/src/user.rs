@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use crate::meta::{Kind, Scope};
 use crate::name::Name;
+use crate::provider::Identity;
 use crate::units::Time;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,6 +62,9 @@ pub struct UserStatus {
     /// Writer: signing in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<SignInLock>,
+    /// Of who comes in by an identity provider, and has no password. Writer: signing in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub identity: Option<Identity>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -6,8 +6,8 @@ use novacron_control::user;
 use novacron_model::grant::GRANTEE_INDEX;
 use novacron_model::project::organization_of;
 use novacron_model::{
-    Code, Error, Grant, Image, Kind, Name, Network, Organization, Pool, Project, Role, Task, Token,
-    User, UserRef, key,
+    Code, Error, Grant, Image, Kind, Name, Network, Organization, Pool, Project, Provider, Role,
+    Task, Token, User, UserRef, key,
 };
 use novacron_store::{Snapshot, object};
 use serde::Deserialize;
@@ -22,9 +22,6 @@ use crate::resource::{self, Shown, Target, to_json};
 use crate::rest::events::Filter;
 use crate::state::Api;
 use crate::table::Row;
-
-/// Who acts in the cluster without being a user, as events name them.
-const ACTORS: [&str; 6] = ["root", "browser", "control", "scheduler", "schedule", "maintenance"];
 
 /// How far a caller sees; there is none for those who see everything.
 #[derive(Debug, Clone)]
@@ -111,6 +108,7 @@ impl Sight {
             }
             whole["spec"]["email"] = "".into();
             remove(&mut whole["spec"], "organization");
+            whole["status"] = json!({});
         }
         whole["meta"]["owner"] = "".into();
         remove(&mut whole["meta"], "labels");
@@ -177,7 +175,7 @@ fn place_of<'a>(kind: &str, name: &'a str, spec: &'a Value) -> Place<'a> {
 pub fn touch(api: &Api, caller: &Caller, row: &Row, verb: &str, target: Target<'_>) -> Answer<()> {
     let at = api.store.snapshot();
     let Some(sight) = Sight::of(&at, caller) else { return Ok(()) };
-    if row.kind == Role::KIND && verb != "read" {
+    if matches!(row.kind, Role::KIND | Provider::KIND) && verb != "read" {
         return shape(caller, &sight);
     }
     if !Sight::sifts(row.kind) {
@@ -207,9 +205,14 @@ pub fn touch(api: &Api, caller: &Caller, row: &Row, verb: &str, target: Target<'
     Err(beyond(caller, &format!("user \"{}\" may do", user.name)))
 }
 
-/// Somebody may have a role already, so who says what it permits must have all that it could.
+/// Somebody may have a role already, and a provider can call anybody anybody: who shapes these must have all that
+/// could come of it.
 fn shape(caller: &Caller, sight: &Sight) -> Answer<()> {
-    if sight.rules(Place::System) { Ok(()) } else { Err(beyond(caller, "a role can permit")) }
+    if sight.rules(Place::System) {
+        Ok(())
+    } else {
+        Err(beyond(caller, "roles and providers can permit"))
+    }
 }
 
 /// Asks for an object that is to be made; what of it takes more than the permission to make one.
@@ -226,11 +229,7 @@ pub fn make(api: &Api, caller: &Caller, row: &Row, draft: &Value) -> Answer<()> 
         Image::KIND if spec["source"].get("url").is_some() => {
             return decide(caller, &sight.rights, permission(row.kind, "fetch")?, Place::System);
         }
-        Role::KIND => return shape(caller, &sight),
-        User::KIND if ACTORS.contains(&name) => {
-            let message = format!("no user is called \"{name}\"");
-            return Err(Error::invalid("meta.name", message).into());
-        }
+        Role::KIND | Provider::KIND => return shape(caller, &sight),
         Token::KIND => return issue(api, caller, &sight, spec),
         Project::KIND => Place::Organization(organization_of(name)),
         Organization::KIND => Place::System,

@@ -88,6 +88,8 @@ const FURTHER: &[Further] = &[
     ("POST /v1/session", "-", Anywhere, ""),
     ("DELETE /v1/session", "-", Anywhere, ""),
     ("POST /v1/session/refresh", "-", Anywhere, ""),
+    ("GET /v1/session/providers", "-", Anywhere, ""),
+    ("POST /v1/session/attempts", "-", Anywhere, ""),
     ("POST /v1/session/password", "changePassword", Anywhere, ""),
     ("GET /v1/session/second-factor", "secondFactorOffer", Anywhere, ""),
     ("PUT /v1/session/second-factor", "chooseSecondFactor", Anywhere, ""),

@@ -112,7 +112,7 @@ fn pair(key: &DataKey, day: i64) -> Result<Ed25519KeyPair> {
 }
 
 /// 32 bytes for one purpose, from which neither the data key nor those of other purposes can be told.
-fn derived(key: &DataKey, purpose: &str) -> hmac::Tag {
+pub(super) fn derived(key: &DataKey, purpose: &str) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), purpose.as_bytes())
 }
 

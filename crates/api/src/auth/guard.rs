@@ -79,8 +79,8 @@ fn admit(api: &Api, request: &Request) -> Answer<Option<Caller>> {
 fn is_open(method: &Method, path: &str) -> bool {
     let reading = method == Method::GET || method == Method::HEAD;
     match path {
-        "/v1/session" | "/v1/session/refresh" => method == Method::POST,
-        "/v1/openapi.json" => reading,
+        "/v1/session" | "/v1/session/refresh" | "/v1/session/attempts" => method == Method::POST,
+        "/v1/openapi.json" | "/v1/session/providers" => reading,
         _ => !is_inside(path),
     }
 }

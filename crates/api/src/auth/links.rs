@@ -27,8 +27,14 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> Answer<SignInLink> {
         let error = Error::new(Code::Denied, "a token makes no sessions of its user");
         return Err(error.hint("sign in with name and password").into());
     }
-    let code = edge::random_secret()?;
     let expires = edge::now().plus(SIGN_IN_LIFETIME);
+    let user = caller.user.as_ref().and_then(|user| user::active(&api.store.snapshot(), user));
+    if let Some(identity) = user.and_then(|user| user.status.identity) {
+        // From link to link somebody would stay in whom the provider knows no more.
+        let url = super::providers::redirect_uri(api, identity.provider.as_str());
+        return Ok(SignInLink { url, expires });
+    }
+    let code = edge::random_secret()?;
     let name = format!("signin-{}", edge::fresh_uid().simple());
     let meta = DraftMeta { name, ..DraftMeta::default() };
     let spec = TokenSpec {

@@ -46,6 +46,7 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
             name: user.name.clone(),
             full_name: found.spec.full_name,
             kind: found.spec.kind,
+            provider: found.status.identity.map(|identity| identity.provider),
             second_factor: found.status.second_factor,
             recovery_codes: u32::try_from(left).unwrap_or(u32::MAX),
         })

@@ -1,4 +1,4 @@
-//! Signing in: by the code of a link, by an invitation, by name and password. Who does not get in is not told why,
+//! Signing in: by the code of a link, by an invitation, by name and password, by a provider. Who does not get in is not told why,
 //! and waits as long whether there is such a user or not.
 
 use novacron_control::session;
@@ -12,7 +12,7 @@ use novacron_model::{Code, Error, Name, Time, User, password};
 use super::attempts::Source;
 use super::passwords::NOBODY;
 use super::sessions::{self, Granted};
-use super::{Visitor, factor};
+use super::{Visitor, factor, providers};
 use crate::audit::Deed;
 use crate::problem::{Answer, Refusal};
 use crate::resource::commit;
@@ -21,16 +21,17 @@ use crate::{edge, keys};
 
 pub async fn sign_in(api: &Api, visitor: Visitor, asked: SignIn) -> Answer<Granted> {
     let shown = asked.second_factor.as_deref();
-    let name = match (&asked.code, &asked.user, &asked.password) {
-        (Some(code), None, None) => by_link(api, visitor, code).await?,
-        (Some(code), None, Some(password)) => {
+    let name = match (&asked.code, &asked.user, &asked.password, &asked.provider) {
+        (None, None, None, Some(answer)) => providers::finish(api, visitor, answer).await?,
+        (Some(code), None, None, None) => by_link(api, visitor, code).await?,
+        (Some(code), None, Some(password), None) => {
             by_invitation(api, visitor, code, password, shown).await?
         }
-        (None, Some(user), Some(password)) => {
+        (None, Some(user), Some(password), None) => {
             by_password(api, visitor, user, password, shown).await?
         }
         _ => {
-            let message = "signing in takes a user and a password, or the code of a link";
+            let message = "signing in takes a user and a password, the code of a link, or a provider's answer";
             return Err(Error::new(Code::Invalid, message).into());
         }
     };

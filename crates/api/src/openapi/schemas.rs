@@ -10,6 +10,7 @@ use novacron_model::image::Uploaded;
 use novacron_model::join_token::NewJoinToken;
 use novacron_model::keyring::KeyStatus;
 use novacron_model::placement::{Explanation, Rehearsal};
+use novacron_model::provider::{BeginSignIn, SignInAttempt, SignInProviders};
 use novacron_model::quota::Counted;
 use novacron_model::request::{
     BalanceRequest, DeletePreview, DraftMeta, ExecRequest, ExecResult, NewToken, System, Ticket,
@@ -103,6 +104,9 @@ fn model(rows: &[Row]) -> Components {
     collect::<TicketRequest>(&mut found);
     collect::<Ticket>(&mut found);
     collect::<SignIn>(&mut found);
+    collect::<SignInProviders>(&mut found);
+    collect::<BeginSignIn>(&mut found);
+    collect::<SignInAttempt>(&mut found);
     collect::<SignInLink>(&mut found);
     collect::<Session>(&mut found);
     collect::<RefreshSession>(&mut found);
@@ -351,6 +355,7 @@ pub(crate) fn reachable_from_requests(all: &Components, rows: &[Row]) -> BTreeSe
         "TicketRequest",
         "BalanceRequest",
         "SignIn",
+        "BeginSignIn",
         "RefreshSession",
         "ChangePassword",
         "SecondFactorChoice",

@@ -13,11 +13,12 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
     granted(system("sign_in", "Opens a session."), 201)
         .describe(
             "With `user` and `password`, and `second_factor` where the account has one; or with the \
-             `code` of a sign-in link; or with that of an invitation and the `password` that is chosen. \
+             `code` of a sign-in link; or with that of an invitation and the `password` that is chosen; \
+             or with `provider`, which for a device is answered with 409 until the user has agreed. \
              Browsers get cookies. With `tokens` the answer holds what is to be shown instead.",
         )
         .json_body(true, "SignIn")
-        .problems(&[422])
+        .problems(&[404, 409, 422])
         .at(paths, "post", SESSION);
     system("sign_out", "Ends the session.")
         .answer(204, "Signed out.", &[])
@@ -29,6 +30,24 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         )
         .json_body(false, "RefreshSession")
         .at(paths, "post", "/v1/session/refresh");
+    providers(paths);
+    account(paths);
+}
+
+fn providers(paths: &mut Map<String, Value>) {
+    system("list_sign_in_providers", "Names the identity providers that are for everybody.")
+        .open()
+        .json_answer(200, "Those of organizations are left out.", "SignInProviders")
+        .at(paths, "get", "/v1/session/providers");
+    system("begin_sign_in", "Begins a sign-in at an identity provider.")
+        .open()
+        .json_body(true, "BeginSignIn")
+        .json_answer(200, "Where the user goes; nothing is stored.", "SignInAttempt")
+        .problems(&[404, 409, 422])
+        .at(paths, "post", "/v1/session/attempts");
+}
+
+fn account(paths: &mut Map<String, Value>) {
     system("change_password", "Sets another password for who asks; other sessions end.")
         .json_body(true, "ChangePassword")
         .answer(204, "It holds from now on.", &[])

@@ -9,7 +9,7 @@ use novacron_model::catalogue::{CatalogueEntry, is_entry};
 use novacron_model::meta::check_name;
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::task::{Live, TaskSpec, step};
-use novacron_model::{Code, Error, NameRule, Object, Task, key};
+use novacron_model::{Code, Error, NameRule, Object, Provider, Task, key};
 use novacron_store::{Record, Snapshot, object};
 use serde_json::Value;
 use uuid::Uuid;
@@ -17,7 +17,7 @@ use uuid::Uuid;
 use super::idempotency::{self, Claim};
 use super::{Deleted, IfMatch, Operations, Shown, Target, Written, body, commit, mask, patch};
 use crate::audit::Deed;
-use crate::auth::Caller;
+use crate::auth::{Caller, providers};
 use crate::edge;
 use crate::forward;
 use crate::problem::{Answer, Refusal};
@@ -178,6 +178,9 @@ fn shown<K: Resource>(api: &Api, at: &Snapshot, mut object: Object<K>) -> Answer
         && task.status.outcome.is_none()
     {
         task.status.live = live(api, &task.spec);
+    }
+    if let Some(provider) = (&mut object as &mut dyn Any).downcast_mut::<Object<Provider>>() {
+        provider.status.redirect_uri = providers::redirect_uri(api, provider.name());
     }
     let json = super::to_json(&object)?;
     let mut shown = Shown { meta: object.meta, json };

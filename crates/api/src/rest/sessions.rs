@@ -14,7 +14,7 @@ use super::call::Call;
 use super::payload::Payload;
 use crate::REFRESH_COOKIE;
 use crate::auth::sessions::Granted;
-use crate::auth::{Visitor, account, guard, links, sessions, sign_in};
+use crate::auth::{Visitor, account, guard, links, providers, sessions, sign_in};
 use crate::problem::{Answer, Refusal};
 use crate::state::Api;
 
@@ -34,6 +34,16 @@ pub async fn open(
     let tokens = asked.tokens;
     let granted = sign_in::sign_in(&api, visitor, asked).await?;
     answer(StatusCode::CREATED, granted, tokens, visitor)
+}
+
+pub async fn offer_providers(State(api): State<Arc<Api>>) -> Answer<Response> {
+    ready(&api)?;
+    Ok(Json(providers::offered(&api)).into_response())
+}
+
+pub async fn begin(State(api): State<Arc<Api>>, body: Payload) -> Answer<Response> {
+    ready(&api)?;
+    Ok(private(Json(providers::begin(&api, &body.into()?).await?).into_response()))
 }
 
 /// Browsers send a cookie and no body.

@@ -32,12 +32,7 @@ pub fn invite(
     let account = Account::find(request.at, name)?;
     let Account { user, mut credentials } =
         account.ok_or_else(|| Error::not_found("user", name))?;
-    if user.spec.kind == UserKind::Service {
-        let error = Error::conflict(format!("user \"{name}\" is a service, which never signs in"));
-        return Err(
-            error.hint(format!("give it a token: `novacron token create NAME --user {name}`"))
-        );
-    }
+    check_has_password(&user)?;
     let mut txn = Txn::new();
     credentials.password = None;
     txn.deletes.push(section(name, PASSWORD));
@@ -60,10 +55,21 @@ pub fn invite(
         expires: Some(request.now.plus(INVITATION_LIFETIME)),
         ..TokenSpec::default()
     };
-    token::add(request, &mut txn, Draft { meta, spec }, Some(code_hash))?;
+    token::add(request, &mut txn, Draft { meta, spec }, code_hash)?;
     let text = format!("user \"{name}\" may choose a password");
     request.note(&mut txn, "user.invited", &user.reference(), text)?;
     Ok(Admitted::done(txn))
+}
+
+fn check_has_password(user: &Object<User>) -> Result<()> {
+    let name = user.name();
+    if user.spec.kind == UserKind::Service {
+        return Err(Error::conflict(format!("user \"{name}\" is a service, which never signs in"))
+            .hint(format!("give it a token: `novacron token create NAME --user {name}`")));
+    }
+    let Some(identity) = &user.status.identity else { return Ok(()) };
+    let message = format!("user \"{name}\" signs in by provider \"{}\"", identity.provider);
+    Err(Error::conflict(message).hint("the password is reset there"))
 }
 
 /// Who is invited by the code with this hash.

@@ -2,7 +2,7 @@
 
 use novacron_model::meta::check_labels;
 use novacron_model::vm::{CloudInit, VmSpec};
-use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, Secret, key};
+use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, key};
 use novacron_store::{Snapshot, object};
 
 use crate::admission::Request;
@@ -14,7 +14,6 @@ const CPUS_MAX: u32 = 1024;
 const TEXT_BYTES_MAX: usize = 64 << 10;
 const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 16 << 10;
-const PASSWORD_BYTES_MAX: usize = 1024;
 
 /// CPUs and memory must be sane, and some node must be able to give them when it is empty.
 pub(super) fn size(at: &Snapshot, spec: &VmSpec) -> Result<()> {
@@ -116,7 +115,11 @@ pub(super) fn cloud_init(
             return Err(Error::invalid(field, message));
         }
     }
-    new.password = password(request, new.password.take(), old)?;
+    new.password = request.secret(
+        "spec.cloud_init.password",
+        new.password.take(),
+        old.and_then(|old| old.password.clone()),
+    )?;
     Ok(())
 }
 
@@ -147,29 +150,4 @@ fn ssh_keys(keys: &[String]) -> Result<()> {
         }
     }
     Ok(())
-}
-
-fn password(
-    request: &Request<'_>,
-    new: Option<Secret>,
-    old: Option<&CloudInit>,
-) -> Result<Option<Secret>> {
-    let field = "spec.cloud_init.password";
-    let kept = old.and_then(|old| old.password.clone());
-    match new {
-        None | Some(Secret::Set { set: false }) => Ok(None),
-        Some(Secret::Set { set: true }) => match kept {
-            Some(kept) => Ok(Some(kept)),
-            None => Err(Error::invalid(field, "there is no password yet that could be kept")),
-        },
-        Some(Secret::Plain(plain)) if plain.is_empty() || plain.len() > PASSWORD_BYTES_MAX => {
-            let message = format!("a password has between 1 and {PASSWORD_BYTES_MAX} bytes");
-            Err(Error::invalid(field, message))
-        }
-        Some(plain @ Secret::Plain(_)) => (request.seal)(&plain).map(Some),
-        Some(sealed @ Secret::Sealed { .. }) if kept.as_ref() == Some(&sealed) => Ok(kept),
-        Some(Secret::Sealed { .. }) => {
-            Err(Error::invalid(field, "write the password itself, or leave it out"))
-        }
-    }
 }

@@ -1,0 +1,86 @@
+//! What is to be remembered while a user is at the provider. The client keeps it, sealed: a code is worth something
+//! only to who has begun.
+
+use novacron_model::{DataKey, Error, Result, Secret, Time};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::refused;
+use crate::auth::access::derived;
+use crate::edge::{self, random_secret};
+
+#[derive(Serialize, Deserialize)]
+pub struct Attempt {
+    pub provider: Uuid,
+    pub expires: Time,
+    pub flow: Flow,
+}
+
+#[derive(Serialize, Deserialize)]
+pub enum Flow {
+    Browser(Browser),
+    /// The provider's device code.
+    Device(String),
+}
+
+#[derive(Serialize, Deserialize)]
+pub struct Browser {
+    pub redirect_uri: String,
+    /// Comes back with the browser,
+    pub state: String,
+    /// in the ID token,
+    pub nonce: String,
+    /// and goes to the provider with the code (PKCE).
+    pub verifier: String,
+}
+
+impl Browser {
+    pub fn new(redirect_uri: String) -> Result<Self> {
+        let (state, nonce, verifier) = (random_secret()?, random_secret()?, random_secret()?);
+        Ok(Self { redirect_uri, state, nonce, verifier })
+    }
+}
+
+impl Attempt {
+    pub fn seal(&self, key: &DataKey) -> Result<String> {
+        let plain = Secret::Plain(serde_json::json!(self).to_string());
+        match edge::seal(&own(key), &plain)? {
+            Secret::Sealed { sealed } => Ok(sealed),
+            _ => Err(Error::internal("an attempt was not sealed")),
+        }
+    }
+
+    /// Refuses what is not ours, is too old, or was begun with another provider.
+    pub fn open(key: &DataKey, sealed: &str, provider: Uuid, now: Time) -> Result<Flow> {
+        let plain = own(key).open(&Secret::Sealed { sealed: sealed.to_owned() }).ok();
+        match plain.and_then(|plain| serde_json::from_str::<Self>(&plain).ok()) {
+            None => Err(refused("this sign-in was not begun here")),
+            Some(attempt) if attempt.expires <= now => Err(refused("this sign-in took too long")),
+            Some(attempt) if attempt.provider == provider => Ok(attempt.flow),
+            Some(_) => Err(refused("this sign-in was begun with another provider")),
+        }
+    }
+}
+
+/// Not the key of the store's secrets, whose text users choose.
+fn own(key: &DataKey) -> DataKey {
+    let mut bytes = [0; 32];
+    bytes.copy_from_slice(derived(key, "sign-in attempts").as_ref());
+    DataKey::new(bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_attempt_opens_in_time_under_its_key_for_its_provider() {
+        let (key, provider) = (DataKey::new([7; 32]), Uuid::max());
+        let attempt = Attempt { provider, expires: Time(10), flow: Flow::Device("x".into()) };
+        let sealed = attempt.seal(&key).unwrap();
+        assert!(Attempt::open(&key, &sealed, provider, Time(9)).is_ok());
+        assert!(Attempt::open(&key, &sealed, provider, Time(10)).is_err());
+        assert!(Attempt::open(&key, &sealed, Uuid::nil(), Time(9)).is_err());
+        assert!(Attempt::open(&DataKey::new([8; 32]), &sealed, provider, Time(9)).is_err());
+    }
+}

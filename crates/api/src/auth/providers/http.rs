@@ -1,0 +1,74 @@
+//! Questions to a provider. Strangers can have them asked, so they are bounded in number, time and size; and they
+//! follow no redirect.
+
+use std::sync::LazyLock;
+use std::time::Duration;
+
+use novacron_model::provider::is_confidential;
+use novacron_model::{Error, Result};
+use reqwest::redirect::Policy;
+use reqwest::{Client, Method, RequestBuilder, StatusCode, Url, header};
+use serde::de::DeserializeOwned;
+use serde_json::Value;
+use tokio::sync::Semaphore;
+
+const PATIENCE: Duration = Duration::from_secs(10);
+const ANSWER_BYTES_MAX: usize = 2 << 20;
+
+static PLACES: Semaphore = Semaphore::const_new(256);
+/// Trusts the authorities that the machine does.
+static CLIENT: LazyLock<reqwest::Result<Client>> = LazyLock::new(|| {
+    let client = Client::builder().redirect(Policy::none()).timeout(PATIENCE);
+    client.user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION"))).build()
+});
+
+/// One that secrets, and browsers, may be sent to.
+pub fn url(text: &str) -> Result<Url> {
+    let url = Url::parse(text).ok().filter(|url| is_confidential(url.as_str()));
+    url.ok_or_else(|| unusable(format!("{text:?} is no URL with https")))
+}
+
+pub fn request(method: Method, to: &str) -> Result<RequestBuilder> {
+    let client = CLIENT.as_ref().map_err(unreachable)?;
+    Ok(client.request(method, url(to)?).header(header::ACCEPT, "application/json"))
+}
+
+/// The document at a URL, for the holder of an access token or for anybody.
+pub async fn get<T: DeserializeOwned>(url: &str, token: Option<&str>) -> Result<T> {
+    let request = token.into_iter().fold(request(Method::GET, url)?, RequestBuilder::bearer_auth);
+    read(url, send(request).await?)
+}
+
+/// Status and body; null where that is no JSON.
+pub async fn send(request: RequestBuilder) -> Result<(StatusCode, Value)> {
+    let busy = |_| Error::unavailable("too many sign in at the same time").hint("try again");
+    let _place = PLACES.try_acquire().map_err(busy)?;
+    let mut answer = request.send().await.map_err(|error| unreachable(&error))?;
+    let mut body = Vec::new();
+    while let Some(piece) = answer.chunk().await.map_err(|error| unreachable(&error))? {
+        body.extend(piece);
+        if body.len() > ANSWER_BYTES_MAX {
+            return Err(unusable(format!("its answer has more than {ANSWER_BYTES_MAX} bytes")));
+        }
+    }
+    Ok((answer.status(), serde_json::from_slice(&body).unwrap_or_default()))
+}
+
+/// Errors repeat nothing of the body: it may hold tokens.
+pub fn read<T: DeserializeOwned>(url: &str, (status, body): (StatusCode, Value)) -> Result<T> {
+    if !status.is_success() {
+        return Err(unusable(format!("{url} answers {status}")));
+    }
+    serde_json::from_value(body)
+        .map_err(|_| unusable(format!("{url} does not answer as it should")))
+}
+
+pub fn unusable(why: impl std::fmt::Display) -> Error {
+    Error::unavailable(format!("the identity provider cannot be used: {why}"))
+        .hint("try again; an administrator compares `novacron provider show` with its settings")
+}
+
+fn unreachable(error: &reqwest::Error) -> Error {
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+    unusable(causes.last().unwrap_or(error))
+}

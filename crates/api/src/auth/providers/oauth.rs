@@ -1,0 +1,153 @@
+//! A client of OAuth 2: how a user's consent becomes tokens. Who that user is, others find out.
+
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use novacron_model::provider::{PENDING, ProviderAnswer, SLOW_DOWN};
+use novacron_model::{Error, Result, Seconds};
+use reqwest::{Method, header};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use sha2::{Digest, Sha256};
+
+use super::attempt::Browser;
+use super::{http, refused};
+
+/// The secret goes in the form, not in a header.
+pub const SECRET_IN_FORM: &str = "client_secret_post";
+const SECRET_IN_HEADER: &str = "client_secret_basic";
+
+/// What a provider says of itself (RFC 8414).
+#[derive(Default, Deserialize)]
+pub struct Server {
+    pub issuer: String,
+    pub authorization_endpoint: String,
+    pub token_endpoint: String,
+    pub device_authorization_endpoint: Option<String>,
+    pub userinfo_endpoint: Option<String>,
+    pub jwks_uri: String,
+    #[serde(default)]
+    pub token_endpoint_auth_methods_supported: Vec<String>,
+    #[serde(default)]
+    pub authorization_response_iss_parameter_supported: bool,
+}
+
+pub struct Client {
+    pub server: Server,
+    pub id: String,
+    pub secret: Option<String>,
+    pub scope: String,
+}
+
+#[derive(Deserialize)]
+pub struct Tokens {
+    pub access_token: String,
+    pub id_token: Option<String>,
+}
+
+/// RFC 8628, section 3.2.
+#[derive(Deserialize)]
+pub struct DeviceAuthorization {
+    pub device_code: String,
+    pub user_code: String,
+    /// Google has kept the name from a draft.
+    #[serde(alias = "verification_url")]
+    pub verification_uri: String,
+    pub verification_uri_complete: Option<String>,
+    #[serde(default = "usual_interval")]
+    pub interval: Seconds,
+}
+
+fn usual_interval() -> Seconds {
+    Seconds(5)
+}
+
+impl Client {
+    /// Where a browser is sent.
+    pub fn authorization_url(&self, browser: &Browser) -> Result<String> {
+        let mut url = http::url(&self.server.authorization_endpoint)?;
+        url.query_pairs_mut().extend_pairs([
+            ("response_type", "code"),
+            ("client_id", &self.id),
+            ("scope", &self.scope),
+            ("redirect_uri", &browser.redirect_uri),
+            ("state", &browser.state),
+            ("nonce", &browser.nonce),
+            ("code_challenge", &URL_SAFE_NO_PAD.encode(Sha256::digest(&browser.verifier))),
+            ("code_challenge_method", "S256"),
+        ]);
+        Ok(url.into())
+    }
+
+    /// Trades the code that a browser came back with, if that answers what this browser was sent with.
+    pub async fn redeem(&self, browser: &Browser, answer: &ProviderAnswer) -> Result<Tokens> {
+        if answer.state.as_ref() != Some(&browser.state) {
+            return Err(refused("the provider's answer is for another sign-in"));
+        }
+        // RFC 9207, section 2.4.
+        let must_tell = self.server.authorization_response_iss_parameter_supported;
+        if answer.iss.as_ref().map_or(must_tell, |issuer| *issuer != self.server.issuer) {
+            return Err(refused("the answer is not from the provider that was asked"));
+        }
+        let code = answer.code.as_deref().ok_or_else(|| refused("the provider gave no code"))?;
+        let form = [
+            ("grant_type", "authorization_code"),
+            ("code", code),
+            ("redirect_uri", &browser.redirect_uri),
+            ("code_verifier", &browser.verifier),
+        ];
+        self.post(&self.server.token_endpoint, &form).await
+    }
+
+    pub async fn authorize_device(&self) -> Result<DeviceAuthorization> {
+        let endpoint = self.server.device_authorization_endpoint.as_ref().ok_or_else(|| {
+            Error::conflict("this provider signs in browsers alone")
+                .hint("sign in to the console, and make a token there")
+        })?;
+        self.post(endpoint, &[("scope", &self.scope)]).await
+    }
+
+    /// Asks once whether the user has agreed; a conflict: not yet.
+    pub async fn poll(&self, device_code: &str) -> Result<Tokens> {
+        let grant = ("grant_type", "urn:ietf:params:oauth:grant-type:device_code");
+        self.post(&self.server.token_endpoint, &[grant, ("device_code", device_code)]).await
+    }
+
+    async fn post<T: DeserializeOwned>(&self, url: &str, fields: &[(&str, &str)]) -> Result<T> {
+        let mut request = http::request(Method::POST, url)?;
+        let mut fields = [fields, &[("client_id", &self.id)]].concat();
+        let methods = &self.server.token_endpoint_auth_methods_supported;
+        let takes = |method| methods.iter().any(|each| each == method);
+        match &self.secret {
+            None => {}
+            Some(secret) if takes(SECRET_IN_FORM) && !takes(SECRET_IN_HEADER) => {
+                fields.push(("client_secret", secret));
+            }
+            Some(secret) => request = request.basic_auth(encoded(&self.id), Some(encoded(secret))),
+        }
+        let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
+        let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
+        let (status, body) = http::send(request.body(form)).await?;
+        // Whatever the status: GitHub refuses with 200.
+        match body["error"].as_str() {
+            None => http::read(url, (status, body)),
+            Some(error) => Err(failure(error, body["error_description"].as_str())),
+        }
+    }
+}
+
+/// RFC 6749, section 2.3.1.
+fn encoded(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
+}
+
+fn failure(error: &str, description: Option<&str>) -> Error {
+    let said = description.map_or_else(|| error.to_owned(), |more| format!("{error} ({more})"));
+    let said: String = said.chars().filter(|letter| !letter.is_control()).take(300).collect();
+    let waits = Error::conflict("nobody has agreed to this sign-in yet");
+    match error {
+        "authorization_pending" => waits.at(PENDING).hint("ask again after the interval"),
+        "slow_down" => waits.at(SLOW_DOWN).hint("add five seconds to the interval"),
+        "invalid_client" | "unauthorized_client" | "invalid_scope" => http::unusable(said),
+        _ => refused(format!("the provider says {said}")),
+    }
+}

@@ -1,0 +1,90 @@
+//! OpenID Connect: finding a provider's endpoints, and reading its claims.
+
+use novacron_control::provider::sign_in::Profile;
+use novacron_model::Result;
+use novacron_model::provider::ProviderSpec;
+use serde_json::Value;
+
+use super::id_token::Expected;
+use super::oauth::{Client, Server, Tokens};
+use super::{http, refused};
+
+pub const SCOPES: &str = "openid profile email";
+
+/// OpenID Connect Discovery 1.0, section 4.
+pub async fn discover(issuer: &str) -> Result<Server> {
+    let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
+    let server: Server = http::get(&url, None).await?;
+    if server.issuer != issuer {
+        return Err(http::unusable(format!("it calls itself {:?}, not {issuer:?}", server.issuer)));
+    }
+    Ok(server)
+}
+
+/// Whom the tokens are for. What the ID token leaves out is asked for.
+pub async fn profile(
+    client: &Client,
+    spec: &ProviderSpec,
+    tokens: &Tokens,
+    nonce: Option<&str>,
+) -> Result<Profile> {
+    let token = tokens.id_token.as_ref().ok_or_else(|| http::unusable("it gave no ID token"))?;
+    let keys = http::get(&client.server.jwks_uri, None).await?;
+    let proven =
+        Expected { issuer: &spec.issuer, client: &client.id, nonce }.verify(token, &keys)?;
+    let groups_claim = spec.groups_claim.as_deref().unwrap_or("groups");
+    let mut more = Value::Null;
+    if let Some(url) = &client.server.userinfo_endpoint
+        && (claim(&proven, groups_claim).is_none() || login(&proven).is_none())
+    {
+        more = http::get(url, Some(&tokens.access_token)).await?;
+        if more["sub"] != proven["sub"] {
+            return Err(refused("the provider tells of somebody else than its ID token does"));
+        }
+    }
+    let either = |name| claim(&proven, name).or_else(|| claim(&more, name));
+    let text = |name| either(name).and_then(Value::as_str).unwrap_or_default().to_owned();
+    Ok(Profile {
+        subject: text("sub"),
+        login: login(&proven).or_else(|| login(&more)).unwrap_or_default().to_owned(),
+        full_name: text("name"),
+        email: text("email"),
+        groups: either(groups_claim).map(texts).unwrap_or_default(),
+    })
+}
+
+fn login(claims: &Value) -> Option<&str> {
+    claims["preferred_username"].as_str().or(claims["email"].as_str())
+}
+
+/// By its name, which may be a URL, or by a path with dots.
+fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
+    // Anybody can type any address.
+    if name == "email" && claims["email_verified"] != true {
+        return None;
+    }
+    claims.get(name).or_else(|| name.split('.').try_fold(claims, |within, part| within.get(part)))
+}
+
+fn texts(value: &Value) -> Vec<String> {
+    let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    items.iter().filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn groups_are_found_where_providers_put_them() {
+        let mut claims = json!({"hd": "a", "realm_access": {"roles": ["a", 1]},
+            "https://example.org/groups": ["a"], "email": "a"});
+        assert_eq!(claim(&claims, "email"), None);
+        claims["email_verified"] = true.into();
+        for name in ["hd", "realm_access.roles", "https://example.org/groups", "email"] {
+            assert_eq!(texts(claim(&claims, name).unwrap()), ["a"], "{name}");
+        }
+    }
+}

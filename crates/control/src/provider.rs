@@ -1,0 +1,151 @@
+//! Identity providers: their admission. Below it, who comes in by one, and with which roles.
+
+mod roles;
+pub mod sign_in;
+
+use novacron_model::provider::{ProviderClient, ProviderSpec, ProviderStatus, is_confidential};
+use novacron_model::request::{DeletePreview, Draft};
+use novacron_model::{Error, Object, Provider, Result, User};
+use novacron_store::{Key, Put, Snapshot, Txn, object};
+
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, unchanged_record};
+use crate::{index, organization};
+
+pub(crate) use roles::has_given;
+
+const TEXT_BYTES_MAX: usize = 512;
+/// Of roles, and of scopes.
+const LISTED_MAX: usize = 256;
+
+impl Resource for Provider {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+        admit(request, &mut txn, &mut spec, None)?;
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let rows = organization::rows(request.at, &mut txn, spec.organization.as_ref())?;
+        let provider = Object::<Self> { meta, spec, status: ProviderStatus::default() };
+        request.put_new(&mut txn, &provider, rows)?;
+        Ok(Admitted::done(txn))
+    }
+
+    /// What a group has no more, its users lose at once.
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        mut new: Object<Self>,
+    ) -> Result<Admitted> {
+        if old.spec.kind != new.spec.kind || old.spec.issuer != new.spec.issuer {
+            return Err(fixed("spec.issuer")
+                .hint("another one means other people; create a provider for it"));
+        }
+        if old.spec.organization != new.spec.organization {
+            return Err(fixed("spec.organization"));
+        }
+        let mut txn = Txn::new();
+        admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
+        request.put_changed(&mut txn, old, &new, None)?;
+        unchanged_record(&mut txn, request.at, changes(old).as_str());
+        for user in users(request.at, old) {
+            roles::withdraw(request, &mut txn, &new, &user)?;
+        }
+        Ok(Admitted::done(txn))
+    }
+
+    /// With its users, who have no other way in.
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let (mut txn, users) = (Txn::new().delete(changes(old)), users(request.at, old));
+        if !users.is_empty() && !options.force {
+            let message = format!("provider \"{}\" has users: {}", old.name(), users.len());
+            return Err(
+                Error::conflict(message).hint("--force deletes them too; what they made stays")
+            );
+        }
+        unchanged_record(&mut txn, request.at, changes(old).as_str());
+        for user in &users {
+            txn.merge(User::delete(request, user, options)?.txn);
+        }
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn preview_delete(at: &Snapshot, provider: &Object<Self>) -> DeletePreview {
+        let goes = users(at, provider).iter().map(Object::reference).collect();
+        DeletePreview { goes, stays: Vec::new() }
+    }
+
+    fn complete(at: &Snapshot, provider: &mut Object<Self>) {
+        let uid = provider.meta.uid.to_string();
+        provider.status.users = at.index_keys(index::PROVIDER, &uid, "").count() as u64;
+    }
+}
+
+fn users(at: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {
+    object::indexed(at, index::PROVIDER, &provider.meta.uid.to_string())
+}
+
+/// The record that each sign-in writes: whoever goes through all users is sure by it to have missed none.
+fn changes(provider: &Object<Provider>) -> Key {
+    Key::from(format!("sign-ins/{}", provider.meta.uid))
+}
+
+fn note_sign_in(request: &Request<'_>, txn: &mut Txn, provider: &Object<Provider>) -> Result<()> {
+    txn.puts.push(Put::json(changes(provider), &request.now)?);
+    Ok(())
+}
+
+/// Checks a spec, and seals its secrets.
+fn admit(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    spec: &mut ProviderSpec,
+    old: Option<&ProviderSpec>,
+) -> Result<()> {
+    check_line("spec.issuer", &spec.issuer)?;
+    if !is_confidential(&spec.issuer) || spec.issuer.contains(['?', '#', ' ']) {
+        return Err(Error::invalid("spec.issuer", "an issuer is a URL that begins with https://")
+            .hint("it is what stands before /.well-known/openid-configuration"));
+    }
+    for (field, count) in [("spec.roles", spec.roles.len()), ("spec.scopes", spec.scopes.len())] {
+        if count > LISTED_MAX {
+            return Err(Error::invalid(field, format!("{field} lists at most {LISTED_MAX}")));
+        }
+    }
+    spec.scopes.iter().try_for_each(|scope| check_line("spec.scopes", scope))?;
+    spec.groups_claim.iter().try_for_each(|claim| check_line("spec.groups_claim", claim))?;
+    // One whose project has gone since is in nobody's way.
+    let is_new = |role| old.is_none_or(|old| !old.roles.contains(role));
+    for (number, role) in spec.roles.iter().enumerate().filter(|(_, role)| is_new(*role)) {
+        let field = format!("spec.roles[{number}]");
+        check_line(&format!("{field}.group"), &role.group)?;
+        roles::check(request.at, txn, spec, role).map_err(|error| error.at(field))?;
+    }
+    seal(request, "spec.client", &mut spec.client, old.map(|old| &old.client))?;
+    let Some(client) = &mut spec.device_client else { return Ok(()) };
+    seal(request, "spec.device_client", client, old.and_then(|old| old.device_client.as_ref()))
+}
+
+fn seal(
+    request: &Request<'_>,
+    field: &str,
+    client: &mut ProviderClient,
+    old: Option<&ProviderClient>,
+) -> Result<()> {
+    check_line(&format!("{field}.id"), &client.id)?;
+    let kept = old.and_then(|old| old.secret.clone());
+    client.secret = request.secret(&format!("{field}.secret"), client.secret.take(), kept)?;
+    Ok(())
+}
+
+fn check_line(field: &str, text: &str) -> Result<()> {
+    if text.is_empty() || text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) {
+        return Err(Error::invalid(
+            field,
+            format!("{field} is a line of 1 to {TEXT_BYTES_MAX} bytes"),
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,107 @@
+//! What groups give. These are grants like any other, owned by the provider: it makes and takes back its own alone.
+
+use novacron_model::grant::{GRANTEE_INDEX, GrantSpec};
+use novacron_model::project::organization_of;
+use novacron_model::provider::{EVERYBODY, GroupRole, ProviderSpec};
+use novacron_model::request::DraftMeta;
+use novacron_model::{Error, Grant, Meta, Name, Object, Provider, Result, User};
+use novacron_store::{Snapshot, Txn, object};
+
+use crate::admission::{DeleteOptions, Request, Resource};
+use crate::{grant, session};
+
+/// With a space, as no user is called.
+const OWNER: &str = "provider ";
+
+/// The owner of what a provider has brought forth.
+pub(super) fn owner(provider: &Object<Provider>) -> String {
+    format!("{OWNER}{}", provider.name())
+}
+
+pub(crate) fn has_given(grant: &Object<Grant>) -> bool {
+    grant.meta.owner.starts_with(OWNER)
+}
+
+/// Role and place are there; and who runs an organization's provider gets nothing beyond the organization.
+pub(super) fn check(
+    at: &Snapshot,
+    txn: &mut Txn,
+    spec: &ProviderSpec,
+    given: &GroupRole,
+) -> Result<()> {
+    grant::role(at, txn, &given.role)?;
+    grant::place(at, txn, given.organization.as_ref(), given.project.as_ref())?;
+    let within = given.project.as_ref().map(|project| organization_of(project.as_str()));
+    let within = within.or(given.organization.as_ref().map(Name::as_str));
+    match &spec.organization {
+        Some(own) if within != Some(own.as_str()) => {
+            let message = format!("a provider of organization \"{own}\" gives roles there alone");
+            Err(Error::invalid("spec.roles", message).hint("name it, or one of its projects"))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// What those in these groups are to have.
+pub(super) fn of<'a>(
+    provider: &'a Object<Provider>,
+    groups: &'a [String],
+) -> impl Iterator<Item = &'a GroupRole> {
+    let roles = provider.spec.roles.iter();
+    roles.filter(|given| given.group == EVERYBODY || groups.contains(&given.group))
+}
+
+/// Takes back what a user's groups do not give. Who is left with nothing is out, with sessions and tokens.
+pub(super) fn withdraw(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    user: &Object<User>,
+) -> Result<()> {
+    let wanted = wanted(provider, user)?;
+    for grant in held(request.at, user).iter().filter(|grant| !wanted.contains(&grant.spec)) {
+        txn.merge(Txn {
+            frees: false,
+            ..Grant::delete(request, grant, DeleteOptions::default())?.txn
+        });
+    }
+    if wanted.is_empty() {
+        session::end_all(txn, request.at, user, |_| true);
+    }
+    Ok(())
+}
+
+/// Adds what a user's groups give and the user lacks.
+pub(super) fn give(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    user: &Object<User>,
+) -> Result<()> {
+    let mut held: Vec<_> = held(request.at, user).into_iter().map(|grant| grant.spec).collect();
+    for spec in wanted(provider, user)? {
+        if held.contains(&spec) {
+            continue;
+        }
+        // A role or a project that has gone gives nothing, and keeps nobody from the others.
+        let Ok(rows) = grant::rows(request.at, txn, &spec) else { continue };
+        let draft = DraftMeta { name: (request.fresh_uid)().to_string(), ..DraftMeta::default() };
+        let meta = Meta { owner: owner(provider), ..request.new_meta::<Grant>(txn, draft)? };
+        grant::add(request, txn, meta, spec.clone(), rows)?;
+        held.push(spec);
+    }
+    Ok(())
+}
+
+fn wanted(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec<GrantSpec>> {
+    let groups = user.status.identity.as_ref().map_or(&[][..], |identity| &identity.groups);
+    let spec = |GroupRole { role, organization, project, .. }| {
+        Ok(GrantSpec { role, user: session::reference(user)?, organization, project })
+    };
+    of(provider, groups).cloned().map(spec).collect()
+}
+
+fn held(at: &Snapshot, user: &Object<User>) -> Vec<Object<Grant>> {
+    let all = object::indexed(at, GRANTEE_INDEX, &user.meta.uid.to_string());
+    all.into_iter().filter(has_given).collect()
+}

@@ -1,0 +1,170 @@
+//! Somebody for whom a provider has vouched comes in. A user is found by provider and subject alone: names and
+//! addresses can be chosen, so an equal one takes over nobody's account.
+
+use std::net::IpAddr;
+
+use novacron_model::provider::Identity;
+use novacron_model::request::DraftMeta;
+use novacron_model::user::{UserSpec, UserStatus};
+use novacron_model::{Code, Error, Level, Meta, Name, Object, Provider, Result, User, key};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use super::{check_line, note_sign_in, roles};
+use crate::admission::{Admitted, Request, unchanged, unchanged_record};
+use crate::index::{self, row};
+use crate::journal::{self, Note};
+use crate::{organization, session, user};
+
+/// Status section of a user.
+const IDENTITY: &str = "identity";
+/// Leaves room for a number behind a name.
+const NAME_CHARS_MAX: usize = 48;
+/// Of what a provider says, an event repeats no more.
+const TOLD_CHARS_MAX: usize = 1024;
+
+/// What a provider says of somebody.
+#[derive(Debug, Clone, Default)]
+pub struct Profile {
+    pub subject: String,
+    /// What the name of a new user is made from.
+    pub login: String,
+    pub full_name: String,
+    pub email: String,
+    pub groups: Vec<String>,
+}
+
+/// The name of the user that is meant, or would be made.
+pub fn name(at: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> String {
+    known(at, provider, profile)
+        .map_or_else(|| free_name(at, provider, &profile.login), |user| user.meta.name)
+}
+
+/// Whether any of somebody's groups has a role.
+pub fn is_welcome(provider: &Object<Provider>, profile: &Profile) -> bool {
+    roles::of(provider, &profile.groups).next().is_some()
+}
+
+/// Makes the user if need be, brings the roles in line with the groups, and opens a session; gives its name.
+pub fn let_in(
+    request: &mut Request<'_>,
+    provider: &Object<Provider>,
+    profile: &Profile,
+    address: Option<IpAddr>,
+) -> Result<(Admitted, String)> {
+    let mut txn = Txn::new();
+    let mut user = match known(request.at, provider, profile) {
+        Some(user) => user,
+        None => make(request, &mut txn, provider, profile)?,
+    };
+    if user.spec.disabled {
+        let error = Error::new(Code::Denied, format!("user \"{}\" is disabled", user.name()));
+        return Err(error.hint("ask an administrator"));
+    }
+    follow(request, &mut txn, provider, profile, &mut user)?;
+    roles::give(request, &mut txn, provider, &user)?;
+    let session = session::open(request, &mut txn, Some(&user), &roles::owner(provider), address)?;
+    Ok((Admitted::done(txn), session))
+}
+
+/// Notes somebody who is not welcome; one who was before loses what came with that.
+pub fn turn_away(
+    request: &mut Request<'_>,
+    provider: &Object<Provider>,
+    profile: &Profile,
+) -> Result<Admitted> {
+    let (mut txn, mut user) = (Txn::new(), known(request.at, provider, profile));
+    if let Some(user) = &mut user {
+        follow(request, &mut txn, provider, profile, user)?;
+    }
+    let (by, Profile { login, groups, .. }) = (provider.name(), profile);
+    let text = format!(
+        "{login:?} of provider \"{by}\" was not let in: none of the groups {groups:?} has a role"
+    );
+    let text = text.chars().take(TOLD_CHARS_MAX).collect();
+    let (object, level, kind) =
+        (user.as_ref().map(Object::reference), Level::Warning, "user.refused");
+    journal::note(&mut txn, request.now, Note { actor: request.actor, level, kind, object, text })?;
+    Ok(Admitted::done(txn))
+}
+
+fn subject(provider: &Object<Provider>, profile: &Profile) -> String {
+    format!("{}/{}", provider.meta.uid, profile.subject)
+}
+
+fn known(at: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> Option<Object<User>> {
+    object::indexed(at, index::SUBJECT, &subject(provider, profile)).pop()
+}
+
+/// Writes down the groups that a user is in now, and takes back what former ones gave.
+fn follow(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    profile: &Profile,
+    user: &mut Object<User>,
+) -> Result<()> {
+    let family = key::object::<User>(None, user.name());
+    unchanged(txn, None, provider);
+    unchanged_record(txn, request.at, &key::section(&family, IDENTITY));
+    note_sign_in(request, txn, provider)?;
+    let mut groups: Vec<_> =
+        roles::of(provider, &profile.groups).map(|it| it.group.clone()).collect();
+    groups.sort();
+    groups.dedup();
+    let identity = Identity {
+        provider: Name::new(provider.name())?,
+        subject: profile.subject.clone(),
+        groups,
+    };
+    let rows = vec![
+        row(index::PROVIDER, &provider.meta.uid),
+        row(index::SUBJECT, &subject(provider, profile)),
+    ];
+    object::put_section(txn, request.at, &family, IDENTITY, &identity, rows)?;
+    user.status.identity = Some(identity);
+    roles::withdraw(request, txn, provider, user)
+}
+
+fn make(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    profile: &Profile,
+) -> Result<Object<User>> {
+    check_line("sub", &profile.subject)?;
+    txn.preconditions
+        .push(Precondition::NoIndex(index::SUBJECT.to_owned(), subject(provider, profile)));
+    let bare = UserSpec { organization: provider.spec.organization.clone(), ..UserSpec::default() };
+    let told = UserSpec {
+        full_name: profile.full_name.clone(),
+        email: profile.email.clone(),
+        ..bare.clone()
+    };
+    // Nobody is kept out for an odd address.
+    let spec = if user::check(&told).is_ok() { told } else { bare };
+    let draft =
+        DraftMeta { name: free_name(request.at, provider, &profile.login), ..DraftMeta::default() };
+    let meta = Meta { owner: roles::owner(provider), ..request.new_meta::<User>(txn, draft)? };
+    let rows = organization::rows(request.at, txn, spec.organization.as_ref())?;
+    let user = Object::<User> { meta, spec, status: UserStatus::default() };
+    request.put_new(txn, &user, rows)?;
+    Ok(user)
+}
+
+/// `Ana.Lima@example.org` becomes `ana-lima`, or `ana-lima-2`. Names in an organization begin with it, so that a
+/// number does not tell of other tenants.
+fn free_name(at: &Snapshot, provider: &Object<Provider>, login: &str) -> String {
+    let login = login.split('@').next().unwrap_or_default().to_lowercase();
+    let words =
+        login.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
+    let words = provider.spec.organization.iter().map(Name::as_str).chain(words);
+    let mut stem = words.collect::<Vec<_>>().join("-");
+    stem.truncate(NAME_CHARS_MAX);
+    let stem = if stem.is_empty() { "user" } else { stem.trim_end_matches('-') };
+    let (mut name, mut number) = (stem.to_owned(), 1);
+    while user::TAKEN.contains(&&*name) || at.get(&key::object::<User>(None, &name)).is_some() {
+        number += 1;
+        name = format!("{stem}-{number}");
+    }
+    name
+}
