@@ -23,10 +23,10 @@ use novacron_model::token::TokenLimits;
 use novacron_model::{Code, Error, Kind, Name, Organization, Project, ProjectName, organization};
 use novacron_store::{Selection, Snapshot};
 
-use crate::audit;
 use crate::auth::{Caller, Credential};
 use crate::problem::{Answer, Refusal};
 use crate::state::Api;
+use crate::{audit, rates};
 use needs::Need;
 
 /// What limits a caller; `None`: nothing does.
@@ -54,9 +54,16 @@ pub fn limits(caller: &Caller) -> Option<&TokenLimits> {
     }
 }
 
-/// Whether a caller may have an operation carried out. `need`: `None` where no table names it, which only those
+/// Whether a caller may have an operation carried out, and now. `need`: `None` where no table names it, which only those
 /// may ask for whom nothing limits.
 pub fn ask(api: &Api, caller: &Caller, need: Option<Need>, project: Option<&str>) -> Answer<()> {
+    let decision = permit(api, caller, need, project);
+    let inside = decision.is_ok() && matches!(need, Some(Need::In(_)));
+    rates::of_caller(api, caller, project.filter(|_| inside))?;
+    decision
+}
+
+fn permit(api: &Api, caller: &Caller, need: Option<Need>, project: Option<&str>) -> Answer<()> {
     let Some(rights) = rights(&api.store.snapshot(), caller) else { return Ok(()) };
     let place = project.map_or(Place::System, Place::Project);
     match need {

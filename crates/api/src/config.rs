@@ -13,6 +13,7 @@ use crate::gateway::ByteStream;
 use crate::history::History;
 use crate::keys::Keys;
 use crate::nodes::{NoOthers, Nodes, Upwards};
+use crate::rates::Rates;
 
 /// Everything that [`crate::serve`] needs beside the store and the gateway.
 #[derive(Clone)]
@@ -47,6 +48,8 @@ pub struct ApiConfig {
     pub cluster: Arc<dyn Cluster>,
     /// What the streams have told; unless set, no more than the store itself keeps.
     pub history: Option<Arc<dyn History>>,
+    /// How often it may be asked.
+    pub rates: Rates,
     /// VMs that `/metrics` shows at most.
     pub metrics_vms: usize,
     /// Raised by the caller once the store is ready; until then everything answers 503.
@@ -88,6 +91,7 @@ impl ApiConfig {
             nodes: Arc::new(NoOthers),
             upwards: None,
             history: None,
+            rates: Rates::default(),
             metrics_vms: 1000,
             readiness: Readiness::default(),
         }

@@ -26,6 +26,7 @@ pub mod metrics;
 pub mod nodes;
 pub mod openapi;
 pub mod problem;
+mod rates;
 mod relay;
 pub mod resource;
 pub mod rest;
@@ -44,6 +45,7 @@ pub use history::{History, Streams};
 pub use keys::Keys;
 pub use nodes::{Nodes, Upwards, ask};
 pub use openapi::openapi;
+pub use rates::Rates;
 pub use server::names::is_public_url;
 pub use server::{ForMembers, ServerHandle, serve};
 

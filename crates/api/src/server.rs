@@ -33,6 +33,7 @@ use crate::config::ApiConfig;
 use crate::gateway::{Duplex, Gateway};
 use crate::history::Streams;
 use crate::problem::Refusal;
+use crate::rates::Limiter;
 use crate::state::Api;
 use crate::{console, graphql, metrics, rest};
 use crate::{forward, relay, trace};
@@ -121,6 +122,7 @@ pub async fn serve(
         tickets: Tickets::default(),
         passwords: Passwords::default(),
         attempts: Attempts::default(),
+        limiter: Limiter::default(),
         denials: Denials::default(),
         history,
         authority: tls.authority,

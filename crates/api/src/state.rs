@@ -12,6 +12,7 @@ use crate::auth::tickets::Tickets;
 use crate::config::ApiConfig;
 use crate::gateway::Gateway;
 use crate::history::History;
+use crate::rates::Limiter;
 use crate::server::tls::Authority;
 
 /// The API behind every listener.
@@ -22,6 +23,7 @@ pub struct Api {
     pub tickets: Tickets,
     pub passwords: Passwords,
     pub attempts: Attempts,
+    pub limiter: Limiter,
     pub denials: Denials,
     pub history: Arc<dyn History>,
     /// The own CA, where TLS is served with it.

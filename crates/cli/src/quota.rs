@@ -35,6 +35,9 @@ pub enum QuotaCommand {
         /// For how long soft limits may be exceeded (12h, 7d)
         #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
         burst: Option<Seconds>,
+        /// Requests a second that the API takes; `none` takes the limit away
+        #[arg(long, value_name = "N", value_parser = rate)]
+        requests: Option<Value>,
     },
     /// Show what the project, or somebody else, has and may have
     Show {
@@ -93,10 +96,17 @@ fn limit(text: &str) -> Result<Limit, String> {
     Ok((what, amount))
 }
 
+fn rate(text: &str) -> Result<Value, String> {
+    match text {
+        "none" => Ok(Value::Null),
+        _ => text.parse::<u32>().map(Value::from).map_err(|_| "write a number, or none".to_owned()),
+    }
+}
+
 pub async fn run(session: &Session, command: QuotaCommand) -> Result<()> {
     match command {
-        QuotaCommand::Set { holder, hard, soft, burst } => {
-            set(session, &holder.holder(session)?, &hard, &soft, burst).await
+        QuotaCommand::Set { holder, hard, soft, burst, requests } => {
+            set(session, &holder.holder(session)?, &hard, &soft, burst, requests).await
         }
         QuotaCommand::Show { holder } => show(session, &holder.holder(session)?).await,
         QuotaCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
@@ -118,13 +128,15 @@ async fn set(
     hard: &[Limit],
     soft: &[Limit],
     burst: Option<Seconds>,
+    requests: Option<Value>,
 ) -> Result<()> {
-    if hard.is_empty() && soft.is_empty() && burst.is_none() {
+    if hard.is_empty() && soft.is_empty() && burst.is_none() && requests.is_none() {
         return Err(Failure::usage("nothing to set").hint("say what, such as --hard vms=10"));
     }
     let spec = |limits: fn(&[Limit]) -> Value| {
         let mut spec = json!({"hard": limits(hard), "soft": limits(soft)});
         put(&mut spec, "burst", burst.map(|burst| burst.0));
+        put(&mut spec, "requests", requests.clone());
         spec
     };
     let name = holder.to_string();
@@ -186,7 +198,9 @@ fn sheet(quota: &Value) -> String {
             json!({"what": what.as_str(), "used": used, "soft": soft, "hard": hard, "over": over});
         shown.then_some(row)
     };
-    let rows: Vec<Value> = Counted::ALL.into_iter().filter_map(row).collect();
+    let rate =
+        quota["spec"].get("requests").map(|rate| json!({"what": "requests/s", "hard": rate}));
+    let rows: Vec<Value> = Counted::ALL.into_iter().filter_map(row).chain(rate).collect();
     let over = rows.iter().any(|row| row["over"].is_string());
     let columns = if over { ROWS } else { &ROWS[..ROWS.len() - 1] };
     table::list(columns, &rows, now())

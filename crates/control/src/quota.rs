@@ -264,6 +264,19 @@ pub(crate) fn hard(at: &At, holder: &Holder) -> Amounts {
     quota.map(|quota| quota.spec.hard).unwrap_or_default()
 }
 
+/// How many requests a second a holder may make. Asked for each of them, so nothing else is read.
+pub fn requests(at: &At, holder: &Holder) -> Option<u32> {
+    #[derive(Deserialize)]
+    struct Record {
+        spec: Rate,
+    }
+    #[derive(Deserialize)]
+    struct Rate {
+        requests: Option<u32>,
+    }
+    at.read::<Record>(&key::object::<Quota>(None, &holder.to_string())).ok()??.spec.requests
+}
+
 /// Adds to a transaction what the counters lack of what there is. Whoever changes an object changes both together, so
 /// the difference stays the same until this is applied.
 pub(crate) fn recount(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
@@ -341,6 +354,10 @@ fn exists(at: &At, txn: &mut Txn, holder: &Holder) -> Result<()> {
 }
 
 fn check(spec: &QuotaSpec) -> Result<()> {
+    if spec.requests == Some(0) {
+        return Err(Error::invalid("spec.requests", "at least one request a second is taken")
+            .hint("leave it out for no limit"));
+    }
     let beyond =
         |(what, soft): &(&Counted, &u64)| spec.hard.get(what).is_some_and(|hard| hard < *soft);
     match spec.soft.iter().find(beyond) {

@@ -42,11 +42,15 @@ pub struct QuotaSpec {
     /// Seven days unless said.
     #[serde(default = "week")]
     pub burst: Seconds,
+    /// Requests a second that each node's API takes. Absent: as many as come.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1)]
+    pub requests: Option<u32>,
 }
 
 impl Default for QuotaSpec {
     fn default() -> Self {
-        Self { hard: Amounts::new(), soft: Amounts::new(), burst: week() }
+        Self { hard: Amounts::new(), soft: Amounts::new(), burst: week(), requests: None }
     }
 }
 

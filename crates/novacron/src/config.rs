@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use novacron_api::Rates;
 use novacron_cli::Globals;
 use novacron_host::catalogue::Catalogue;
 use novacron_model::{Bytes, Name};
@@ -21,6 +22,8 @@ pub struct Config {
     pub name: Option<Name>,
     #[serde(default)]
     pub api: Api,
+    #[serde(default)]
+    pub rates: Rates,
     #[serde(default)]
     pub cluster: Cluster,
     #[serde(default)]

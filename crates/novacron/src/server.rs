@@ -288,6 +288,7 @@ fn api_config(
         public_url: config.api.public_url.clone(),
         group: config.api.group.clone(),
         tls: tls.map(|(cert, key)| TlsFiles { cert, key }),
+        rates: config.rates,
         metrics_vms: config.figures.metrics_vms,
         ..ApiConfig::new(data.path(), node, keys)
     }

@@ -23,7 +23,7 @@ pub enum Source {
 
 impl Source {
     pub fn address(address: IpAddr) -> Self {
-        match address {
+        match address.to_canonical() {
             IpAddr::V6(v6) => Self::Address(IpAddr::V6((u128::from(v6) >> 64 << 64).into())),
             v4 @ IpAddr::V4(_) => Self::Address(v4),
         }

@@ -17,7 +17,7 @@ use super::{Caller, Peer, Visitor, access, address_of, origin, tokens};
 use crate::problem::{Answer, Refusal};
 use crate::relay::Vouched;
 use crate::state::Api;
-use crate::{audit, edge, forward, keys};
+use crate::{audit, edge, forward, keys, rates};
 
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);
@@ -55,6 +55,9 @@ fn admit(api: &Api, request: &Request) -> Answer<Option<Caller>> {
     let peer = request.extensions().get::<Peer>().copied();
     if let Some(Peer::Tcp { local, .. }) = peer {
         origin::check(api, local, request)?;
+    }
+    if let Some(address) = address_of(request).filter(|_| is_inside(request.uri().path())) {
+        rates::of_address(api, address)?;
     }
     if !open && !api.config.readiness.is_ready() {
         return Err(Error::unavailable("the store is not ready yet").hint("try again").into());

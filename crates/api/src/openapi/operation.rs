@@ -23,7 +23,7 @@ const PROBLEMS: [(u16, &str, &str); 16] = [
 ];
 
 /// Problems that any operation can answer with.
-const ALWAYS: [u16; 4] = [400, 401, 403, 503];
+const ALWAYS: [u16; 5] = [400, 401, 403, 429, 503];
 
 pub(super) fn problem_responses() -> Value {
     let each = PROBLEMS.map(|(_, name, description)| {

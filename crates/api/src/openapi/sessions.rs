@@ -51,7 +51,7 @@ fn account(paths: &mut Map<String, Value>) {
     system("change_password", "Sets another password for who asks; other sessions end.")
         .json_body(true, "ChangePassword")
         .answer(204, "It holds from now on.", &[])
-        .problems(&[409, 422, 429])
+        .problems(&[409, 422])
         .at(paths, "post", "/v1/session/password");
     let path = "/v1/session/second-factor";
     system("offer_second_factor", "Offers a secret for a program that shows codes.")
@@ -61,7 +61,7 @@ fn account(paths: &mut Map<String, Value>) {
     system("choose_second_factor", "Signs in with a second factor from now on, or without one.")
         .json_body(true, "SecondFactorChoice")
         .json_answer(200, "Codes for the day on which it is lost.", "RecoveryCodes")
-        .problems(&[409, 422, 429])
+        .problems(&[409, 422])
         .at(paths, "put", path);
     system("create_sign_in_link", "Makes a link that signs a browser in, once, within 5 minutes.")
         .json_answer(201, "The link.", "SignInLink")
@@ -76,5 +76,5 @@ fn system(id: &str, summary: &str) -> Operation {
 fn granted(operation: Operation, status: u16) -> Operation {
     let content = [("application/json", schema_ref("Session"))];
     let cookies = [("Set-Cookie", "What shows the session, where no tokens are asked for.")];
-    operation.answer_with(status, "Signed in.", &content, &cookies).open().problems(&[401, 429])
+    operation.answer_with(status, "Signed in.", &content, &cookies).open().problems(&[401])
 }

@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::gateway::{ByteStream, Content, Duplex};
-use novacron_api::{ApiConfig, Gateway, ServerHandle};
+use novacron_api::{ApiConfig, Gateway, Rates, ServerHandle};
 use novacron_model::catalogue::{Catalogue, CatalogueEntry};
 use novacron_model::figures::{Hour, Reading};
 use novacron_model::image::Uploaded;
@@ -58,6 +58,7 @@ impl Server {
             ApiConfig::new(data.path(), "n1", Some(Arc::new(Keyring::from(DataKey::new([7; 32])))));
         config.listen = vec!["127.0.0.1:0".parse().unwrap()];
         config.readiness.set(true);
+        config.rates = Rates { token: 0, user: 0, address: 0 };
         change(&mut config);
         let gateway = Arc::new(Node::default());
         let handle = novacron_api::serve(config, store.clone(), gateway.clone()).await.unwrap();

@@ -1,0 +1,154 @@
+//! How often the API may be asked: by an address, a token and a user as the settings say, and by holders of quotas.
+//!
+//! Each node counts for itself, in memory, by the generic cell rate algorithm (ITU-T I.371): one moment for each
+//! asker, at which all that it has asked for would have been due. Whoever is on the node's socket is never limited.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use novacron_control::quota;
+use novacron_model::project::organization_of;
+use novacron_model::quota::Holder;
+use novacron_model::{Code, Error, Name, ProjectName};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::auth::attempts::Source;
+use crate::auth::{Caller, Credential};
+use crate::problem::{Answer, Refusal};
+use crate::state::Api;
+
+/// What is due in this time may be asked for at once, as a page of the console does.
+const BURST: Duration = Duration::from_secs(10);
+
+/// Requests a second; 0: no limit.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Rates {
+    /// Also of each session.
+    pub token: u32,
+    pub user: u32,
+    pub address: u32,
+}
+
+impl Default for Rates {
+    fn default() -> Self {
+        Self { token: 200, user: 400, address: 1000 }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Asker {
+    Address(Source),
+    Token(Uuid),
+    User(Uuid),
+    Quota(Holder),
+}
+
+/// Counts a request before anybody knows whose it is.
+pub(crate) fn of_address(api: &Api, address: IpAddr) -> Answer<()> {
+    let asker = Asker::Address(Source::address(address));
+    api.limiter.take(&[(asker, api.config.rates.address)], Instant::now())
+}
+
+/// Counts an operation. `project`: where it was permitted; who has no rights in one neither uses its quota up nor
+/// hears of it.
+pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> Answer<()> {
+    let Credential::Token(token) = &caller.credential else { return Ok(()) };
+    let (at, rates, user) = (api.store.snapshot(), api.config.rates, caller.user.as_ref());
+    let holders = [
+        user.map(|user| Holder::User(user.name.clone())),
+        project.and_then(|name| ProjectName::new(name).ok()).map(Holder::Project),
+        project.and_then(|name| Name::new(organization_of(name)).ok()).map(Holder::Organization),
+        Some(Holder::System),
+    ];
+    let mut limits = vec![(Asker::Token(token.uid), rates.token)];
+    limits.extend(user.map(|user| (Asker::User(user.uid), rates.user)));
+    for holder in holders.into_iter().flatten() {
+        limits.extend(quota::requests(&at, &holder).map(|rate| (Asker::Quota(holder), rate)));
+    }
+    api.limiter.take(&limits, Instant::now())
+}
+
+#[derive(Debug, Default)]
+pub struct Limiter(Mutex<Ledger>);
+
+#[derive(Debug, Default)]
+struct Ledger {
+    due: BTreeMap<Asker, Instant>,
+    /// How many were left when those were last forgotten who owe nothing.
+    kept: usize,
+}
+
+impl Limiter {
+    /// Counts for all or for none: a token that is refused uses up nothing of its user's.
+    fn take(&self, limits: &[(Asker, u32)], now: Instant) -> Answer<()> {
+        let mut ledger = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut next = Vec::new();
+        for (asker, rate) in limits.iter().filter(|(_, rate)| *rate > 0) {
+            let from = ledger.due.get(asker).map_or(now, |due| now.max(*due));
+            let due = from + Duration::from_secs(1) / *rate;
+            if due > now + BURST {
+                return Err(too_many(asker, *rate));
+            }
+            next.push((asker.clone(), due));
+        }
+        ledger.due.extend(next);
+        if ledger.due.len() > 2 * ledger.kept {
+            ledger.due.retain(|_, due| *due > now);
+            ledger.kept = ledger.due.len();
+        }
+        Ok(())
+    }
+}
+
+fn too_many(asker: &Asker, rate: u32) -> Refusal {
+    let (who, setting) = match asker {
+        Asker::Address(_) => ("an address".to_owned(), "`[rates] address`"),
+        Asker::Token(_) => ("a token or session".to_owned(), "`[rates] token`"),
+        Asker::User(_) => ("a user".to_owned(), "`[rates] user`"),
+        Asker::Quota(holder) => (holder.called(), "the quota"),
+    };
+    let error =
+        Error::new(Code::TooMany, format!("too many requests: {who} may make {rate} a second"));
+    // No rate is below one a second.
+    Refusal::from(error.hint(format!("ask less often, or have {setting} raised"))).retry_after(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn token(number: u128) -> Asker {
+        Asker::Token(Uuid::from_u128(number))
+    }
+
+    #[test]
+    fn a_burst_is_taken_and_then_the_rate() {
+        let (limiter, start) = (Limiter::default(), Instant::now());
+        let taken = |limits: &[(Asker, u32)], seconds| {
+            let now = start + Duration::from_secs(seconds);
+            (0..1000).filter(|_| limiter.take(limits, now).is_ok()).count()
+        };
+        let user = (Asker::User(Uuid::nil()), 8);
+        let one = [user.clone(), (token(1), 5)];
+        assert_eq!(taken(&one, 0), 50);
+        assert_eq!(taken(&[user, (token(2), 5)], 0), 30, "what the first has left");
+        assert_eq!(taken(&one, 1), 5);
+        assert_eq!(taken(&one, 3600), 50, "nothing is saved up");
+        assert_eq!(taken(&[(token(3), 0)], 3600), 1000);
+    }
+
+    #[test]
+    fn who_owes_nothing_is_forgotten() {
+        let (limiter, start) = (Limiter::default(), Instant::now());
+        for number in 0..1000 {
+            limiter
+                .take(&[(token(number.into()), 1)], start + Duration::from_secs(number))
+                .unwrap();
+        }
+        assert!(limiter.0.lock().unwrap().due.len() <= 2);
+    }
+}
