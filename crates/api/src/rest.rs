@@ -16,6 +16,7 @@ pub mod sessions;
 pub mod streams;
 pub mod system;
 pub mod uploads;
+pub mod usage;
 pub mod version;
 pub mod watch;
 
@@ -38,6 +39,8 @@ pub fn routes() -> Router<Arc<Api>> {
         .merge(histories())
         .route("/v1/events", get(events::list))
         .route("/v1/projects/{project}/events", get(events::list))
+        .route("/v1/usage", get(usage::show))
+        .route("/v1/projects/{project}/usage", get(usage::show))
         .route("/v1/figures", get(figures::nodes))
         .route("/v1/projects/{project}/figures", get(figures::vms))
         .route("/v1/nodes/{name}/figures", get(figures::node))

@@ -46,6 +46,7 @@ pub enum Stream {
     Audit,
     Events,
     Tasks,
+    Metering,
 }
 
 impl Stream {
@@ -54,6 +55,7 @@ impl Stream {
             Self::Audit => "audit",
             Self::Events => "events",
             Self::Tasks => "tasks",
+            Self::Metering => "metering",
         }
     }
 }
@@ -131,11 +133,7 @@ pub async fn list(
 }
 
 fn path(session: &Session, stream: Stream, args: &FindArgs) -> String {
-    let place = if args.all {
-        "/v1".to_owned()
-    } else {
-        format!("/v1/projects/{}", segment(&session.project))
-    };
+    let place = place(session, args.all);
     let time = |time: Option<Time>| time.map(|time| time.to_string());
     let pairs = [
         ("limit", Some(args.limit.to_string())),
@@ -150,6 +148,11 @@ fn path(session: &Session, stream: Stream, args: &FindArgs) -> String {
     format!("{place}/history/{}{}", stream.path(), query(pairs))
 }
 
+/// How paths begin that are about the project in use, or about all.
+pub fn place(session: &Session, all: bool) -> String {
+    if all { "/v1".to_owned() } else { format!("/v1/projects/{}", segment(&session.project)) }
+}
+
 /// Writes all lines of a stream into a file.
 pub async fn save(session: &Session, stream: Stream, export: &ExportArgs) -> Result<()> {
     let after = export.after.map(|after| after.to_string());
@@ -159,7 +162,7 @@ pub async fn save(session: &Session, stream: Stream, export: &ExportArgs) -> Res
 }
 
 /// `7d`: so long ago; or a time, or a day in UTC.
-fn moment(text: &str) -> std::result::Result<Time, String> {
+pub fn moment(text: &str) -> std::result::Result<Time, String> {
     if let Ok(Seconds(ago)) = text.parse() {
         let ago = i64::try_from(ago).unwrap_or(i64::MAX).saturating_mul(1000);
         return Ok(Time(now().0.saturating_sub(ago)));

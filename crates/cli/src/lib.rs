@@ -49,6 +49,7 @@ mod table;
 mod task;
 mod token;
 mod transport;
+mod usage;
 mod user;
 mod verbs;
 mod version;
@@ -125,6 +126,8 @@ pub enum Command {
     /// How much of everything somebody may have
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
+    /// Hours of vCPUs, memory and storage that projects have used
+    Usage(usage::UsageArgs),
     /// What somebody may do
     #[command(subcommand)]
     Role(role::RoleCommand),
@@ -221,6 +224,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Project(command) => project::run(&session, command).await,
         Command::Organization(command) => organization::run(&session, command).await,
         Command::Quota(command) => quota::run(&session, command).await,
+        Command::Usage(args) => usage::run(&session, &args).await,
         Command::Role(command) => role::run(&session, command).await,
         Command::Grant(command) => grant::run(&session, command).await,
         Command::Task(command) => task::run(&session, command).await,

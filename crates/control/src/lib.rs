@@ -66,6 +66,7 @@ pub mod join_token;
 mod journal;
 pub mod maintenance;
 pub mod member;
+pub mod metering;
 mod migration;
 pub mod network;
 pub mod node;

@@ -3,6 +3,7 @@
 //! ```text
 //!  lead ─▶ for each term ─┬─▶ control_loop: commits what planners want
 //!                         ├─▶ leases: answers nodes, and says which of them are there
+//!                         ├─▶ meters: counts what projects use
 //!                         └─▶ steward: makes those members and voters who should be
 //! ```
 //!
@@ -11,6 +12,7 @@
 
 pub mod control_loop;
 mod leases;
+mod meters;
 mod steward;
 mod term;
 

@@ -9,9 +9,9 @@ use tokio::task::JoinError;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use crate::control_loop;
 use crate::leases::{Leases, watch_nodes};
 use crate::steward::tend;
+use crate::{control_loop, meters};
 
 /// Does the leader's work whenever this node leads. Should the control loop ever end by itself,
 /// everything ends: a server that answers but plans nothing would look well.
@@ -34,6 +34,8 @@ pub async fn lead(
         let tending = tokio::spawn(tend(store.clone(), term.clone()));
         let watching = watch_nodes(leases.clone(), store.clone(), term.clone());
         let watching = tokio::spawn(watching);
+        let metering =
+            tokio::spawn(meters::keep(store.clone(), leases.clocks.clone(), term.clone()));
         let ended = tokio::select! {
             ended = &mut planning => Some(ended),
             _ = leader.wait_for(|leader| *leader != Some(own)) => None,
@@ -42,6 +44,7 @@ pub async fn lead(
         term.cancel();
         tending.await.map_err(failed("the care of members has failed"))?;
         watching.await.map_err(failed("the watch over nodes has failed"))?;
+        metering.await.map_err(failed("metering has failed"))?;
         match ended {
             None => planning.await.map_err(failed("the control loop has failed"))?,
             Some(_) if end.is_cancelled() => {}

@@ -2,9 +2,11 @@
 
 use crate::audit::{self, AuditEntry, AuditResult};
 use crate::event::{self, Event, Level};
-use crate::meta::{Object, ObjectRef};
+use crate::meta::{Kind, Object, ObjectRef};
+use crate::project::Project;
 use crate::task::{self, Task, TaskState};
 use crate::units::Time;
+use crate::usage::{self, MeterEntry};
 
 /// The streams that have a history.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -13,10 +15,12 @@ pub enum Stream {
     Events,
     /// Tasks that have ended, each as it was then.
     Tasks,
+    /// What each project has used, hour by hour.
+    Metering,
 }
 
 impl Stream {
-    pub const ALL: [Self; 3] = [Self::Audit, Self::Events, Self::Tasks];
+    pub const ALL: [Self; 4] = [Self::Audit, Self::Events, Self::Tasks, Self::Metering];
 
     /// Its name in the store, and in paths.
     pub fn name(self) -> &'static str {
@@ -24,6 +28,7 @@ impl Stream {
             Self::Audit => audit::STREAM,
             Self::Events => event::STREAM,
             Self::Tasks => task::STREAM,
+            Self::Metering => usage::STREAM,
         }
     }
 }
@@ -47,6 +52,7 @@ impl Facts {
             Stream::Audit => serde_json::from_str(entry).map(of_audit),
             Stream::Events => serde_json::from_str(entry).map(of_event),
             Stream::Tasks => serde_json::from_str(entry).map(|task| of_task(&task)),
+            Stream::Metering => serde_json::from_str(entry).map(of_meter),
         };
         facts.unwrap_or_else(|_| Self {
             time: Time(0),
@@ -87,6 +93,13 @@ fn of_task(task: &Object<Task>) -> Facts {
         action: format!("{}.{}", target.kind, action.as_str().unwrap_or_default()),
         object: Some(target.clone()),
     }
+}
+
+fn of_meter(MeterEntry { time, project, uid, .. }: MeterEntry) -> Facts {
+    let (kind, name) = (Project::KIND.to_owned(), project.to_string());
+    let object = Some(ObjectRef { kind, project: Some(project), name, uid });
+    let (actor, action) = ("control".to_owned(), "project.metered".to_owned());
+    Facts { time, level: Level::Info, actor, action, object }
 }
 
 /// Which entries are meant; what is not said does not matter.

@@ -45,6 +45,7 @@ pub mod strict;
 pub mod task;
 pub mod token;
 pub mod units;
+pub mod usage;
 pub mod user;
 pub mod vm;
 pub mod volume;

@@ -8,6 +8,7 @@ use std::sync::OnceLock;
 
 use axum::http::Method;
 use novacron_access::Permission;
+use novacron_model::history::Stream;
 use novacron_model::{Grant, Kind, Organization, Pool, Project, Role, Scope, Token, User};
 
 use crate::graphql::camel;
@@ -53,18 +54,8 @@ const FURTHER: &[Further] = &[
     ("PUT /v1/projects/{project}/images/{name}/content", "-", Here, "image:create"),
     ("GET /v1/projects/{project}/events", "events", Here, "event:read"),
     ("GET /v1/events", "-", System, "event:read"),
-    ("GET /v1/projects/{project}/history/audit", "auditHistory", Here, "history:read"),
-    ("GET /v1/history/audit", "-", System, "history:read"),
-    ("GET /v1/history/audit/verification", "auditVerification", System, "history:read"),
-    ("GET /v1/history/audit/export", "-", System, "history:read"),
-    ("GET /v1/projects/{project}/history/events", "eventsHistory", Here, "history:read"),
-    ("GET /v1/history/events", "-", System, "history:read"),
-    ("GET /v1/history/events/verification", "eventsVerification", System, "history:read"),
-    ("GET /v1/history/events/export", "-", System, "history:read"),
-    ("GET /v1/projects/{project}/history/tasks", "tasksHistory", Here, "history:read"),
-    ("GET /v1/history/tasks", "-", System, "history:read"),
-    ("GET /v1/history/tasks/verification", "tasksVerification", System, "history:read"),
-    ("GET /v1/history/tasks/export", "-", System, "history:read"),
+    ("GET /v1/projects/{project}/usage", "usage", Here, "history:read"),
+    ("GET /v1/usage", "-", System, "history:read"),
     ("-", "progress", Here, "task:read"),
     // Nodes and what they have left are the answer.
     ("GET /v1/projects/{project}/vms/{name}/explain", "explainVm", System, "node:read"),
@@ -137,6 +128,9 @@ fn all() -> &'static Needs {
         for row in table::rows() {
             needs.add_kind(&row);
         }
+        for stream in Stream::ALL {
+            needs.add_history(stream.name());
+        }
         for (route, field, place, permission) in FURTHER {
             let need = match place {
                 Anywhere => Some(Need::Nothing),
@@ -160,6 +154,19 @@ impl Needs {
         let Some(need) = need else { return };
         self.routes.insert(route.to_owned(), need);
         self.fields.insert(field.to_owned(), need);
+    }
+
+    fn add_history(&mut self, stream: &str) {
+        let (reads, all) = (find("history:read"), format!("GET /v1/history/{stream}"));
+        let (here, system) = (reads.map(Need::In), reads.map(Need::System));
+        self.add(
+            &format!("GET /v1/projects/{{project}}/history/{stream}"),
+            &format!("{stream}History"),
+            here,
+        );
+        self.add(&all, "-", system);
+        self.add(&format!("{all}/verification"), &format!("{stream}Verification"), system);
+        self.add(&format!("{all}/export"), "-", system);
     }
 
     fn add_kind(&mut self, row: &Row) {

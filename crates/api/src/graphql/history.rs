@@ -1,4 +1,4 @@
-//! Queries of histories.
+//! Queries of histories, and of usage.
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, ResolverContext, TypeRef};
 use novacron_model::Time;
@@ -6,14 +6,15 @@ use novacron_model::chain::Head;
 use novacron_model::history::{Filter, Stream};
 
 use super::inputs::{argument, text};
-use super::{api, caller, failed, query};
+use super::{answered, api, caller, failed, query};
 use crate::history;
 use crate::openapi::history::page;
 use crate::problem::Refusal;
 use crate::rest::history::{self as pages, Query};
+use crate::rest::usage;
 
 pub(super) fn fields() -> impl Iterator<Item = Field> {
-    Stream::ALL.into_iter().flat_map(|stream| [list(stream), verify(stream)])
+    Stream::ALL.into_iter().flat_map(|stream| [list(stream), verify(stream)]).chain([usage()])
 }
 
 /// `auditHistory`
@@ -40,19 +41,20 @@ fn list(stream: Stream) -> Field {
 
 fn filter(ctx: &ResolverContext<'_>) -> async_graphql::Result<Filter> {
     let of_events = query::event_filter(ctx)?;
-    let time = |name: &str| {
-        let time = text(ctx, name)?.map(|text| text.parse::<Time>()).transpose();
-        time.map_err(|error| failed(Refusal::malformed(error.at(name))))
-    };
     Ok(Filter {
         project: of_events.project,
         object: of_events.object,
         level: of_events.level,
         actor: text(ctx, "actor")?,
         action: text(ctx, "action")?,
-        since: time("since")?,
-        until: time("until")?,
+        since: time(ctx, "since")?,
+        until: time(ctx, "until")?,
     })
+}
+
+fn time(ctx: &ResolverContext<'_>, name: &str) -> async_graphql::Result<Option<Time>> {
+    let time = text(ctx, name)?.map(|text| text.parse::<Time>()).transpose();
+    time.map_err(|error| failed(Refusal::malformed(error.at(name))))
 }
 
 /// `auditVerification`
@@ -69,4 +71,22 @@ fn verify(stream: Stream) -> Field {
         })
     })
     .argument(argument("head", TypeRef::STRING))
+}
+
+fn usage() -> Field {
+    let field = Field::new("usage", TypeRef::named_nn("UsageReport"), |ctx| {
+        FieldFuture::new(async move {
+            caller(&ctx)?;
+            let by = ctx.args.get("by").filter(|by| !by.is_null());
+            let query = usage::Query {
+                project: text(&ctx, "project")?,
+                since: time(&ctx, "since")?,
+                until: time(&ctx, "until")?,
+                by: by.map(|by| by.deserialize()).transpose()?.unwrap_or_default(),
+            };
+            answered(usage::report(api(&ctx)?, &query).await)
+        })
+    });
+    let texts = ["project", "since", "until"].map(|name| argument(name, TypeRef::STRING));
+    texts.into_iter().fold(field, Field::argument).argument(argument("by", "UsagePeriod"))
 }

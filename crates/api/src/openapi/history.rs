@@ -1,4 +1,4 @@
-//! Histories of streams.
+//! Histories of streams, and reports of usage.
 
 use novacron_model::history::Stream;
 use serde_json::{Map, Value, json};
@@ -18,6 +18,8 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         verify(stream).at(paths, "get", &format!("{all}/verification"));
         export(stream).at(paths, "get", &format!("{all}/export"));
     }
+    usage("get_usage").at(paths, "get", "/v1/usage");
+    usage("get_project_usage").at(paths, "get", "/v1/projects/{project}/usage");
 }
 
 /// The schema of a page.
@@ -26,6 +28,7 @@ pub(crate) fn page(stream: Stream) -> &'static str {
         Stream::Audit => "AuditEntryPage",
         Stream::Events => "EventPage",
         Stream::Tasks => "TaskPage",
+        Stream::Metering => "MeterEntryPage",
     }
 }
 
@@ -34,6 +37,9 @@ fn about(stream: Stream) -> &'static str {
         Stream::Audit => "Lists who changed what, newest first.",
         Stream::Events => "Lists events, newest first, also those that `/v1/events` has no more.",
         Stream::Tasks => "Lists tasks that have ended, newest first, also those that were pruned.",
+        Stream::Metering => {
+            "Lists what projects have used in each hour that is over, newest first."
+        }
     }
 }
 
@@ -94,4 +100,19 @@ fn export(stream: Stream) -> Operation {
         "At most so many; all, unless said.",
     )
     .answer(200, "The lines.", &[("application/x-ndjson", json!({ "type": "string" }))])
+}
+
+fn usage(id: &str) -> Operation {
+    let time = json!({ "type": "string", "format": "date-time" });
+    let content = [
+        ("application/json", schema_ref("UsageReport")),
+        ("text/csv", json!({ "type": "string" })),
+    ];
+    Operation::new("history", id, "Adds up hours of vCPUs, memory and storage, by project.")
+        .query("since", &time, "From this moment's hour on; unless said, from the month's first.")
+        .query("until", &time, "Before this moment's hour; unless said, until now.")
+        .query("by", &schema_ref("UsagePeriod"), "What a row stands for; a month unless said.")
+        .query("format", &json!({ "type": "string", "enum": ["json", "csv"] }), "JSON unless said.")
+        .answer(200, "The report.", &content)
+        .problems(&[404, 406, 422])
 }

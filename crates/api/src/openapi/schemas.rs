@@ -20,6 +20,7 @@ use novacron_model::session::{
     ChangePassword, RecoveryCodes, RefreshSession, SecondFactorChoice, SecondFactorOffer, Session,
     SignIn, SignInLink,
 };
+use novacron_model::usage::{MeterEntry, UsagePeriod, UsageReport};
 use novacron_model::{AuditEntry, ClusterView, Event, JoinToken, Kind, Meta, NameRule, Token};
 use serde_json::{Map, Value, json};
 
@@ -35,7 +36,7 @@ pub(crate) fn components(rows: &[Row]) -> Components {
     for row in rows {
         add_object(&mut all, row);
     }
-    for entry in ["Event", "AuditEntry"] {
+    for entry in ["Event", "AuditEntry", "MeterEntry"] {
         all.insert(format!("{entry}Page"), page(&schema_ref(entry)));
     }
     all.insert("Unreadable".to_owned(), unreadable());
@@ -92,6 +93,9 @@ fn model(rows: &[Row]) -> Components {
     collect::<DraftMeta>(&mut found);
     collect::<Event>(&mut found);
     collect::<AuditEntry>(&mut found);
+    collect::<MeterEntry>(&mut found);
+    collect::<UsagePeriod>(&mut found);
+    collect::<UsageReport>(&mut found);
     collect::<Verification>(&mut found);
     collect::<Problem>(&mut found);
     collect::<Uploaded>(&mut found);

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use novacron_model::chain::{Head, Line};
 use novacron_model::history::{Filter, Stream};
-use novacron_model::{Error, Project, Result, Time};
+use novacron_model::{Error, Project, Result};
 use novacron_store::object;
 use serde_json::{Value, json};
 
@@ -59,14 +59,9 @@ fn filter(call: &Call, params: &Params) -> Answer<Filter> {
         actor: params.text("actor").map(str::to_owned),
         action: params.text("action").map(str::to_owned),
         level: params.word("level")?,
-        since: time(params, "since")?,
-        until: time(params, "until")?,
+        since: params.time("since")?,
+        until: params.time("until")?,
     })
-}
-
-fn time(params: &Params, name: &str) -> Answer<Option<Time>> {
-    let time = params.text(name).map(str::parse::<Time>).transpose();
-    time.map_err(|error| bad(name, &error.message))
 }
 
 /// One page. The token is the sequence number that the page ended at.

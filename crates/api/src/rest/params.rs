@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use novacron_model::Error;
+use novacron_model::{Error, Time};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -58,6 +58,12 @@ impl Params {
         let number = text.parse().ok().filter(|number| plain && range.contains(number));
         let (start, end) = (range.start(), range.end());
         number.map(Some).ok_or_else(|| bad(name, &format!("not a number from {start} to {end}")))
+    }
+
+    /// RFC 3339.
+    pub fn time(&self, name: &str) -> Answer<Option<Time>> {
+        let time = self.text(name).map(str::parse::<Time>).transpose();
+        time.map_err(|error| bad(name, &error.message))
     }
 
     /// One of the words of an enumeration.

@@ -117,6 +117,8 @@ async fn graphql_reaches_every_kind_and_verb() {
         let joined = noun.split('_').map(capital).collect::<String>();
         let camel = format!("{verb}{joined}");
         let held = match verb {
+            // Signing in is REST's, as it sets cookies.
+            "list" if noun == "sign_in_providers" => continue,
             // What was does not change.
             "list" if noun.ends_with("_history") => {
                 let noun = joined.trim_start_matches("Project");
@@ -126,6 +128,7 @@ async fn graphql_reaches_every_kind_and_verb() {
                 let field = joined[..1].to_lowercase() + &joined[1..];
                 queries.contains(&field) && subscriptions.contains(&field)
             }
+            "get" if noun == "project_usage" => queries.contains(&"usage".to_owned()),
             // The state of an upload is told where the upload goes.
             "get" if noun == "upload" => of_images.contains(&"contentUrl".to_owned()),
             "get" => queries.contains(&(joined[..1].to_lowercase() + &joined[1..])),

@@ -1,0 +1,115 @@
+//! Reports of what projects have used: the metering's history and the hour that runs, added up; as JSON or CSV.
+
+use std::collections::BTreeMap;
+
+use axum::Json;
+use axum::http::header;
+use axum::response::{IntoResponse, Response};
+use novacron_control::metering;
+use novacron_model::history::{Filter, Stream};
+use novacron_model::project::organization_of;
+use novacron_model::usage::{
+    Consumption, HOUR, MeterEntry, STREAM, UsagePeriod, UsageReport, UsageRow,
+};
+use novacron_model::{Error, Kind, Project, Time};
+use serde::Deserialize;
+
+use super::call::Call;
+use crate::history::BATCH;
+use crate::problem::Answer;
+use crate::state::Api;
+use crate::{edge, resource};
+
+const ROWS_MAX: usize = 100_000;
+
+#[derive(Debug, Clone)]
+pub struct Query {
+    /// Absent: all, also those that are gone.
+    pub project: Option<String>,
+    pub since: Option<Time>,
+    pub until: Option<Time>,
+    pub by: UsagePeriod,
+}
+
+#[derive(PartialEq, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Format {
+    Json,
+    Csv,
+}
+
+pub async fn show(call: Call) -> Answer<Response> {
+    let params = call.params(&["since", "until", "by", "format"])?;
+    let (since, until) = (params.time("since")?, params.time("until")?);
+    let by = params.word("by")?.unwrap_or_default();
+    let is_csv = params.word("format")? == Some(Format::Csv);
+    call.accepts(if is_csv { "text/csv" } else { "application/json" })?;
+    let report =
+        report(&call.api, &Query { project: call.project.clone(), since, until, by }).await?;
+    if !is_csv {
+        return Ok(Json(report).into_response());
+    }
+    let headers = [
+        (header::CONTENT_TYPE, "text/csv"),
+        (header::CONTENT_DISPOSITION, "attachment; filename=\"novacron-usage.csv\""),
+    ];
+    Ok((headers, csv(&report)).into_response())
+}
+
+pub async fn report(api: &Api, query: &Query) -> Answer<UsageReport> {
+    let (at, now) = (api.store.snapshot(), edge::now());
+    let uid = resource::scope_uid(&at, query.project.as_deref())?;
+    let (since, until) = hours(query, now)?;
+    let object = query.project.clone().map(|name| (Project::KIND.to_owned(), name));
+    let filter = Filter { object, since: Some(since), until: Some(until), ..Filter::default() };
+    let meant = |entry: &MeterEntry| {
+        (since..until).contains(&entry.time) && uid.is_none_or(|uid| uid == entry.uid)
+    };
+    let (mut sums, mut total) = (BTreeMap::new(), Consumption::default());
+    // Both of one state, so that an hour which ends meanwhile counts once.
+    let (mut entries, mut before) = (metering::pending(&at, now), at.stream_next(STREAM));
+    loop {
+        for entry in entries.into_iter().filter(meant) {
+            total += entry.used;
+            *sums.entry((query.by.start(entry.time), entry.project)).or_default() += entry.used;
+        }
+        if sums.len() > ROWS_MAX {
+            let error = Error::invalid("by", format!("that would be more than {ROWS_MAX} rows"));
+            return Err(error.hint("ask by day or by month, or for a shorter time").into());
+        }
+        let lines = api.history.newest(Stream::Metering, &filter, before, BATCH).await?;
+        let Some(last) = lines.last() else { break };
+        before = last.sequence;
+        let read = lines.iter().map(|line| serde_json::from_str(line.entry.get()));
+        entries = read.collect::<Result<_, _>>().map_err(|error| {
+            Error::internal(format!("an hour cannot be read: {error}"))
+                .hint("see `novacron db verify`")
+        })?;
+    }
+    let rows = sums.into_iter().map(|((start, project), used)| UsageRow { start, project, used });
+    Ok(UsageReport { since, until, rows: rows.collect(), total })
+}
+
+/// Both ends go back to the full hour, so that reports which meet count each hour once.
+fn hours(query: &Query, now: Time) -> Answer<(Time, Time)> {
+    let until = UsagePeriod::Hour.start(query.until.unwrap_or(now.plus(HOUR)));
+    let month = UsagePeriod::Month.start(now.min(Time(until.0 - 1)));
+    let since = UsagePeriod::Hour.start(query.since.unwrap_or(month));
+    if since >= until {
+        let error = Error::invalid("since", format!("no hour lies between {since} and {until}"));
+        return Err(error.hint("begin earlier, or end later").into());
+    }
+    Ok((since, until))
+}
+
+/// RFC 4180. No name needs quotes, or can begin as a spreadsheet's formula does.
+fn csv(report: &UsageReport) -> String {
+    let head = "start,organization,project,vcpu_hours,memory_gib_hours,storage_gib_hours\r\n";
+    let rows = report.rows.iter().map(|UsageRow { start, project, used }| {
+        let Consumption { vcpu_hours: cpus, memory_gib_hours: memory, storage_gib_hours: storage } =
+            used;
+        let organization = organization_of(project.as_str());
+        format!("{start},{organization},{project},{cpus:.4},{memory:.4},{storage:.4}\r\n")
+    });
+    std::iter::once(head.to_owned()).chain(rows).collect()
+}
