@@ -155,10 +155,10 @@ fn caller<'a>(
 ) -> async_graphql::Result<&'a Caller> {
     let caller = ctx.ctx.data::<Caller>()?;
     let field = ctx.ctx.field().name();
-    let given = inputs::text(ctx, "project")?;
-    // Events are the only ones that may be asked for across projects.
-    let default = (field != "events").then_some(project::DEFAULT);
-    let project = given.as_deref().or(default);
+    let named = inputs::text(ctx, "project")?;
+    // Without a project these speak of all, and others of the default one.
+    let of_all = matches!(field, "events" | "usage") || field.ends_with("History");
+    let project = named.as_deref().or((!of_all).then_some(project::DEFAULT));
     access::ask(api(ctx)?, caller, needs::of_field(field), project).map_err(failed)?;
     Ok(caller)
 }

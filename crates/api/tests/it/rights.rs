@@ -109,7 +109,7 @@ async fn types(server: &Server) -> BTreeMap<String, Value> {
     let query = format!(
         "{{ __schema {{ types {{ name kind enumValues {{ name }} \
          inputFields {{ name type {{ {of} }} }} \
-         fields {{ name args {{ name type {{ {of} }} }} type {{ {of} }} }} }} }} }}"
+         fields {{ name args {{ name defaultValue type {{ {of} }} }} type {{ {of} }} }} }} }} }}"
     );
     let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
     let types =
@@ -152,14 +152,33 @@ fn type_text(kind: &Value) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn every_field_of_graphql_asks_first() {
     let server = Server::start().await;
-    let nobody = server.user("stranger", &[]).await;
-    let types = types(&server).await;
+    assert!(refused(&server, &server.user("stranger", &[]).await, |_| true).await > 60);
+}
+
+/// A project that is left out is `default` for some fields, and all of them for others.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_role_in_the_default_project_opens_no_field_that_is_about_more() {
+    let server = Server::start().await;
+    let ana = server.user("ana", &[("admin", json!({ "project": "default" }))]).await;
+    let beyond = |field: &Value| {
+        let mut args = field["args"].as_array().unwrap().iter();
+        !args.any(|arg| arg["name"] == "project" && arg["defaultValue"].is_string())
+    };
+    assert!(refused(&server, &ana, beyond).await > 30);
+    let own =
+        json!({ "query": "{ vms { revision } auditHistory(project: \"default\") { revision } }" });
+    assert_eq!(server.ask(&ana, Method::POST, "/graphql", &own).await.body.get("errors"), None);
+}
+
+/// Asks for each of some fields, with no more arguments than it needs; says how many there were.
+async fn refused(server: &Server, token: &str, meant: impl Fn(&Value) -> bool) -> usize {
+    let types = types(server).await;
     let mut checked = 0;
     for (root, operation) in [("Query", "query"), ("Mutation", "mutation")] {
         for field in types[root]["fields"].as_array().unwrap() {
             let name = field["name"].as_str().unwrap();
             let need = needs::of_field(name).unwrap_or_else(|| panic!("{root}.{name} has no need"));
-            if need == Need::Nothing {
+            if need == Need::Nothing || !meant(field) {
                 continue;
             }
             let args = field["args"].as_array().unwrap().iter();
@@ -179,7 +198,7 @@ async fn every_field_of_graphql_asks_first() {
                 around(&passed)
             );
             let body = json!({ "query": query, "variables": given });
-            let answer = server.ask(&nobody, Method::POST, "/graphql", &body).await;
+            let answer = server.ask(token, Method::POST, "/graphql", &body).await;
             let code = answer.body["errors"][0]["extensions"]["code"].as_str().unwrap_or_default();
             assert!(["denied", "not_found"].contains(&code), "{name}: {}", answer.body);
             checked += 1;
@@ -189,5 +208,5 @@ async fn every_field_of_graphql_asks_first() {
         let name = field["name"].as_str().unwrap();
         assert!(needs::of_field(name).is_some(), "{name}");
     }
-    assert!(checked > 60, "{checked}");
+    checked
 }
