@@ -77,10 +77,11 @@ fn permit(api: &Api, caller: &Caller, need: Option<Need>, project: Option<&str>)
 /// Whether there is anything in a project for a caller.
 pub fn enter(at: &Snapshot, caller: &Caller, project: &str) -> Answer<()> {
     let place = Place::Project(project);
-    match rights(at, caller).filter(|rights| !rights.know(place)) {
-        None => Ok(()),
-        Some(_) => unknown(place).map_or(Ok(()), Err),
+    if rights(at, caller).is_none_or(|rights| rights.know(place)) {
+        return Ok(());
     }
+    audit::denied(caller, &format!("to look into {place:?}"));
+    unknown(place).map_or(Ok(()), Err)
 }
 
 /// The decision itself.

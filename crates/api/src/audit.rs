@@ -3,10 +3,11 @@
 
 mod changes;
 mod denials;
+mod streams;
 
 use novacron_control::{Admitted, Request};
 use novacron_model::audit::{AuditEntry, AuditResult, KEEP, STREAM};
-use novacron_model::{Kind, ObjectRef, ProjectName, Scope, Task, Time, key};
+use novacron_model::{Grant, Kind, ObjectRef, Project, ProjectName, Quota, Scope, Task, Time, key};
 use novacron_store::{Key, Txn};
 use serde::Deserialize;
 use serde_json::Value;
@@ -15,9 +16,10 @@ use uuid::Uuid;
 use crate::auth::Caller;
 use crate::problem::Answer;
 use crate::state::Api;
-use crate::{edge, trace};
+use crate::trace;
 
 pub use denials::{Denials, denied};
+pub use streams::{action_of, tell};
 
 /// What a request is about to do.
 #[derive(Debug, Clone, Copy)]
@@ -53,6 +55,18 @@ pub fn record(
     if admitted.txn.is_empty() || api.config.upwards.is_some() {
         return Ok(());
     }
+    append(&api.config.node, caller, deed, request, admitted)?;
+    Ok(())
+}
+
+/// Likewise for what reaches a node past its API.
+pub fn append(
+    node: &str,
+    caller: &Caller,
+    deed: Deed<'_>,
+    request: &Request<'_>,
+    admitted: &mut Admitted,
+) -> novacron_model::Result<()> {
     let project = request.project.map(|project| project.meta.uid);
     let family = key::prefix_of(deed.kind, deed.scope, project) + deed.name;
     let txn = &mut admitted.txn;
@@ -71,20 +85,11 @@ pub fn record(
         changes: changes::between(before.as_ref(), after.as_ref()),
         also,
         task: admitted.task,
-        ..entry(api, caller, &deed.action(), request.now, AuditResult::Done)
+        ..entry(node, caller, &deed.action(), request.now, AuditResult::Done)
     };
     // A step that only frees stays one.
     txn.frees = txn.only_frees();
-    Ok(txn.tell(STREAM, KEEP, &entry)?)
-}
-
-/// Tells of something that changes nothing in the store, such as a program that is run in a guest. Nobody waits for it:
-/// guests are looked after on the worst of days.
-pub fn tell(caller: &Caller, action: &str, object: ObjectRef) {
-    let Some(api) = trace::api().filter(|api| api.config.upwards.is_none()) else { return };
-    let entry = entry(&api, caller, action, edge::now(), AuditResult::Done);
-    let entry = AuditEntry { object: Some(object), ..entry };
-    tokio::spawn(async move { write(&api, [entry]).await });
+    txn.tell(STREAM, KEEP, &entry)
 }
 
 /// Writes entries that are part of no other transaction.
@@ -101,14 +106,14 @@ async fn write(api: &Api, entries: impl IntoIterator<Item = AuditEntry>) {
 }
 
 /// An entry that tells who, from where and what, and no more.
-fn entry(api: &Api, caller: &Caller, action: &str, time: Time, result: AuditResult) -> AuditEntry {
+fn entry(node: &str, caller: &Caller, action: &str, time: Time, result: AuditResult) -> AuditEntry {
     AuditEntry {
         sequence: 0,
         time,
         actor: caller.actor.clone(),
         user: caller.user.clone(),
         address: caller.address,
-        node: api.config.node.clone(),
+        node: node.to_owned(),
         action: action.to_owned(),
         object: None,
         result,
@@ -141,6 +146,14 @@ impl Stored {
             uid: Uuid,
         }
         let Identity { project, name, uid } = Identity::deserialize(&self.meta).ok()?;
+        // Who looks after a project is to see who was given a role there, and what it may have.
+        let about = match kind {
+            Grant::KIND => self.spec["project"].as_str(),
+            Quota::KIND => name.strip_prefix("project."),
+            Project::KIND => Some(&*name),
+            _ => None,
+        };
+        let project = project.or_else(|| ProjectName::new(about?).ok());
         Some(ObjectRef { kind: kind.to_owned(), project, name, uid })
     }
 

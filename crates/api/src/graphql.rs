@@ -38,6 +38,7 @@ use crate::resource::Shown;
 use crate::rest::call::Call;
 use crate::rest::payload::Payload;
 use crate::state::Api;
+use crate::trace;
 
 pub(crate) use types::camel;
 
@@ -107,13 +108,13 @@ async fn subscribe(
         let error = Error::new(Code::Invalid, "send queries with POST, subscribe by WebSocket");
         return Err(Refusal::new(StatusCode::UPGRADE_REQUIRED, error));
     };
-    let caller = call.caller;
+    let (caller, id) = (call.caller, trace::current().unwrap_or_default());
     let serve = move |socket| async move {
         let mut data = async_graphql::Data::default();
         data.insert(caller.clone());
         let connection = GraphQLWebSocket::new(socket, schema, protocol).with_data(data);
         tokio::select! {
-            () = connection.serve() => {}
+            () = trace::resume(id, api.clone(), connection.serve()) => {}
             _ = watchdog::ended(api, caller) => {}
         }
     };

@@ -28,6 +28,11 @@ pub fn api() -> Option<Arc<Api>> {
     REQUEST.try_with(|(_, api)| api.clone()).ok()
 }
 
+/// Lets work be part of a request that has been answered, as that of a WebSocket is.
+pub fn resume<F: Future>(id: String, api: Arc<Api>, work: F) -> impl Future<Output = F::Output> {
+    REQUEST.scope((id, api), work)
+}
+
 pub async fn follow(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let given = request.headers().get(PARENT).and_then(|parent| id(parent.to_str().ok()?));
     let id = given.unwrap_or_else(|| {

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 pub(crate) use super::needs::OF_TENANTS;
 use super::needs::{Need, of_kind};
 use super::{decide, limits, rights, unknown};
+use crate::audit;
 use crate::auth::Caller;
 use crate::problem::{Answer, Refusal};
 use crate::resource::{self, Shown, Target, to_json};
@@ -186,6 +187,9 @@ pub fn touch(api: &Api, caller: &Caller, row: &Row, verb: &str, target: Target<'
     let record = at.get(&format!("{}{}", row.ops.prefix(scope), target.name));
     let json = record.map(|record| record.value.get());
     let json = json.filter(|json| sight.sees(&at, row.kind, target.name, json));
+    if record.is_some() && json.is_none() {
+        audit::denied(caller, &format!("{}:{verb} on \"{}\"", row.kind, target.name));
+    }
     let json = json.ok_or_else(|| Error::not_found(row.kind, target.name))?;
     let Head { spec } = serde_json::from_str(json).unwrap_or_default();
     let own_token = row.kind == Token::KIND && sight.owns(row.kind, target.name, &spec);
@@ -264,6 +268,7 @@ pub fn refuse_limited(caller: &Caller) -> Answer<()> {
     if limits(caller).is_none() {
         return Ok(());
     }
+    audit::denied(caller, "to let somebody in by a token with limits");
     let error = Error::new(Code::Denied, "a token for one role or project lets nobody else in");
     Err(error.hint("sign in, or use a token without a role and a project").into())
 }
@@ -292,12 +297,13 @@ fn issue(api: &Api, caller: &Caller, sight: &Sight, spec: &Value) -> Answer<()> 
     if sight.rules(project.unwrap_or(Place::System)) {
         return Ok(());
     }
+    audit::denied(caller, "a token for somebody else");
     let message = "a token for somebody else opens one project, which you administer";
     Err(Error::new(Code::Denied, message).hint("name it: `--only-project`").into())
 }
 
 fn beyond(caller: &Caller, who: &str) -> Refusal {
-    crate::audit::denied(caller, &format!("to give more than he has: {who}"));
+    audit::denied(caller, &format!("to give more than he has: {who}"));
     Error::new(Code::Denied, format!("{who} more than you may yourself"))
         .hint("ask somebody who may")
         .into()

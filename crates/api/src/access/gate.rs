@@ -9,7 +9,9 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 
 use super::needs;
+use crate::audit;
 use crate::auth::{Caller, Peer};
+use crate::resource::Target;
 use crate::state::Api;
 
 pub async fn gate(
@@ -25,10 +27,20 @@ pub async fn gate(
     let route = extensions.get::<MatchedPath>().filter(|_| !asked);
     if let (Some(caller), Some(route)) = (extensions.get::<Caller>(), route) {
         let need = needs::of_route(request.method(), route.as_str());
-        let mut named = params.iter().flat_map(RawPathParams::iter);
-        let project = named.find(|(name, _)| *name == "project").map(|(_, project)| project);
+        let param = |wanted| {
+            let mut named = params.iter().flat_map(RawPathParams::iter);
+            named.find(|(name, _)| *name == wanted).map(|(_, value)| value)
+        };
+        let project = param("project");
         if let Err(refusal) = super::ask(&api, caller, need, project) {
             return refusal.into_response();
+        }
+        if let Some(action) = audit::action_of(request.method(), route.as_str()) {
+            audit::tell(
+                caller,
+                action,
+                Target { project, name: param("name").unwrap_or_default() },
+            );
         }
     }
     next.run(request).await

@@ -17,19 +17,23 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// Different ones that one commit tells of; those beyond are counted together.
 const MOST: usize = 100;
 
+/// Who is denied chooses a part of the text, and must not fill the store with it.
+const ACTION_BYTES_MAX: usize = 200;
+
 /// Denials that wait to be written, by actor, address and action.
 #[derive(Debug, Default)]
 pub struct Denials(Mutex<BTreeMap<(String, String, String), AuditEntry>>);
 
 /// Counts the request that runs as denied. `what` he wanted becomes the [`AuditEntry::action`].
 pub fn denied(caller: &Caller, what: &str) {
+    let what = &what[..what.floor_char_boundary(ACTION_BYTES_MAX)];
     tracing::info!(actor = caller.actor, what, "denied");
     let Some(api) = trace::api() else { return };
     // Voters do not believe what a worker says of others.
     if api.config.upwards.is_some() {
         return;
     }
-    let entry = super::entry(&api, caller, what, edge::now(), AuditResult::Denied);
+    let entry = super::entry(&api.config.node, caller, what, edge::now(), AuditResult::Denied);
     if api.denials.add(entry) {
         tokio::spawn(async move {
             // What is left when the server goes is written at once.

@@ -16,7 +16,7 @@ use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Target};
 use crate::rest::{consoles, guests, objects, version};
 use crate::table::{self, Answer, Row, Verb};
-use crate::{auth, verbs};
+use crate::{audit, auth, verbs};
 
 pub(super) type Components = Arc<Map<String, Value>>;
 
@@ -181,7 +181,8 @@ fn exec(components: Components) -> Field {
             let caller = caller(&ctx)?;
             let (api, named) = (api(&ctx)?, Named::read(&ctx, &row)?);
             let body = body(&ctx, &components, "input", "ExecRequest")?;
-            let result = guests::run(api, caller, named.target(), body).await.map_err(failed)?;
+            audit::tell(caller, "vm.exec", named.target());
+            let result = guests::run(api, named.target(), body).await.map_err(failed)?;
             Ok(Some(FieldValue::owned_any(serde_json::to_value(result)?)))
         })
     });

@@ -13,8 +13,6 @@ use super::call::Call;
 use super::params::{Params, bad};
 use super::payload::Payload;
 use super::streams::{inward, outward};
-use crate::audit;
-use crate::auth::Caller;
 use crate::problem::Answer;
 use crate::resource::{Target, Typed, body, scope_uid};
 use crate::state::Api;
@@ -23,23 +21,16 @@ const PATH_BYTES_MAX: usize = 4096;
 
 pub async fn exec(call: Call, payload: Payload) -> Answer<Response> {
     call.params(&[])?;
-    Ok(Json(run(&call.api, &call.caller, call.target(), payload.required()?).await?)
-        .into_response())
+    Ok(Json(run(&call.api, call.target(), payload.required()?).await?).into_response())
 }
 
 /// Runs a program; `body` is an [`ExecRequest`].
-pub async fn run(
-    api: &Api,
-    caller: &Caller,
-    target: Target<'_>,
-    body: Value,
-) -> Answer<ExecResult> {
+pub async fn run(api: &Api, target: Target<'_>, body: Value) -> Answer<ExecResult> {
     let request: ExecRequest = body::strict(body)?;
     if request.argv.is_empty() {
         return Err(bad("argv", "a program is needed"));
     }
     let vm = vm(api, target)?;
-    audit::tell(caller, "vm.exec", vm.reference());
     Ok(api.gateway.exec(&vm, request).await?)
 }
 
@@ -56,7 +47,6 @@ pub async fn push(call: Call, body: Body) -> Answer<Response> {
     let params = call.params(&["path"])?;
     let path = guest_path(&params)?;
     let vm = vm(&call.api, call.target())?;
-    audit::tell(&call.caller, "vm.push", vm.reference());
     call.api.gateway.push(&vm, path, inward(body)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }

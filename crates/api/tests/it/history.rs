@@ -152,3 +152,41 @@ async fn what_is_run_in_a_guest_is_told() {
     let told = eventually(async || audit(&server, "?action=vm.exec").await.pop()).await;
     assert_eq!(told["object"]["name"], "web");
 }
+
+#[tokio::test]
+async fn what_is_taken_out_of_a_guest_is_told() {
+    let server = Server::start().await;
+    let vm = json!({ "meta": { "name": "web" }, "spec": {} });
+    server.post(crate::harness::VMS, vm).await.expect(StatusCode::CREATED);
+    server.get(&format!("{}/web/files?path=/etc/shadow", crate::harness::VMS)).await;
+    let told = eventually(async || audit(&server, "?action=vm.pull").await.pop()).await;
+    assert_eq!(told["object"]["name"], "web");
+}
+
+#[tokio::test]
+async fn a_project_tells_who_was_given_a_role_in_it() {
+    let server = Server::start().await;
+    server.user("ana", &[("viewer", json!({ "project": "default" }))]).await;
+    let told = server.get("/v1/projects/default/history/audit").await.expect(StatusCode::OK);
+    assert_eq!(told["items"][0]["action"], "grant.create");
+}
+
+#[tokio::test]
+async fn what_is_denied_over_a_websocket_is_told_and_briefly() {
+    use futures::SinkExt;
+    use tokio_tungstenite::tungstenite::ClientRequestBuilder;
+
+    let server = Server::start().await;
+    let request =
+        ClientRequestBuilder::new(format!("ws://{}/graphql", server.address).parse().unwrap())
+            .with_header("authorization", format!("Bearer {}", server.user("eve", &[]).await))
+            .with_sub_protocol("graphql-transport-ws");
+    let (mut socket, _) = tokio_tungstenite::connect_async(request).await.unwrap();
+    let query = format!("{{ vms(project: \"{}\") {{ revision }} }}", "ü".repeat(9000));
+    let asked = json!({ "type": "subscribe", "id": "1", "payload": { "query": query } });
+    for message in [json!({ "type": "connection_init" }), asked] {
+        socket.send(message.to_string().into()).await.unwrap();
+    }
+    let told = eventually(async || audit(&server, "?level=warning").await.pop()).await;
+    assert!(told["action"].as_str().unwrap().len() <= 200);
+}

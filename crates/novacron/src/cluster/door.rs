@@ -8,10 +8,11 @@ use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
+use novacron_api::{audit, auth};
 use novacron_control::member::{self, Joined, Joining};
 use novacron_control::published::Published;
-use novacron_control::{Request as Admitting, refusal};
-use novacron_model::{Code, Error, Name, Result};
+use novacron_control::{Admitted, Request as Admitting, refusal};
+use novacron_model::{Code, Error, Member as Listed, Name, Result};
 use novacron_pki::PublicKey;
 use novacron_raft::RaftStore;
 use novacron_raft::wire::{Body, Caller, Handler, full, refuse};
@@ -188,7 +189,12 @@ impl Door {
             if joined.txn.is_empty() {
                 return Ok(joined);
             }
-            match store.commit(joined.txn.clone()).await {
+            let mut admitted = Admitted { txn: joined.txn.clone(), task: None };
+            let (node, by) =
+                (self.member.name.as_str(), auth::Caller::of_node(joining.name.as_str()));
+            let deed = audit::Deed::on::<Listed>("join", joining.name.as_str());
+            audit::append(node, &by, deed, &request, &mut admitted)?;
+            match store.commit(admitted.txn).await {
                 Ok(_) => return Ok(joined),
                 Err(CommitError::Precondition { .. }) => {}
                 Err(error) => return Err(refusal(&error)),
