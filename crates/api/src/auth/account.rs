@@ -8,7 +8,7 @@ use novacron_model::session::{
 use novacron_model::token::TokenPurpose;
 use novacron_model::{Code, Error, User, password};
 
-use super::sign_in::confirm;
+use super::sign_in::{confirm, mistaken};
 use super::{Caller, Credential, Visitor, factor};
 use crate::audit::Deed;
 use crate::problem::Answer;
@@ -68,9 +68,11 @@ pub async fn choose_second_factor(
     confirm(api, Visitor::of(caller), &account, &asked.password).await?;
     let shown = asked.second_factor.as_deref();
     let shown = factor::read(keys::ring(api)?, &account.credentials, shown, edge::now());
-    // Who is signed in stays so: it is the input that is wrong.
-    let wrong = || Error::new(Code::Denied, "the present second factor is to be shown, too");
-    let shown = shown.ok().flatten().ok_or_else(|| wrong().at("second_factor"))?;
+    let wrong = Error::new(Code::Denied, "the present second factor is to be shown, too")
+        .at("second_factor");
+    let Some(shown) = shown.map_err(|_| wrong.clone())? else {
+        return Err(mistaken(api, Visitor::of(caller), &account, wrong).await);
+    };
     let deed = Deed::on::<User>("second-factor", account.user.name());
     commit::admitted(api, caller, deed, None, |request| {
         Ok((set_second_factor(request, &account, &shown, second_factor.clone())?, ()))

@@ -61,6 +61,12 @@ pub async fn invite(
     target: Target<'_>,
     reset: &ResetPassword,
 ) -> Answer<Shown> {
+    // Else a token or a session, stolen perhaps, would become the account itself, without its second factor.
+    concern::refuse_limited(caller)?;
+    if caller.user.as_ref().is_some_and(|user| user.name.as_str() == target.name) {
+        let error = Error::new(Code::Denied, "your own password is reset by another administrator");
+        return Err(error.hint("`novacron account password` changes it").into());
+    }
     let code = edge::random_secret()?;
     let hash = edge::sha256_hex(&code);
     let deed = Deed::on::<User>("reset-password", target.name);

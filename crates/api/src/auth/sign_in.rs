@@ -127,10 +127,14 @@ pub async fn confirm(api: &Api, visitor: Visitor, account: &Account, given: &str
     if is_right(api, visitor, name, Some(account), given).await? {
         return Ok(());
     }
-    let refusal = refused(api, visitor, name, Some(account)).await;
-    // Who is signed in stays so: it is the input that is wrong.
     let wrong = Error::new(Code::Denied, "the password is wrong").at("password");
-    Err(if refusal.error.code == Code::Unauthenticated { wrong.into() } else { refusal })
+    Err(mistaken(api, visitor, account, wrong).await)
+}
+
+/// Counts a wrong password or code of somebody who is signed in, and stays so: it is the input that is wrong.
+pub async fn mistaken(api: &Api, visitor: Visitor, account: &Account, wrong: Error) -> Refusal {
+    let refusal = refused(api, visitor, account.user.name(), Some(account)).await;
+    if refusal.error.code == Code::Unauthenticated { wrong.into() } else { refusal }
 }
 
 /// Refuses whoever has to wait, for the user, for a name that nobody has, or for the address.

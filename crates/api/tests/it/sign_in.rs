@@ -262,3 +262,24 @@ async fn a_second_factor_is_asked_for_and_shown_once() {
     let chosen = json!({ "code": code, "password": PASSWORD });
     assert_eq!(post(&server, SESSION, &chosen).await.status, StatusCode::CREATED);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_address_that_tries_one_name_after_the_other_has_to_wait() {
+    let server = Server::start().await;
+    let mut tried = 0;
+    while sign_in(&server, &format!("user-{tried}"), PASSWORD).await.status.as_u16() != 429 {
+        tried += 1;
+        assert!(tried < 40, "it is never held up");
+    }
+    assert!(tried > 20, "{tried}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stolen_token_does_not_reset_its_own_user() {
+    let server = Server::start().await;
+    let token = server.user("ana", &[("admin", json!({}))]).await;
+    let path = "/v1/users/ana/reset-password";
+    ask(&server, &token, Method::POST, path, &json!({ "second_factor": true }))
+        .await
+        .problem(403, "");
+}
