@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put, typed};
 use crate::client::Call;
-use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
 use crate::noun::Noun;
 use crate::session::{Session, now};
 use crate::table::{self, Column, NONE, age, text};
@@ -159,7 +159,7 @@ fn changes(limits: &[Limit]) -> impl Iterator<Item = (String, Value)> {
 /// Whoever may not see quotas sees at least those of his projects.
 async fn show(session: &Session, holder: &Holder) -> Result<()> {
     let quota = match (session.read(&NOUN, &holder.to_string()).await, holder) {
-        (Err(failure), Holder::Project(name)) if failure.exit == NOT_FOUND => {
+        (Err(failure), Holder::Project(name)) if matches!(failure.exit, NOT_FOUND | DENIED) => {
             let project = session.read(&project::NOUN, name.as_str()).await?;
             let status = &project["status"];
             json!({"spec": {"hard": status["quota"]}, "status": {"used": status["used"]}})

@@ -14,8 +14,9 @@ use novacron_model::quota::{Amounts, Counted, Holder, QuotaSpec, QuotaStatus};
 use novacron_model::request::Draft;
 use novacron_model::token::TokenPurpose;
 use novacron_model::{
-    Bytes, Code, Error, Group, Image, Kind, Level, Name, Network, Object, Organization, Project,
-    ProjectName, Quota, Result, Snapshot, Time, Token, User, Vm, Volume, key,
+    Bytes, Code, Error, Grant, Group, Image, Kind, Level, Meta, Name, Network, Object, ObjectRef,
+    Organization, Project, ProjectName, Quota, Result, Snapshot, Time, Token, User, Vm, Volume,
+    key,
 };
 use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot as At, Txn, object};
 use serde::Deserialize;
@@ -31,7 +32,7 @@ const OVER: &str = "over";
 const RECOUNTED: &str = "recount/-/quota";
 
 /// Kinds that are counted.
-const KINDS: [&str; 8] = [
+const KINDS: [&str; 10] = [
     Vm::KIND,
     Volume::KIND,
     Snapshot::KIND,
@@ -40,6 +41,8 @@ const KINDS: [&str; 8] = [
     Group::KIND,
     Project::KIND,
     Token::KIND,
+    User::KIND,
+    Grant::KIND,
 ];
 
 /// What a record counts, if it does.
@@ -75,6 +78,8 @@ fn amounts(kind: &str, spec: &RawValue) -> Option<Amounts> {
         Network::KIND => one(Counted::Networks),
         Group::KIND => one(Counted::Groups),
         Project::KIND => one(Counted::Projects),
+        User::KIND => one(Counted::Users),
+        Grant::KIND => one(Counted::Grants),
         Token::KIND => {
             let Credential { purpose } = serde_json::from_str(spec.get()).ok()?;
             if purpose == TokenPurpose::Api { one(Counted::Tokens) } else { None }
@@ -96,7 +101,7 @@ fn tally(tally: &mut Tally, kind: &str, record: &RawValue, sign: i64) -> bool {
     }
     let Ok(Record { meta, spec }) = serde_json::from_str(record.get()) else { return false };
     let Some(amounts) = amounts(kind, spec) else { return false };
-    for holder in meta.holders(kind) {
+    for holder in meta.holders(kind, spec) {
         let held = tally.entry(holder).or_default();
         for (what, amount) in &amounts {
             *held.entry(*what).or_default() += sign * i64::try_from(*amount).unwrap_or(i64::MAX);
@@ -115,14 +120,24 @@ struct Whose {
 }
 
 impl Whose {
-    fn holders(&self, kind: &str) -> impl Iterator<Item = Holder> {
-        let inside = self.project.as_ref().map(ProjectName::as_str);
+    fn holders(&self, kind: &str, spec: &RawValue) -> impl Iterator<Item = Holder> {
+        /// Users, grants and tokens lie in no project, and may name a place.
+        #[derive(Default, Deserialize)]
+        struct Place {
+            organization: Option<Name>,
+            project: Option<ProjectName>,
+        }
+        let Place { organization, project } = match self.project.clone() {
+            None => serde_json::from_str(spec.get()).unwrap_or_default(),
+            project => Place { organization: None, project },
+        };
+        let inside = project.as_ref().map(ProjectName::as_str);
         let inside = inside.or_else(|| (kind == Project::KIND).then_some(&*self.name));
-        let organization = inside.and_then(|project| Name::new(organization_of(project)).ok());
+        let organization = organization.or_else(|| Name::new(organization_of(inside?)).ok());
         let holders = [
             Some(Holder::System),
             organization.map(Holder::Organization),
-            self.project.clone().map(Holder::Project),
+            project.map(Holder::Project),
             // `uid 1000`, `token ci` and their like are no users.
             Name::new(&*self.owner).ok().map(Holder::User),
         ];
@@ -199,7 +214,7 @@ fn count(
             over.remove(what);
         } else if !over.contains_key(what) {
             over.insert(*what, now);
-            warn(txn, now, holder, *what, after)?;
+            warn(txn, now, quota.as_ref().map(Object::reference), holder, *what, after)?;
         }
         txn.counters.push(CounterAdd { name, delta: *delta, min: None, max });
     }
@@ -222,11 +237,22 @@ fn limit(limits: &Amounts, what: Counted) -> Option<i64> {
     limits.get(&what).map(|limit| i64::try_from(*limit).unwrap_or(i64::MAX))
 }
 
-fn warn(txn: &mut Txn, now: Time, holder: &Holder, what: Counted, after: i64) -> Result<()> {
+fn warn(
+    txn: &mut Txn,
+    now: Time,
+    mut object: Option<ObjectRef>,
+    holder: &Holder,
+    what: Counted,
+    after: i64,
+) -> Result<()> {
     let amount = what.amount(u64::try_from(after).unwrap_or_default());
     let text = format!("{} has {amount} now, more than its soft limit", holder.called());
+    if let (Some(quota), Holder::Project(name)) = (&mut object, holder) {
+        // So that those who work there hear of it.
+        quota.project = Some(name.clone());
+    }
     let (level, kind) = (Level::Warning, "quota.exceeded");
-    journal::note(txn, now, Note { actor: CONTROL, level, kind, object: None, text })
+    journal::note(txn, now, Note { actor: CONTROL, level, kind, object, text })
 }
 
 fn counter(holder: &Holder, what: Counted) -> String {
@@ -262,6 +288,16 @@ pub(crate) fn used(at: &At, holder: &Holder) -> Amounts {
 pub(crate) fn hard(at: &At, holder: &Holder) -> Amounts {
     let quota = object::get::<Quota>(at, None, &holder.to_string()).ok().flatten();
     quota.map(|quota| quota.spec.hard).unwrap_or_default()
+}
+
+/// Whether any quota that a VM counts for limits this.
+pub(crate) fn limits(at: &At, vm: &Object<Vm>, what: Counted) -> bool {
+    let Meta { name, owner, project, .. } = vm.meta.clone();
+    let whose = Whose { name, owner, project };
+    let mut quotas = whose
+        .holders(Vm::KIND, RawValue::NULL)
+        .filter_map(|holder| object::get::<Quota>(at, None, &holder.to_string()).ok()?);
+    quotas.any(|quota| quota.spec.hard.contains_key(&what) || quota.spec.soft.contains_key(&what))
 }
 
 /// How many requests a second a holder may make. Asked for each of them, so nothing else is read.

@@ -89,10 +89,12 @@ pub enum Counted {
     Projects,
     /// For scripts; sessions of browsers do not count.
     Tokens,
+    Users,
+    Grants,
 }
 
 impl Counted {
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 13] = [
         Self::Vms,
         Self::Cpus,
         Self::Memory,
@@ -104,6 +106,8 @@ impl Counted {
         Self::Groups,
         Self::Projects,
         Self::Tokens,
+        Self::Users,
+        Self::Grants,
     ];
 
     /// As it is written in quotas.
@@ -120,6 +124,8 @@ impl Counted {
             Self::Groups => "groups",
             Self::Projects => "projects",
             Self::Tokens => "tokens",
+            Self::Users => "users",
+            Self::Grants => "grants",
         }
     }
 

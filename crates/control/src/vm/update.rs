@@ -1,13 +1,14 @@
 //! Changes of a VM's spec. A running guest gets what it can take at once; the rest is pending until
 //! its next start.
 
+use novacron_model::quota::Counted;
 use novacron_model::vm::{Run, StopOrder, VmSpec};
 use novacron_model::{Error, Node, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{ORDERS, PLACEMENT, check, check_stays, ha, hardware, is_live, schedule};
+use super::{ORDERS, PLACEMENT, check, check_stays, ha, hardware, is_live, is_stopped, schedule};
 use crate::admission::{Admitted, Home, Request, fixed, unchanged, unchanged_record};
-use crate::{capacity, scheduler};
+use crate::{capacity, quota, scheduler};
 
 pub(super) fn update(
     request: &mut Request<'_>,
@@ -31,6 +32,7 @@ pub(super) fn update(
     let size = |spec: &VmSpec| (spec.cpus, spec.memory, spec.numa, spec.pinned);
     if size(&old.spec) != size(&new.spec) {
         check::size(request.at, &new.spec)?;
+        check_counted(request, old, &new.spec)?;
         resize(request, &mut txn, &home, old, &new)?;
     }
     let rows = hardware::changed_rows(request, &mut txn, &home, old, &mut new)?;
@@ -47,6 +49,23 @@ fn check_fixed(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     }
     if old.spec.disks != new.spec.disks {
         return Err(fixed("spec.disks").hint("use `novacron volume attach` and `detach`"));
+    }
+    Ok(())
+}
+
+/// Quotas count specs. One that became smaller than its guest would give back what is still in use.
+fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
+    let held = hardware::still_held(old).unwrap_or_else(|| old.spec.hardware());
+    let shrinks =
+        [(Counted::Cpus, new.cpus < held.cpus), (Counted::Memory, new.memory < held.memory)];
+    for (what, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
+        if quota::limits(request.at, old, what) {
+            let message =
+                format!("under a quota VM \"{}\" gives nothing back while it runs", old.name());
+            return Err(Error::conflict(message)
+                .at(format!("spec.{}", what.as_str()))
+                .hint("stop it first"));
+        }
     }
     Ok(())
 }

@@ -139,3 +139,28 @@ fn what_was_never_counted_is_made_good_for_once() {
     }
     assert!(audit(&world.at(), world.now).txn.is_none());
 }
+
+#[test]
+fn a_guest_that_runs_gives_nothing_back() {
+    let mut world = World::single();
+    world.create::<Quota>("project.default", json!({"hard": {"cpus": 4}})).unwrap();
+    world.create::<Vm>("web", json!({"cpus": 2, "nics": [], "run": "running"})).unwrap();
+    world.run();
+    assert!(says(world.set::<Vm>("web", &json!({"cpus": 1}))).contains("gives nothing back"));
+    for change in
+        [json!({"cpus": 4}), json!({"cpus": 2}), json!({"run": "stopped"}), json!({"cpus": 1})]
+    {
+        world.set::<Vm>("web", &change).unwrap();
+        world.run();
+    }
+}
+
+#[test]
+fn users_count_for_the_organization_that_they_name() {
+    let mut world = World::single();
+    world.create::<Quota>("organization.default", json!({"hard": {"users": 1}})).unwrap();
+    world.create::<User>("ana", json!({"organization": "default"})).unwrap();
+    world.create::<User>("bob", json!({})).unwrap();
+    let refused = says(world.create::<User>("eve", json!({"organization": "default"})));
+    assert!(refused.contains("no more than 1 user"), "{refused}");
+}
