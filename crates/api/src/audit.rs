@@ -18,6 +18,7 @@ use crate::problem::Answer;
 use crate::state::Api;
 use crate::trace;
 
+pub(crate) use changes::WRITINGS;
 pub use denials::{Denials, denied};
 pub use streams::{action_of, tell};
 

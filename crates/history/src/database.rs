@@ -47,10 +47,14 @@ impl Database {
                 Error::invalid("history.url", "that is not the URL of a PostgreSQL database");
             return Err(error.hint("write postgres://USER:PASSWORD@HOST/DATABASE"));
         }
+        Self::open(url, Engine::Postgres, Self::shown(url)).await
+    }
+
+    /// A URL without the parts that may hold a password.
+    pub fn shown(url: &str) -> String {
         let place = url.split_once("://").map_or(url, |(_, place)| place);
         let place = place.rsplit_once('@').map_or(place, |(_, place)| place);
-        let place = place.split('?').next().unwrap_or_default();
-        Self::open(url, Engine::Postgres, format!("postgres://{place}")).await
+        format!("postgres://{}", place.split('?').next().unwrap_or_default())
     }
 
     async fn open(url: &str, engine: Engine, called: String) -> Result<Self> {

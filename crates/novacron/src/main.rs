@@ -143,7 +143,8 @@ fn show(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::Result<(
         print!("{}", config::DEFAULTS);
         return Ok(());
     }
-    let config = Config::read(file)?;
+    let mut config = Config::read(file)?;
+    config.history.url = config.history.url.as_deref().map(novacron_history::Database::shown);
     let text = toml::to_string(&config)?;
     let printed = novacron_cli::print(format, &serde_json::to_value(&config)?, || text);
     printed.map_err(|failure| anyhow::anyhow!(failure.message))

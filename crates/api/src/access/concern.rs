@@ -7,7 +7,7 @@ use novacron_model::grant::GRANTEE_INDEX;
 use novacron_model::project::organization_of;
 use novacron_model::{
     Code, Error, Grant, Image, Kind, Name, Network, Organization, Pool, Project, Provider, Role,
-    Task, Token, User, UserRef, key,
+    Task, Token, User, UserRef, Vm, key,
 };
 use novacron_store::{Snapshot, object};
 use serde::Deserialize;
@@ -92,6 +92,9 @@ impl Sight {
 
     /// Of what they share, tenants see by what they choose; of each other, who they are.
     pub fn spare(&self, kind: &str, mut shown: Shown) -> Answer<Shown> {
+        if kind == Vm::KIND {
+            return self.without_user_data(shown);
+        }
         let shared = [Pool::KIND, Role::KIND, User::KIND].contains(&kind);
         if !shared || self.may(kind, "read", Place::System) {
             return Ok(shown);
@@ -114,6 +117,23 @@ impl Sight {
         whole["meta"]["owner"] = "".into();
         remove(&mut whole["meta"], "labels");
         remove(&mut whole["meta"], "annotations");
+        shown.json = to_json(&whole)?;
+        Ok(shown)
+    }
+
+    /// It holds passwords and keys as often as not, so it is for those who could write it.
+    fn without_user_data(&self, mut shown: Shown) -> Answer<Shown> {
+        let place =
+            shown.meta.project.as_ref().map_or(Place::System, |it| Place::Project(it.as_str()));
+        if self.may(Vm::KIND, "update", place) || !shown.json.get().contains("\"cloud_init\"") {
+            return Ok(shown);
+        }
+        let mut whole = shown.value()?;
+        if let Some(told) = whole.pointer_mut("/spec/cloud_init") {
+            for field in audit::WRITINGS {
+                remove(told, field);
+            }
+        }
         shown.json = to_json(&whole)?;
         Ok(shown)
     }

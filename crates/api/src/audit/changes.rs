@@ -74,7 +74,7 @@ fn shown(value: Option<&Value>) -> Option<Value> {
 }
 
 /// What a guest is told at its first boot holds passwords and keys as often as not.
-const WRITINGS: [&str; 3] = ["user_data", "meta_data", "network_config"];
+pub const WRITINGS: [&str; 3] = ["user_data", "meta_data", "network_config"];
 
 /// Tells of such texts how long they are and their hash alone.
 fn hide(value: &mut Value) {
