@@ -18,11 +18,11 @@ use novacron_model::pool::Founder;
 use novacron_model::vm::Migration;
 use novacron_model::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
 use novacron_model::{
-    Image, Kind, Member, Network, Node, Pool, Snapshot as VmSnapshot, Task, Vm, Volume, image, key,
-    network, pool,
+    Image, Kind, Member, Network, Node, ObjectRef, Pool, Project, Scope, Snapshot as VmSnapshot,
+    Task, Vm, Volume, image, key, network, pool,
 };
 use novacron_store::txn::Append;
-use novacron_store::{Key, Precondition, Put, Snapshot, Txn};
+use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
 
 use super::kind;
 use crate::admission::unchanged_record;
@@ -58,7 +58,7 @@ pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondi
         }
         touched.insert(key.family().to_owned());
     }
-    txn.appends.iter().try_for_each(|append| check_event(node, append))?;
+    txn.appends.iter().try_for_each(|append| writer.check_event(append, &touched))?;
     match txn.preconditions.iter().find(|it| !asks_about(it, &touched)) {
         Some(question) => {
             Err(format!("node \"{node}\" may not ask for {question:?}: it is a worker"))
@@ -171,15 +171,31 @@ impl Writer<'_> {
         let mut awaited = rows.iter().filter(|(name, _)| name == index::WAITS_ON);
         awaited.any(|(_, family)| self.here(family).is_some()).then_some(open)
     }
-}
 
-fn check_event(node: &str, append: &Append) -> Result<(), String> {
-    let event = serde_json::from_str::<Event>(append.value.get());
-    let own = event.is_ok_and(|event| event.actor == format!("node {node}"));
-    if append.stream == event::STREAM && append.keep == event::KEEP && own {
-        return Ok(());
+    fn check_event(&self, append: &Append, touched: &BTreeSet<String>) -> Result<(), String> {
+        let (node, event) = (self.node, serde_json::from_str::<Event>(append.value.get()));
+        let own = event.is_ok_and(|event| {
+            event.actor == format!("node {node}")
+                && event.object.is_none_or(|it| self.knows(&it, touched))
+        });
+        if append.stream == event::STREAM && append.keep == event::KEEP && own {
+            return Ok(());
+        }
+        Err(format!("node \"{node}\" may append to {} only what it has done itself", append.stream))
     }
-    Err(format!("node \"{node}\" may append to {} only what it has done itself", append.stream))
+
+    /// Whether the node has anything to say about an object: it writes of it, or has some of it.
+    fn knows(&self, about: &ObjectRef, touched: &BTreeSet<String>) -> bool {
+        let project = about.project.as_ref();
+        let project =
+            project.and_then(|name| object::get::<Project>(self.at, None, name.as_str()).ok()?);
+        let scope = if about.project.is_some() { Scope::Project } else { Scope::Cluster };
+        let family =
+            key::prefix_of(&about.kind, scope, project.map(|it| it.meta.uid)) + &about.name;
+        let here = row(index::NODE, self.node);
+        touched.contains(&family)
+            || self.at.family(&family).iter().any(|it| it.index.contains(&here))
+    }
 }
 
 fn asks_about(precondition: &Precondition, touched: &BTreeSet<String>) -> bool {

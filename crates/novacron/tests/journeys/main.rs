@@ -43,6 +43,7 @@ mod settings;
 mod sign_in;
 mod snapshots;
 mod state;
+mod stolen_worker;
 mod three_machines;
 mod tls;
 mod upgrades;
