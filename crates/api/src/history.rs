@@ -27,6 +27,9 @@ pub trait History: Send + Sync + 'static {
 
     /// Entries after a sequence number, oldest first.
     async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<Line>>;
+
+    /// Looks at all that is kept; `expected` must be found on the way.
+    async fn verify(&self, stream: Stream, expected: Vec<Head>) -> Result<Verification>;
 }
 
 /// What the store itself keeps.
@@ -54,6 +57,12 @@ impl History for Streams {
     async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<Line>> {
         Ok(self.0.snapshot().lines(stream.name(), sequence).take(limit).collect())
     }
+
+    async fn verify(&self, stream: Stream, expected: Vec<Head>) -> Result<Verification> {
+        let mut inspection = Inspection::expecting(expected);
+        self.0.snapshot().lines(stream.name(), 0).for_each(|line| inspection.look(&line));
+        Ok(inspection.end())
+    }
 }
 
 /// Looks at all that is kept of a stream. `expected` was noted earlier; and whatever lies on this node's disk, the
@@ -62,14 +71,5 @@ pub async fn verify(api: &Api, stream: Stream, expected: Option<Head>) -> Result
     let at = api.store.snapshot();
     let newest = at.stream(stream.name(), 0).next_back();
     let newest = newest.map(|entry| Head { sequence: entry.sequence, hash: entry.hash });
-    let mut inspection = Inspection::expecting(expected.into_iter().chain(newest).collect());
-    let mut seen = 0;
-    loop {
-        let lines = api.history.after(stream, seen, BATCH).await?;
-        let Some(last) = lines.last() else { return Ok(inspection.end()) };
-        seen = last.sequence;
-        for line in &lines {
-            inspection.look(line);
-        }
-    }
+    api.history.verify(stream, expected.into_iter().chain(newest).collect()).await
 }

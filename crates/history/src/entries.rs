@@ -128,7 +128,8 @@ impl Database {
         aside.execute(&self.pool).await.map(drop).map_err(|error| self.failed(&error))
     }
 
-    /// Deletes what is older, but for the newest entry: that says where the stream goes on.
+    /// Deletes what is older, but for the newest of that: it says where the stream goes on, and proves that nothing
+    /// younger has gone with the others.
     pub async fn prune(&self, before: Time) -> Result<()> {
         for stream in Stream::ALL {
             self.prune_stream(stream, before.0).await.map_err(|error| self.failed(&error))?;
@@ -145,10 +146,14 @@ impl Database {
             ORDER BY sequence DESC LIMIT 1";
         let young = sqlx::query(young).bind(stream.name()).bind(before);
         let stays = match young.fetch_optional(&self.pool).await? {
-            Some(row) => Some(row),
-            None => sqlx::query(last).bind(stream.name()).fetch_optional(&self.pool).await?,
+            Some(young) => Some(number(&young, 0).saturating_sub(1)),
+            None => sqlx::query(last)
+                .bind(stream.name())
+                .fetch_optional(&self.pool)
+                .await?
+                .map(|last| number(&last, 0)),
         };
-        let Some(stays) = stays.map(|row| signed(number(&row, 0))) else { return Ok(()) };
+        let Some(stays) = stays.map(signed) else { return Ok(()) };
         loop {
             let first = "SELECT sequence FROM entries WHERE stream = $1 AND replaced = 0 \
                 ORDER BY sequence LIMIT 1";
@@ -200,7 +205,7 @@ async fn insert(
 }
 
 /// Of `sequence, former, hash, entry`. What somebody has spoilt is still a line: one that proves nothing.
-fn line(row: &AnyRow) -> Line {
+pub(crate) fn line(row: &AnyRow) -> Line {
     let text: String = row.try_get(3).unwrap_or_default();
     let entry = RawValue::from_string(text.clone());
     let entry = entry.or_else(|_| serde_json::value::to_raw_value(&text)).unwrap_or_default();
@@ -221,6 +226,6 @@ fn hash(row: &AnyRow, column: usize) -> Option<Hash> {
 }
 
 /// SQL has no unsigned numbers; none of these come near its end.
-fn signed(number: u64) -> i64 {
+pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

@@ -16,6 +16,11 @@ use crate::database::Database;
 const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const PRUNE_EVERY: Duration = Duration::from_hours(1);
 
+/// From when on a history has everything that keeps entries this long; zero: for good.
+pub fn oldest(keep: Seconds, now: Time) -> Time {
+    Time(if keep.0 == 0 { i64::MIN } else { now.0.saturating_sub(Time(0).plus(keep).0) })
+}
+
 pub struct Keeper {
     pub database: Database,
     store: Arc<dyn Store>,
@@ -79,11 +84,7 @@ impl Keeper {
 
     /// Nothing from before this moment is kept.
     pub fn oldest(&self) -> Time {
-        if self.keep.0 == 0 {
-            return Time(i64::MIN);
-        }
-        let age = i64::try_from(self.keep.0).unwrap_or(i64::MAX).saturating_mul(1000);
-        Time(self.now().0.saturating_sub(age))
+        oldest(self.keep, self.now())
     }
 
     pub(crate) fn now(&self) -> Time {

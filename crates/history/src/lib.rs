@@ -21,10 +21,11 @@ mod fill;
 mod keeper;
 mod migrations;
 mod mirror;
+mod verify;
 
 pub use copy::{Origin, Source, copy};
 pub use database::Database;
 pub use fill::fill;
-pub use keeper::Keeper;
+pub use keeper::{Keeper, oldest};
 pub use migrations::{Schema, Step};
 pub use mirror::{Standing, mirror};

@@ -185,6 +185,13 @@ impl Inspection {
         Self { expected, ..Self::default() }
     }
 
+    /// Nothing has become too old yet to be kept, so what stands before this line, the first, is missing.
+    pub fn begins_late(&mut self, first: &Line) {
+        if first.sequence > 1 {
+            self.note(Flaw::Missing, 1, first.sequence - 1);
+        }
+    }
+
     pub fn look(&mut self, line: &Line) {
         let Line { sequence, former, hash, entry } = line;
         let before = self.seen.head.filter(|before| before.sequence + 1 == *sequence);

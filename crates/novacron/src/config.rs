@@ -8,7 +8,7 @@ use anyhow::{Context, Result, bail};
 use novacron_api::Rates;
 use novacron_cli::Globals;
 use novacron_host::catalogue::Catalogue;
-use novacron_model::{Bytes, Name};
+use novacron_model::{Bytes, Name, Seconds};
 use serde::{Deserialize, Serialize};
 
 /// The documented defaults, as `novacron config show --defaults` prints them.
@@ -182,6 +182,12 @@ pub struct History {
     pub keep_days: u64,
     /// Absent: only the embedded database.
     pub url: Option<String>,
+}
+
+impl History {
+    pub fn keep(&self) -> Seconds {
+        Seconds(self.keep_days.saturating_mul(24 * 60 * 60))
+    }
 }
 
 impl Default for History {

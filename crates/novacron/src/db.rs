@@ -5,16 +5,13 @@ use std::path::PathBuf;
 use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use novacron_cli::{Globals, confirm, print};
-use novacron_history::{Database, Schema};
-use novacron_model::chain::{Inspection, Verification};
+use novacron_history::{Database, Schema, oldest};
+use novacron_model::chain::{Head, Verification};
 use novacron_model::history::Stream;
 use serde_json::{Value, json};
 
 use crate::config::Config;
-use crate::{data_dir, history};
-
-/// Lines that are looked at together.
-const BATCH: usize = 1000;
+use crate::{clock, data_dir, history};
 
 #[derive(Subcommand)]
 pub enum Command {
@@ -34,7 +31,13 @@ pub enum Command {
         yes: bool,
     },
     /// Check that no entry was removed, altered or moved
-    Verify(Which),
+    Verify {
+        #[command(flatten)]
+        which: Which,
+        /// What `audit verify` has printed: that entry of the audit must be there, and the same
+        #[arg(long, value_name = "NUMBER:HASH")]
+        head: Option<Head>,
+    },
 }
 
 /// Of the embedded database, and of the one that the settings name.
@@ -50,7 +53,9 @@ pub struct Which {
 
 pub async fn run(command: Command, globals: &Globals) -> Result<()> {
     let all = match &command {
-        Command::Status(which) | Command::Verify(which) => open(which, globals, false).await?,
+        Command::Status(which) | Command::Verify { which, .. } => {
+            open(which, globals, false).await?
+        }
         Command::Migrate(which) | Command::Revert { which, .. } => {
             open(which, globals, true).await?
         }
@@ -67,8 +72,8 @@ pub async fn run(command: Command, globals: &Globals) -> Result<()> {
                     .map_err(|no| anyhow::anyhow!(no.to_string()))?;
                 database.migrate_down(*to).await?;
             }
-            Command::Verify(_) => {
-                let seen = verify(database).await?;
+            Command::Verify { which, head } => {
+                let seen = verify(database, which, *head).await?;
                 whole &= seen.iter().all(|(_, seen)| seen.faults.is_empty());
                 report["streams"] =
                     seen.into_iter().map(|(name, seen)| (name, json!(seen))).collect();
@@ -107,19 +112,16 @@ async fn open(which: &Which, globals: &Globals, alone: bool) -> Result<Vec<(Stri
     Ok(all)
 }
 
-async fn verify(database: &Database) -> Result<Vec<(String, Verification)>> {
+async fn verify(
+    database: &Database,
+    which: &Which,
+    head: Option<Head>,
+) -> Result<Vec<(String, Verification)>> {
+    let oldest = oldest(Config::read(which.config.as_deref())?.history.keep(), clock::now());
     let mut all = Vec::new();
     for stream in Stream::ALL {
-        let (mut inspection, mut seen) = (Inspection::default(), 0);
-        loop {
-            let lines = database.after(stream, seen, BATCH).await?;
-            let Some(last) = lines.last() else { break };
-            seen = last.sequence;
-            for line in &lines {
-                inspection.look(line);
-            }
-        }
-        all.push((stream.name().to_owned(), inspection.end()));
+        let expected = head.filter(|_| stream == Stream::Audit).into_iter().collect();
+        all.push((stream.name().to_owned(), database.verify(stream, expected, oldest).await?));
     }
     Ok(all)
 }

@@ -9,9 +9,9 @@ use anyhow::Result;
 use async_trait::async_trait;
 use novacron_api::{History, Streams};
 use novacron_history::{Database, Keeper, Source, Standing, fill, mirror};
-use novacron_model::chain::Line;
+use novacron_model::chain::{Head, Line, Verification};
 use novacron_model::history::{Filter, Stream};
-use novacron_model::{Code, Error, Event, Level, Member as Listed, Seconds};
+use novacron_model::{Code, Error, Event, Level, Member as Listed};
 use novacron_raft::RaftStore;
 use novacron_store::{Store, Txn, events, object};
 use tracing::{debug, info, warn};
@@ -20,7 +20,6 @@ use crate::cluster::{Member, Others};
 use crate::state::restore::private;
 use crate::{clock, config};
 
-const DAY: u64 = 24 * 60 * 60;
 /// How often it is looked whether anything is missing that others have.
 const LOOK: Duration = Duration::from_hours(1);
 /// And when one of them did not answer.
@@ -67,8 +66,7 @@ pub fn keep(
 ) -> Arc<dyn History> {
     let Some(database) = database else { return Arc::new(Streams(store.clone())) };
     let own = member.name.to_string();
-    let keep = Seconds(settings.keep_days.saturating_mul(DAY));
-    let keeper = Keeper::new(database, store.clone(), clock::now, keep);
+    let keeper = Keeper::new(database, store.clone(), clock::now, settings.keep());
     let keeping = keeper.clone();
     tokio::spawn(async move { keeping.run().await });
     if let Some(url) = settings.url.clone() {
@@ -222,5 +220,14 @@ impl History for Kept {
     ) -> novacron_model::Result<Vec<Line>> {
         self.catch_up(stream).await;
         self.0.database.after(stream, sequence, limit).await
+    }
+
+    async fn verify(
+        &self,
+        stream: Stream,
+        expected: Vec<Head>,
+    ) -> novacron_model::Result<Verification> {
+        self.catch_up(stream).await;
+        self.0.database.verify(stream, expected, self.0.oldest()).await
     }
 }

@@ -1,5 +1,7 @@
 //! Somebody who can write the file changes rows. The chain tells.
 
+use novacron_model::Time;
+use novacron_model::history::Stream;
 use novacron_store::Store;
 
 use crate::state::{copy, embedded, file, lived, run, verify};
@@ -11,12 +13,17 @@ async fn after(sql: &str) -> Vec<String> {
     copy(&store.snapshot(), &database).await;
     assert_eq!(verify(&database).await.faults, []);
     run(&file(&folder), sql).await;
-    verify(&database).await.faults.iter().map(ToString::to_string).collect()
+    let seen = database.verify(Stream::Audit, Vec::new(), Time(0)).await.unwrap();
+    seen.faults.iter().map(ToString::to_string).collect()
 }
 
 #[tokio::test]
 async fn a_removed_row_is_found() {
     assert_eq!(after("DELETE FROM entries WHERE sequence = 4").await, ["entry 4 is missing"]);
+    assert_eq!(
+        after("DELETE FROM entries WHERE sequence < 4").await,
+        ["entries 1 to 3 are missing"]
+    );
 }
 
 #[tokio::test]
@@ -25,6 +32,8 @@ async fn an_altered_row_is_found() {
     assert_eq!(after(innocent).await, ["entry 4 was altered"]);
     let oldest = "UPDATE entries SET entry = replace(entry, 'ana', 'eve') WHERE sequence = 1";
     assert_eq!(after(oldest).await, ["entry 1 was altered"]);
+    let hidden = "UPDATE entries SET actor = 'eve' WHERE sequence = 4";
+    assert_eq!(after(hidden).await, ["entry 4 was altered"]);
     let spoilt = "UPDATE entries SET entry = 'nothing', hash = 'none' WHERE sequence = 4";
     assert_eq!(after(spoilt).await, ["entry 4 was altered"]);
 }

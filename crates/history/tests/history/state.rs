@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use novacron_history::Database;
 use novacron_model::audit::{AuditEntry, AuditResult};
-use novacron_model::chain::{Inspection, Verification};
+use novacron_model::chain::Verification;
 use novacron_model::history::Stream;
 use novacron_model::{ObjectRef, ProjectName, Time, audit};
 use novacron_store::{MemStore, Snapshot, Store, Txn};
@@ -78,14 +78,9 @@ pub async fn copy(at: &Snapshot, to: &Database) -> usize {
     novacron_history::copy(at, to, Stream::Audit, Time(7)).await.unwrap()
 }
 
-/// Looks at all that a database has, as `novacron audit verify` does.
+/// Looks at all that a database has, wherever that begins.
 pub async fn verify(database: &Database) -> Verification {
-    let mut inspection = Inspection::default();
-    let lines = database.after(Stream::Audit, 0, 100_000).await.unwrap();
-    for line in &lines {
-        inspection.look(line);
-    }
-    inspection.end()
+    database.verify(Stream::Audit, Vec::new(), Time(i64::MAX)).await.unwrap()
 }
 
 /// Who did what is there, oldest first.

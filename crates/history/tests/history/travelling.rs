@@ -119,8 +119,8 @@ async fn what_is_too_old_goes_but_for_the_newest() {
     let database = embedded(&folder).await;
     copy(&store.snapshot(), &database).await;
     database.prune(Time(15 * DAY)).await.unwrap();
-    let seen = verify(&database).await;
-    assert_eq!((seen.first, seen.entries, seen.faults), (Some(15), 6, Vec::new()));
+    let seen = database.verify(Stream::Audit, Vec::new(), Time(15 * DAY)).await.unwrap();
+    assert_eq!((seen.first, seen.entries, seen.faults), (Some(14), 7, Vec::new()));
     database.prune(Time(999 * DAY)).await.unwrap();
     assert_eq!(verify(&database).await.entries, 1);
     live(&store, "ana", 2, 10_000).await;

@@ -1,0 +1,63 @@
+//! Whether a database has a stream as it was written: its chain, its beginning, and the columns that searches go by.
+
+use novacron_model::chain::{Hash, Head, Inspection, Verification};
+use novacron_model::history::{Facts, Stream};
+use novacron_model::{Result, Time};
+use sqlx::Row;
+use sqlx::any::AnyRow;
+
+use crate::database::Database;
+use crate::entries::{line, signed};
+
+impl Database {
+    /// `expected` must be found on the way, and so must everything from `oldest` on.
+    pub async fn verify(
+        &self,
+        stream: Stream,
+        expected: Vec<Head>,
+        oldest: Time,
+    ) -> Result<Verification> {
+        let (mut inspection, mut seen) = (Inspection::expecting(expected), 0);
+        loop {
+            let rows = sqlx::query(
+                "SELECT sequence, former, hash, entry, time, level, actor, action, project, kind, name \
+                 FROM entries WHERE stream = $1 AND replaced = 0 AND sequence > $2 \
+                 ORDER BY sequence LIMIT 1000",
+            );
+            let rows = rows.bind(stream.name()).bind(signed(seen)).fetch_all(&self.pool).await;
+            let rows = rows.map_err(|error| self.failed(&error))?;
+            if rows.is_empty() {
+                return Ok(inspection.end());
+            }
+            for row in &rows {
+                let mut line = line(row);
+                let facts = Facts::of(stream, line.entry.get());
+                if seen == 0 && facts.time >= oldest {
+                    inspection.begins_late(&line);
+                }
+                // Of tasks, an older program may have understood less than this one.
+                if stream != Stream::Tasks && !is_found_by(row, &facts) {
+                    line.hash = Hash::default();
+                }
+                inspection.look(&line);
+                seen = line.sequence;
+            }
+        }
+    }
+}
+
+/// A row with other columns is hidden from searches, although its text is whole.
+fn is_found_by(row: &AnyRow, facts: &Facts) -> bool {
+    let object = facts.object.as_ref();
+    let numbers = [("time", facts.time.0), ("level", facts.level as i64)];
+    let texts = [
+        ("actor", Some(&*facts.actor)),
+        ("action", Some(&*facts.action)),
+        ("project", object.and_then(|it| Some(it.project.as_ref()?.as_str()))),
+        ("kind", object.map(|it| &*it.kind)),
+        ("name", object.map(|it| &*it.name)),
+    ];
+    let text = |column| row.try_get::<Option<String>, _>(column).ok().flatten();
+    numbers.into_iter().all(|(column, own)| row.try_get(column).ok() == Some(own))
+        && texts.into_iter().all(|(column, own)| text(column).as_deref() == own)
+}
