@@ -9,8 +9,11 @@
 //! Both bridges are in a namespace of their own, so nothing of the network shows on the machine itself.
 //! Nodes that are cut off together reach each other, and none of the rest. All that must be known to take
 //! a lab down again stands in its directory; whoever made it may have been killed.
+//!
+//! [`Postgres`] is the database that such nodes may have beside them.
 
 mod network;
+mod postgres;
 mod process;
 
 use std::collections::BTreeMap;
@@ -23,6 +26,7 @@ use std::time::{Duration, Instant};
 use serde::{Deserialize, Serialize};
 
 use network::Network;
+pub use postgres::Postgres;
 pub use process::end_guests;
 
 /// A loaded machine takes its time.

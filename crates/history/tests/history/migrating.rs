@@ -1,10 +1,10 @@
 //! Schemas go up and down, once and whole.
 
 use novacron_history::Database;
+use novacron_lab::Postgres;
 use novacron_store::Store;
 use sqlx::any::AnyPoolOptions;
 
-use crate::postgres::Server;
 use crate::state::{copy, embedded, file, lived, run, verify};
 
 /// Everything that holds for both engines. `again` opens the same database once more.
@@ -34,7 +34,7 @@ async fn sqlite_goes_up_and_down() {
 
 #[tokio::test]
 async fn postgres_goes_up_and_down() {
-    let server = Server::start();
+    let server = Postgres::start().unwrap();
     let open = async || Database::url(&server.url()).await.unwrap();
     goes_up_and_down(&open().await, &open().await).await;
 }

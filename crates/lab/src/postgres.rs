@@ -1,0 +1,89 @@
+//! A real PostgreSQL server, as Debian packages it, on a socket in a folder of its own.
+
+use std::io::{Error, Result};
+use std::os::unix::fs::chown;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::process::succeed;
+
+/// Ended when it is dropped.
+#[derive(Debug)]
+pub struct Postgres {
+    folder: TempDir,
+    programs: PathBuf,
+    /// It refuses to run as root: then it runs as its own user and group.
+    user: Option<(u32, u32)>,
+}
+
+impl Postgres {
+    pub fn start() -> Result<Self> {
+        let versions = std::fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
+        let programs = versions.map(|version| version.path().join("bin")).max();
+        let programs = programs.ok_or_else(|| Error::other("`make setup` installs PostgreSQL"))?;
+        let mut server = Self { folder: tempfile::tempdir()?, programs, user: None };
+        if rustix::process::geteuid().is_root() {
+            let (user, group) = (id("-u")?, id("-g")?);
+            chown(server.folder.path(), Some(user), Some(group))?;
+            server.user = Some((user, group));
+        }
+        succeed(server.command("initdb").args(["-U", "postgres", "-A", "trust", "--no-sync"]))?;
+        server.run()?;
+        Ok(server)
+    }
+
+    /// Returns once it takes connections.
+    pub fn run(&self) -> Result<()> {
+        let options = format!("-k {} -c listen_addresses=", self.folder.path().display());
+        succeed(self.command("pg_ctl").args(["start", "-l", "log", "-o", &options])).map(drop)
+    }
+
+    /// As a crash would: nothing is written or finished.
+    pub fn kill(&self) -> Result<()> {
+        succeed(self.command("pg_ctl").args(["stop", "-m", "immediate"])).map(drop)
+    }
+
+    pub fn url(&self) -> String {
+        format!("postgres://postgres@localhost/postgres?host={}", self.folder.path().display())
+    }
+
+    /// What a statement answers, without headings.
+    pub fn sql(&self, statement: &str) -> Result<String> {
+        Ok(succeed(self.command("psql").args(["-XAtc", statement]))?.trim().to_owned())
+    }
+
+    /// Keeps a dump of all that it holds.
+    pub fn dump(&self) -> Result<()> {
+        succeed(self.command("pg_dump").args(["--clean", "-f", "dump.sql"])).map(drop)
+    }
+
+    /// Goes back to the last dump.
+    pub fn restore(&self) -> Result<()> {
+        succeed(self.command("psql").args(["-Xv", "ON_ERROR_STOP=1", "-f", "dump.sql"])).map(drop)
+    }
+
+    /// One of PostgreSQL's programs, which finds this server by itself.
+    pub fn command(&self, program: &str) -> Command {
+        let (mut command, folder) = (Command::new(self.programs.join(program)), self.folder.path());
+        if let Some((user, group)) = self.user {
+            command.uid(user).gid(group);
+        }
+        command.current_dir(folder).env("PGHOST", folder).env("PGDATA", folder.join("data"));
+        command.env("PGUSER", "postgres");
+        command
+    }
+}
+
+impl Drop for Postgres {
+    fn drop(&mut self) {
+        // It may have been killed before.
+        let _ = self.kill();
+    }
+}
+
+fn id(which: &str) -> Result<u32> {
+    succeed(Command::new("id").args([which, "postgres"]))?.trim().parse().map_err(Error::other)
+}
