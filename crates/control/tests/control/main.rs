@@ -19,6 +19,7 @@ mod hotplug;
 mod luggage;
 mod maintenance;
 mod members;
+mod metering;
 mod migrations;
 mod networks;
 mod placement;
