@@ -11,6 +11,7 @@ mod commits;
 mod console;
 mod create;
 mod daemon;
+mod example;
 mod failover;
 mod figures;
 mod http;
@@ -27,6 +28,7 @@ mod scale;
 mod snapshot;
 mod start;
 mod stored;
+mod tenants;
 
 use anyhow::Result;
 
@@ -92,6 +94,9 @@ pub fn run(args: &Args) -> Result<()> {
     }
     if wanted("failover") {
         failover::measure(&mut report)?;
+    }
+    if wanted("tenants") {
+        tenants::measure(&mut report)?;
     }
     if wanted("figures") {
         figures::measure(&mut report)?;

@@ -1,24 +1,13 @@
 //! Durable commits per second, measured by an example of the `raft` crate.
 
-use std::process::Command;
+use anyhow::{Context, Result};
 
-use anyhow::{Context, Result, bail};
-use serde_json::Value;
-
+use super::example;
 use super::report::Report;
-use crate::tidy::root;
 
 pub fn measure(report: &mut Report) -> Result<()> {
-    let cargo = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--package", "novacron-raft", "--example", "commit_rate"])
-        .current_dir(root())
-        .output()?;
-    if !cargo.status.success() {
-        bail!("commit_rate: {}", String::from_utf8_lossy(&cargo.stderr));
-    }
-    let text = String::from_utf8(cargo.stdout)?;
     // One line for each round; the last has the medians.
-    let medians: Value = serde_json::from_str(text.lines().last().context("it printed nothing")?)?;
+    let medians = example::run("commit_rate", &[])?;
     let figure = |name: &str| medians[name].as_f64().with_context(|| format!("no {name}"));
     let disk = figure("fdatasync_per_second")?;
     let beside = format!("{:.0}/s; fdatasync {disk:.0}/s", figure("commits_per_second_1_writer")?);

@@ -1,20 +1,36 @@
-//! A small HTTP/1.1 client over a unix socket: keep-alive, so that requests are timed and not
+//! A small HTTP/1.1 client over a unix socket or TCP: keep-alive, so that requests are timed and not
 //! connections.
 
 use std::io::{BufRead, BufReader, Read, Write};
+use std::net::TcpStream;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::Value;
 
+trait Stream: Read + Write + Send {}
+
+impl<T: Read + Write + Send> Stream for T {}
+
 pub struct Client {
-    stream: BufReader<UnixStream>,
+    stream: BufReader<Box<dyn Stream>>,
+    /// A line of each request's head, or nothing.
+    credential: String,
 }
 
 impl Client {
     pub fn connect(socket: &Path) -> Result<Self> {
-        Ok(Self { stream: BufReader::new(UnixStream::connect(socket)?) })
+        Ok(Self {
+            stream: BufReader::new(Box::new(UnixStream::connect(socket)?)),
+            credential: String::new(),
+        })
+    }
+
+    /// `address`: `HOST:PORT` on loopback.
+    pub fn with_token(address: &str, token: &str) -> Result<Self> {
+        let credential = format!("Authorization: Bearer {token}\r\n");
+        Ok(Self { stream: BufReader::new(Box::new(TcpStream::connect(address)?)), credential })
     }
 
     pub fn get(&mut self, path: &str) -> Result<Value> {
@@ -30,18 +46,29 @@ impl Client {
     }
 
     fn request(&mut self, method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
+        let (status, answer) = self.exchange(method, path, body)?;
+        ensure!((200..300).contains(&status), "{method} {path}: {status} {answer}");
+        // Not every answer is an object: `/readyz` is plain text.
+        Ok(serde_json::from_str(&answer).unwrap_or(Value::String(answer)))
+    }
+
+    /// Status and body, also of a refusal.
+    pub fn exchange(
+        &mut self,
+        method: &str,
+        path: &str,
+        body: Option<&Value>,
+    ) -> Result<(u16, String)> {
         let body = body.map(ToString::to_string).unwrap_or_default();
         let head = format!(
             "{method} {path} HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n\r\n",
+             {}Content-Length: {}\r\n\r\n",
+            self.credential,
             body.len()
         );
         let stream = self.stream.get_mut();
         stream.write_all(&[head.as_bytes(), body.as_bytes()].concat())?;
-        let (status, answer) = self.response()?;
-        ensure!((200..300).contains(&status), "{method} {path}: {status} {answer}");
-        // Not every answer is an object: `/readyz` is plain text.
-        Ok(serde_json::from_str(&answer).unwrap_or(Value::String(answer)))
+        self.response()
     }
 
     fn response(&mut self) -> Result<(u16, String)> {

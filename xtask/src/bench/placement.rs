@@ -1,13 +1,11 @@
 //! How many VMs are given their nodes in a second, and how well they are packed, measured by an example
 //! of the `novacron` package.
 
-use std::process::Command;
-
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use serde_json::Value;
 
+use super::example;
 use super::report::{Report, median};
-use crate::tidy::root;
 
 const NODES: &str = "5000";
 const ROUNDS: usize = 3;
@@ -17,7 +15,7 @@ pub fn rate(report: &mut Report) -> Result<()> {
     for vms in ["10000", "50000"] {
         let (mut alone, mut stored) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            let figures = run(&["rate", NODES, vms])?;
+            let figures = example::run("placement", &["rate", NODES, vms])?;
             let figure = |name: &str| figures[name].as_f64().with_context(|| format!("no {name}"));
             alone.push(figure("decisions_per_second")?);
             stored.push(figure("placements_per_second")?);
@@ -32,7 +30,7 @@ pub fn rate(report: &mut Report) -> Result<()> {
 }
 
 pub fn quality(report: &mut Report) -> Result<()> {
-    let figures = run(&["quality"])?;
+    let figures = example::run("placement", &["quality"])?;
     let hosts = Comparison::of(&figures, "hosts_in_use", f64::min)?;
     hosts.report(report, "hosts in use at 70 % load, more than", |ours, best| ours / best - 1.0);
     let cpus = Comparison::of(&figures, "cpus_allocated", f64::max)?;
@@ -82,16 +80,4 @@ impl Comparison {
 fn mean(values: &[f64]) -> f64 {
     let count = u32::try_from(values.len()).map_or(f64::NAN, f64::from);
     values.iter().sum::<f64>() / count
-}
-
-fn run(args: &[&str]) -> Result<Value> {
-    let cargo = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--all-features", "--example", "placement", "--"])
-        .args(args)
-        .current_dir(root())
-        .output()?;
-    if !cargo.status.success() {
-        bail!("placement: {}", String::from_utf8_lossy(&cargo.stderr));
-    }
-    Ok(serde_json::from_slice(&cargo.stdout)?)
 }

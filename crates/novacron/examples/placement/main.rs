@@ -13,6 +13,10 @@ use fleet::Size;
 use novacron_model::Bytes;
 use serde_json::json;
 
+/// As in the daemon.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 /// Nodes that have room for all VMs.
 const SIZE: Size = Size { cpus: 128, memory: Bytes::gib(1 << 10) };
 

@@ -1,0 +1,55 @@
+//! A decision as each request takes it: from a snapshot and a user to yes or no, with nothing remembered.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use anyhow::{Context, Result, ensure};
+use novacron_access::{Permission, Place, Rights};
+use novacron_agent::Clock;
+use novacron_model::{Grant, Project, User, UserRef};
+use novacron_sim::{Hand, SystemClock};
+use novacron_store::{MemStore, Store, object};
+use serde_json::{from_value, json};
+use uuid::Uuid;
+
+/// And as many projects.
+const USERS: usize = 1000;
+/// Each user has these in three projects.
+const ROLES: [&str; 3] = ["admin", "member", "viewer"];
+
+/// Microseconds of each.
+pub async fn micros() -> Result<Vec<f64>> {
+    let store = Arc::new(MemStore::new());
+    store
+        .commit(novacron_control::bootstrap(
+            &store.snapshot(),
+            SystemClock.now(),
+            &mut Uuid::now_v7,
+        )?)
+        .await?;
+    let hand = Hand { store: store.clone(), clock: Arc::new(SystemClock) };
+    let name = |number: usize| format!("n{}", number % USERS);
+    for number in 0..USERS {
+        hand.create::<Project>(&name(number), from_value(json!({}))?).await?;
+        hand.create::<User>(&name(number), from_value(json!({}))?).await?;
+    }
+    let mut questions = Vec::new();
+    for (offset, role) in ROLES.into_iter().enumerate() {
+        for number in 0..USERS {
+            let uid = object::expect::<User>(&store.snapshot(), None, &name(number))?.meta.uid;
+            let (user, project) =
+                (UserRef { name: name(number).parse()?, uid }, name(number + offset));
+            let spec = from_value(json!({"role": role, "user": user, "project": project}))?;
+            hand.create::<Grant>(&Uuid::now_v7().to_string(), spec).await?;
+            questions.push((user, project, role != "viewer"));
+        }
+    }
+    let start = Permission::find("vm", "start").context("no such permission")?;
+    let timed = questions.iter().map(|(user, project, may)| {
+        let began = Instant::now();
+        let decision = Rights::of(&store.snapshot(), user).at(Place::Project(project)).has(start);
+        ensure!(decision == *may, "a wrong decision");
+        Ok(began.elapsed().as_secs_f64() * 1e6)
+    });
+    timed.collect()
+}

@@ -1,0 +1,84 @@
+//! Entries of the audit on their way from a replicated log into SQLite, and from there into PostgreSQL.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Result;
+use futures::{StreamExt, TryStreamExt};
+use novacron_agent::Clock;
+use novacron_history::{Database, Keeper, Origin, copy, mirror};
+use novacron_lab::Postgres;
+use novacron_model::history::Stream;
+use novacron_model::{Seconds, audit};
+use novacron_raft::{Options, RaftStore};
+use novacron_sim::SystemClock;
+use novacron_store::{Store, Txn};
+use serde_json::{Value, json};
+use uuid::Uuid;
+
+/// Copied at once, in each of some rounds; then as many again are committed, one each millisecond.
+const ROWS: u32 = 10_000;
+const ROUNDS: u32 = 5;
+
+/// Of SQLite and of PostgreSQL: rows a second in each round, and how far it was behind at each look.
+pub async fn measure() -> Result<[Value; 2]> {
+    let (dir, server) = (tempfile::tempdir()?, Postgres::start()?);
+    let store = RaftStore::open(&dir.path().join("store"), Options::default()).await?;
+    let url = server.url();
+    let (own, other) =
+        (Database::file(&dir.path().join("history")).await?, Database::url(&url).await?);
+    tokio::try_join!(own.migrate_up(), other.migrate_up())?;
+    let mut rates = [Vec::new(), Vec::new()];
+    for _ in 0..ROUNDS {
+        commit(&store, Instant::now(), Duration::ZERO).await?;
+        rates[0].push(rate(&store.snapshot(), &own).await?);
+        rates[1].push(rate(&own, &other).await?);
+    }
+    let keeper = Keeper::new(own.clone(), store.clone(), || SystemClock.now(), Seconds(0));
+    let (began, pace) = (Instant::now(), Duration::from_millis(1));
+    let watched = async {
+        tokio::try_join!(lags(&own, began), lags(&other, began), commit(&store, began, pace))
+    };
+    let (near, far, ()) = tokio::select! {
+        lags = watched => lags?,
+        _ = futures::future::join(keeper.run(), mirror(&keeper, &url, drop)) => anyhow::bail!("nobody copies"),
+    };
+    store.shutdown().await;
+    Ok([json!({"rates": rates[0], "lags_ms": near}), json!({"rates": rates[1], "lags_ms": far})])
+}
+
+async fn commit(store: &RaftStore, began: Instant, pace: Duration) -> Result<()> {
+    let one = |number| async move {
+        tokio::time::sleep_until((began + pace * number).into()).await;
+        let (mut txn, uid) = (Txn::new(), Uuid::now_v7());
+        let entry = json!({
+            "time": SystemClock.now(), "actor": format!("user-{}", number % 100), "address": "10.0.0.7",
+            "node": "n1", "action": "vm.update", "result": "done", "trace": uid.simple().to_string(),
+            "object": {"kind": "vm", "project": "default", "name": format!("vm-{number}"), "uid": uid},
+            "changes": [{"field": "spec.cpus", "before": 2, "after": 4}],
+        });
+        txn.tell(audit::STREAM, audit::KEEP, &entry)?;
+        store.commit(txn).await?;
+        Ok(())
+    };
+    futures::stream::iter(0..ROWS).map(one).buffer_unordered(256).try_collect().await
+}
+
+async fn rate(from: &impl Origin, to: &Database) -> Result<f64> {
+    let began = Instant::now();
+    let rows = copy(from, to, Stream::Audit, SystemClock.now()).await?;
+    Ok(f64::from(u32::try_from(rows)?) / began.elapsed().as_secs_f64())
+}
+
+/// Milliseconds since the first entry was due that a database lacks, until it has all.
+async fn lags(database: &Database, began: Instant) -> Result<Vec<u128>> {
+    let mut lags = Vec::new();
+    loop {
+        let newest = database.newest(Stream::Audit).await?.map_or(0, |head| head.sequence);
+        let there = newest - u64::from(ROUNDS * ROWS);
+        if there == u64::from(ROWS) {
+            return Ok(lags);
+        }
+        lags.push(began.elapsed().as_millis().saturating_sub(there.into()));
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}

@@ -1,0 +1,20 @@
+//! Examples of the crates that measure something from inside.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::tidy::root;
+
+/// Builds and runs one; gives the last line that it has printed.
+pub fn run(name: &str, args: &[&str]) -> Result<Value> {
+    let cargo = Command::new(env!("CARGO"))
+        .args(["run", "--quiet", "--all-features", "--example", name, "--"])
+        .args(args)
+        .current_dir(root())
+        .output()?;
+    ensure!(cargo.status.success(), "{name}: {}", String::from_utf8_lossy(&cargo.stderr));
+    let text = String::from_utf8(cargo.stdout)?;
+    Ok(serde_json::from_str(text.lines().last().context("it printed nothing")?)?)
+}

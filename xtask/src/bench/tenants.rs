@@ -1,0 +1,194 @@
+//! What sharing a cluster costs: decisions, quotas, sign-ins, the history.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::ScopedJoinHandle;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use serde_json::{Value, from_value, json};
+
+use super::daemon::Daemon;
+use super::example;
+use super::http::Client;
+use super::report::{Report, median, percentile};
+
+const SETTINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bench/unlimited.toml");
+const PASSWORD: &str = "correct horse battery staple";
+const VMS: &str = "/v1/projects/default/vms";
+const ROUNDS: usize = 9;
+const WRITERS: u32 = 64;
+const CREATES: u32 = 20;
+const SIGN_INS: usize = 100;
+/// What the server tells those for whom it has no place, and how long other requests are timed.
+const RETRY_AFTER: Duration = Duration::from_secs(3);
+
+pub fn measure(report: &mut Report) -> Result<()> {
+    let inside = example::run("tenants", &[])?;
+    let figures = |list: &Value| from_value::<Vec<f64>>(list.clone());
+    let mut times = figures(&inside["decisions_us"])?;
+    let beside = format!("p99 {:.1} µs", percentile(&mut times, 99));
+    report.at_most("authorization decision, median", median(&mut times), 20.0, "µs", &beside);
+    for engine in ["SQLite", "PostgreSQL"] {
+        let (mut rates, mut lags) =
+            (figures(&inside[engine]["rates"])?, figures(&inside[engine]["lags_ms"])?);
+        let beside = format!("median of {}", rates.len());
+        report.at_least(&format!("rows into {engine}"), median(&mut rates), 5000.0, "/s", &beside);
+        let (what, beside) = (
+            format!("lag of {engine} at 1,000 commits/s, worst"),
+            format!("median {:.0} ms", median(&mut lags)),
+        );
+        report.at_most(&what, percentile(&mut lags, 100), 1000.0, "ms", &beside);
+    }
+    let [with, without] = in_turn(ROUNDS, || creates(true), || creates(false))?;
+    let beside = format!("{with:.0}/s against {without:.0}/s");
+    report.at_least(
+        "creates with quotas at four levels, of without",
+        with / without,
+        0.9,
+        "×",
+        &beside,
+    );
+    sign_ins(report)?;
+    report.calibrate()
+}
+
+/// The medians of two figures.
+fn in_turn(
+    rounds: usize,
+    mut one: impl FnMut() -> Result<f64>,
+    mut other: impl FnMut() -> Result<f64>,
+) -> Result<[f64; 2]> {
+    let pairs = (0..rounds).map(|_| Ok((one()?, other()?)));
+    let (mut ones, mut others): (Vec<_>, Vec<_>) = pairs.collect::<Result<_>>()?;
+    Ok([median(&mut ones), median(&mut others)])
+}
+
+/// A daemon, and a user who is a member of its project.
+struct Team {
+    daemon: Daemon,
+    address: String,
+    token: String,
+}
+
+impl Team {
+    fn new() -> Result<Self> {
+        let daemon = Daemon::start_with(&["--sim", "10", "--config", SETTINGS])?;
+        daemon.cli(&["user", "create", "ana"])?;
+        daemon.cli(&["role", "grant", "member", "--user", "ana"])?;
+        let mut root = daemon.client()?;
+        let link = root.post("/v1/users/ana/reset-password", &json!({}))?;
+        let link = link["url"].as_str().context("no link")?;
+        root.post(
+            "/v1/session",
+            &json!({"code": link.split(['=', '&']).nth(1), "password": PASSWORD}),
+        )?;
+        let draft = json!({"meta": {"name": "ana.bench"}, "spec": {"user": {"name": "ana"}}});
+        let token = from_value(root.post("/v1/tokens", &draft)?["secret"].take())?;
+        Ok(Self {
+            daemon,
+            address: link.split('/').nth(2).context("no address")?.to_owned(),
+            token,
+        })
+    }
+
+    fn client(&self) -> Result<Client> {
+        Client::with_token(&self.address, &self.token)
+    }
+
+    /// Gives the status. Over the socket, which has no address that wrong passwords would lock.
+    fn sign_in(&self, user: &str, password: &str) -> Result<u16> {
+        let asked = json!({"user": user, "password": password});
+        Ok(self.daemon.client()?.exchange("POST", "/v1/session", Some(&asked))?.0)
+    }
+}
+
+/// VMs a second, on a new daemon.
+fn creates(limited: bool) -> Result<f64> {
+    let team = Team::new()?;
+    for holder in ["--system", "--organization=default", "--project=default", "--user=ana"]
+        .into_iter()
+        .filter(|_| limited)
+    {
+        team.daemon.cli(&[
+            "quota",
+            "set",
+            holder,
+            "--hard",
+            "vms=9999",
+            "cpus=9999",
+            "memory=9TiB",
+        ])?;
+    }
+    let write = |writer| {
+        let (mut client, spec) = (team.client()?, json!({"cpus": 1, "memory": 64 << 20}));
+        let mut drafts = (0..CREATES)
+            .map(|n| json!({"meta": {"name": format!("vm-{writer}-{n}")}, "spec": spec}));
+        drafts.try_for_each(|draft| client.post(VMS, &draft).map(drop))
+    };
+    let began = Instant::now();
+    std::thread::scope(|scope| {
+        join((0..WRITERS).map(|writer| scope.spawn(move || write(writer))).collect())
+    })?;
+    Ok(f64::from(WRITERS * CREATES) / began.elapsed().as_secs_f64())
+}
+
+fn join(threads: Vec<ScopedJoinHandle<'_, Result<()>>>) -> Result<()> {
+    threads
+        .into_iter()
+        .try_for_each(|thread| thread.join().map_err(|_| anyhow!("a client panicked"))?)
+}
+
+fn sign_ins(report: &mut Report) -> Result<()> {
+    let team = Team::new()?;
+    let [busy, quiet] = in_turn(ROUNDS, || besieged(&team), || p99_ms(&team))?;
+    let beside = format!("{busy:.2} ms against {quiet:.2} ms");
+    report.at_most("p99 of reads under 100 sign-ins, of quiet", busy / quiet, 2.0, "×", &beside);
+    let refused = |user: &str| {
+        team.daemon.cli(&["user", "unlock", "ana"])?;
+        let began = Instant::now();
+        ensure!(team.sign_in(user, "wrong")? == 401, "it was not refused for its password");
+        Ok(began.elapsed().as_secs_f64() * 1e3)
+    };
+    let mut stranger = String::new();
+    let another = || {
+        stranger.push('x');
+        refused(&stranger)
+    };
+    let [unknown, known] = in_turn(5 * ROUNDS, another, || refused("ana"))?;
+    let (what, beside) = (
+        "refusals of an unknown user and of a wrong password differ by",
+        format!("{unknown:.0} ms against {known:.0} ms"),
+    );
+    report.at_most(what, 100.0 * (unknown / known - 1.0).abs(), 10.0, "%", &beside);
+    Ok(())
+}
+
+/// [`p99_ms`] while many sign in, again and again.
+fn besieged(team: &Team) -> Result<f64> {
+    let over = AtomicBool::new(false);
+    let sign_in = || {
+        while !over.load(Ordering::Relaxed) {
+            match team.sign_in("ana", PASSWORD)? {
+                503 => std::thread::sleep(RETRY_AFTER),
+                status => ensure!(status == 201, "a sign-in was answered with {status}"),
+            }
+        }
+        Ok(())
+    };
+    std::thread::scope(|scope| {
+        let clients = (0..SIGN_INS).map(|_| scope.spawn(sign_in)).collect();
+        let p99 = p99_ms(team);
+        over.store(true, Ordering::Relaxed);
+        join(clients).and(p99)
+    })
+}
+
+fn p99_ms(team: &Team) -> Result<f64> {
+    let (mut client, mut times, began) = (team.client()?, Vec::new(), Instant::now());
+    while began.elapsed() < RETRY_AFTER {
+        let asked = Instant::now();
+        client.get("/v1/projects/default/networks")?;
+        times.push(asked.elapsed().as_secs_f64() * 1e3);
+    }
+    Ok(percentile(&mut times, 99))
+}
