@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_control::data_key;
+use novacron_control::member::version;
 use novacron_model::keyring::KeyStatus;
 use novacron_model::{DataKey, Error, Keyring, Member, Object, Result, Scope};
 use novacron_store::Key;
+use novacron_store::version::SHARING;
 
 use crate::audit::Deed;
 use crate::auth::Caller;
@@ -62,6 +64,7 @@ pub(crate) fn status(api: &Api) -> Answer<KeyStatus> {
 pub(crate) async fn rotate(api: &Api, caller: &Caller) -> Answer<KeyStatus> {
     let deed = |verb| Deed { kind: "system", scope: Scope::Cluster, verb, name: "" };
     let (key, keys) = (DataKey::new(edge::random_bytes()?), kept(api)?);
+    version::require(&api.store.snapshot(), SHARING, "another data key")?;
     let holders = data_key::holders(&api.store.snapshot());
     keys.spread(&key, &holders).await?;
     commit::admitted(api, caller, deed("rotate-key"), None, |request| {

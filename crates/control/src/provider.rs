@@ -6,9 +6,11 @@ pub mod sign_in;
 use novacron_model::provider::{ProviderClient, ProviderSpec, ProviderStatus, is_confidential};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Error, Object, Provider, Result, User};
+use novacron_store::version::SHARING;
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, unchanged_record};
+use crate::member::version;
 use crate::{index, organization};
 
 pub(crate) use roles::has_given;
@@ -19,6 +21,7 @@ const LISTED_MAX: usize = 256;
 
 impl Resource for Provider {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        version::require(request.at, SHARING, "an identity provider")?;
         let (mut txn, mut spec) = (Txn::new(), draft.spec);
         admit(request, &mut txn, &mut spec, None)?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;

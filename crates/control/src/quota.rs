@@ -18,12 +18,14 @@ use novacron_model::{
     Organization, Project, ProjectName, Quota, Result, Snapshot, Time, Token, User, Vm, Volume,
     key,
 };
+use novacron_store::version::SHARING;
 use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot as At, Txn, object};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use crate::admission::{Admitted, Request, Resource, unchanged, unchanged_record};
 use crate::journal::{self, CONTROL, Note};
+use crate::member::version;
 
 const COUNTERS: &str = "quota/";
 /// Section of a quota: since when its soft limits are exceeded.
@@ -350,7 +352,7 @@ pub(crate) fn forget(at: &At, txn: &mut Txn, holder: &Holder) {
 
 impl Resource for Quota {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        check(&draft.spec)?;
+        check(request.at, &draft.spec)?;
         let mut txn = Txn::new();
         exists(request.at, &mut txn, &draft.meta.name.parse()?)?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
@@ -359,8 +361,15 @@ impl Resource for Quota {
         Ok(Admitted::done(txn))
     }
 
-    fn check_change(_old: &Object<Self>, new: &Object<Self>) -> Result<()> {
-        check(&new.spec)
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        check(request.at, &new.spec)?;
+        let mut txn = Txn::new();
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
     }
 
     fn complete(at: &At, quota: &mut Object<Self>) {
@@ -389,7 +398,15 @@ fn exists(at: &At, txn: &mut Txn, holder: &Holder) -> Result<()> {
     }
 }
 
-fn check(spec: &QuotaSpec) -> Result<()> {
+fn check(at: &At, spec: &QuotaSpec) -> Result<()> {
+    if spec
+        .hard
+        .keys()
+        .chain(spec.soft.keys())
+        .any(|what| matches!(what, Counted::Users | Counted::Grants))
+    {
+        version::require(at, SHARING, "a quota of users or grants")?;
+    }
     if spec.requests == Some(0) {
         return Err(Error::invalid("spec.requests", "at least one request a second is taken")
             .hint("leave it out for no limit"));

@@ -6,7 +6,9 @@ use crate::state::State;
 /// Of states and members that name none.
 pub const FIRST: u32 = 1;
 /// The newest that this program knows. What each has brought stands in `docs/cluster.md`.
-pub const KNOWN: u32 = 2;
+pub const KNOWN: u32 = 3;
+/// With which came identity providers, further data keys, and quotas of users and grants.
+pub const SHARING: u32 = 3;
 
 /// The record that holds the active one.
 pub const ACTIVE: &str = "version/active";

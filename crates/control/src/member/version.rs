@@ -35,6 +35,15 @@ pub fn check(at: &Snapshot, node: &Name, knows: u32) -> Result<()> {
     Err(Error::conflict(message).hint("install there what the other nodes run"))
 }
 
+/// Refuses what older programs would misread, as long as one may be or become a member.
+pub fn require(at: &Snapshot, version: u32, what: &str) -> Result<()> {
+    if active(at.state()) >= version || object::list::<Member>(at, None).is_empty() {
+        return Ok(());
+    }
+    Err(Error::conflict(format!("{what} takes version {version} of the cluster"))
+        .hint("upgrade every node, then run `novacron cluster activate`"))
+}
+
 /// Notes which version a member knows; empty if that is nothing new.
 pub fn tell(at: &Snapshot, node: &Name, knows: u32) -> Result<Txn> {
     check(at, node, knows)?;

@@ -83,6 +83,7 @@ fn a_newer_version_waits_for_its_activation_and_an_unknown_one_stops_the_node() 
     daemon.up();
     let said = daemon.run(&["cluster", "status"]);
     assert!(said.contains("version 1 is active; every member is ready for version"), "{said}");
+    assert!(daemon.refused(4, &["cluster", "key", "rotate"]).contains("cluster activate"));
     daemon.run(&["cluster", "activate"]);
     assert_eq!(daemon.json(&["cluster", "status"])["version"]["active"], KNOWN);
 
