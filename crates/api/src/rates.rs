@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::auth::attempts::Source;
-use crate::auth::{Caller, Credential};
+use crate::auth::{Caller, Credential, Visitor};
 use crate::problem::{Answer, Refusal};
 use crate::state::Api;
 
@@ -42,6 +42,7 @@ impl Default for Rates {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Asker {
     Address(Source),
+    SignIn(Source),
     Token(Uuid),
     User(Uuid),
     Quota(Holder),
@@ -53,6 +54,13 @@ pub(crate) fn of_address(api: &Api, address: IpAddr) -> Answer<()> {
     api.limiter.take(&[(asker, api.config.rates.address)], Instant::now())
 }
 
+/// Counts a request for which an identity provider is asked; an address may make a fiftieth as many of these.
+pub(crate) fn of_sign_in(api: &Api, visitor: Visitor) -> Answer<()> {
+    let limit =
+        visitor.source().map(|from| (Asker::SignIn(from), api.config.rates.address.div_ceil(50)));
+    api.limiter.take(limit.as_slice(), Instant::now())
+}
+
 /// Counts an operation. `project`: where it was permitted; who has no rights in one neither uses its quota up nor
 /// hears of it.
 pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> Answer<()> {
@@ -62,7 +70,8 @@ pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> An
         user.map(|user| Holder::User(user.name.clone())),
         project.and_then(|name| ProjectName::new(name).ok()).map(Holder::Project),
         project.and_then(|name| Name::new(organization_of(name)).ok()).map(Holder::Organization),
-        Some(Holder::System),
+        // Work in projects alone: it must not keep an administrator from ending a flood.
+        project.map(|_| Holder::System),
     ];
     let mut limits = vec![(Asker::Token(token.uid), rates.token)];
     limits.extend(user.map(|user| (Asker::User(user.uid), rates.user)));
@@ -106,7 +115,7 @@ impl Limiter {
 
 fn too_many(asker: &Asker, rate: u32) -> Refusal {
     let (who, setting) = match asker {
-        Asker::Address(_) => ("an address".to_owned(), "`[rates] address`"),
+        Asker::Address(_) | Asker::SignIn(_) => ("an address".to_owned(), "`[rates] address`"),
         Asker::Token(_) => ("a token or session".to_owned(), "`[rates] token`"),
         Asker::User(_) => ("a user".to_owned(), "`[rates] user`"),
         Asker::Quota(holder) => (holder.called(), "the quota"),

@@ -27,7 +27,7 @@ impl Resource for Grant {
         spec.user = user::named(request.at, &mut txn, &spec.user)?;
         let rows = rows(request.at, &mut txn, &spec)?;
         let held = object::indexed::<Self>(request.at, GRANTEE_INDEX, &spec.user.uid.to_string());
-        if held.iter().any(|grant| grant.spec == spec && !provider::has_given(grant)) {
+        if held.iter().any(|grant| grant.spec == spec && !provider::is_owner(&grant.meta.owner)) {
             return Err(Error::conflict(format!("{} already", sentence(&spec))));
         }
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;

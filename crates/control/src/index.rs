@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `label:KEY` = value | every spec record | objects by label |
 //! | [`NODE`] = node name | `vm#placement`, `volume#location`, `image#location` | an agent's share |
-//! | [`PROJECT`] = project uid | spec of VMs, volumes, images, snapshots, own networks | what keeps a project |
+//! | [`PROJECT`] = project uid | spec of VMs, volumes, images, snapshots, own networks, providers | what keeps a project |
 //! | [`POOL`] = pool name | spec of volumes, images | what keeps a pool |
 //! | [`NETWORK`] = network uid | spec of VMs | what keeps a network |
 //! | [`GROUP`] = group uid | spec of VMs | a group's VMs, which keep it |
@@ -26,7 +26,7 @@
 //! | [`ORGANIZATION`] = organization uid | spec of projects, users, providers | what keeps an organization |
 //! | [`PROVIDER`] = provider uid | `user#identity` | who comes in by a provider |
 //! | [`SUBJECT`] = `provider uid/subject` | `user#identity` | the user that a provider means |
-//! | [`ROLE`] = role uid | spec of grants | what keeps a role |
+//! | [`ROLE`] = role uid | spec of grants, providers | what keeps a role |
 //! | [`novacron_model::grant::GRANTEE_INDEX`] = user uid | spec of grants | what a user may do |
 //! | [`novacron_model::grant::PLACE_INDEX`] = uid | spec of grants, tokens | who may do something there |
 //! | [`novacron_model::token::HASH_INDEX`] = hex SHA-256 | spec of tokens | the token of a secret |

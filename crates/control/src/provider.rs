@@ -13,7 +13,7 @@ use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, unchan
 use crate::member::version;
 use crate::{index, organization};
 
-pub(crate) use roles::has_given;
+pub(crate) use roles::is_owner;
 
 const TEXT_BYTES_MAX: usize = 512;
 /// Of roles, and of scopes.
@@ -23,9 +23,8 @@ impl Resource for Provider {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         version::require(request.at, SHARING, "an identity provider")?;
         let (mut txn, mut spec) = (Txn::new(), draft.spec);
-        admit(request, &mut txn, &mut spec, None)?;
+        let rows = admit(request, &mut txn, &mut spec, None)?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        let rows = organization::rows(request.at, &mut txn, spec.organization.as_ref())?;
         let provider = Object::<Self> { meta, spec, status: ProviderStatus::default() };
         request.put_new(&mut txn, &provider, rows)?;
         Ok(Admitted::done(txn))
@@ -45,8 +44,8 @@ impl Resource for Provider {
             return Err(fixed("spec.organization"));
         }
         let mut txn = Txn::new();
-        admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
-        request.put_changed(&mut txn, old, &new, None)?;
+        let rows = admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
+        request.put_changed(&mut txn, old, &new, Some(rows))?;
         unchanged_record(&mut txn, request.at, changes(old).as_str());
         for user in users(request.at, old) {
             roles::withdraw(request, &mut txn, &new, &user)?;
@@ -100,13 +99,13 @@ fn note_sign_in(request: &Request<'_>, txn: &mut Txn, provider: &Object<Provider
     Ok(())
 }
 
-/// Checks a spec, and seals its secrets.
+/// Checks a spec, and seals its secrets; gives its index rows.
 fn admit(
     request: &Request<'_>,
     txn: &mut Txn,
     spec: &mut ProviderSpec,
     old: Option<&ProviderSpec>,
-) -> Result<()> {
+) -> Result<Vec<index::Row>> {
     check_line("spec.issuer", &spec.issuer)?;
     if !is_confidential(&spec.issuer) || spec.issuer.contains(['?', '#', ' ']) {
         return Err(Error::invalid("spec.issuer", "an issuer is a URL that begins with https://")
@@ -119,16 +118,22 @@ fn admit(
     }
     spec.scopes.iter().try_for_each(|scope| check_line("spec.scopes", scope))?;
     spec.groups_claim.iter().try_for_each(|claim| check_line("spec.groups_claim", claim))?;
-    // One whose project has gone since is in nobody's way.
-    let is_new = |role| old.is_none_or(|old| !old.roles.contains(role));
-    for (number, role) in spec.roles.iter().enumerate().filter(|(_, role)| is_new(*role)) {
+    let mut rows = organization::rows(request.at, txn, spec.organization.as_ref())?;
+    for (number, role) in spec.roles.iter().enumerate() {
         let field = format!("spec.roles[{number}]");
         check_line(&format!("{field}.group"), &role.group)?;
-        roles::check(request.at, txn, spec, role).map_err(|error| error.at(field))?;
+        rows.extend(roles::rows(request.at, txn, spec, role).map_err(|error| error.at(field))?);
     }
     seal(request, "spec.client", &mut spec.client, old.map(|old| &old.client))?;
-    let Some(client) = &mut spec.device_client else { return Ok(()) };
-    seal(request, "spec.device_client", client, old.and_then(|old| old.device_client.as_ref()))
+    if let Some(client) = &mut spec.device_client {
+        seal(
+            request,
+            "spec.device_client",
+            client,
+            old.and_then(|old| old.device_client.as_ref()),
+        )?;
+    }
+    Ok(rows)
 }
 
 fn seal(

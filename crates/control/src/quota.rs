@@ -103,6 +103,10 @@ fn tally(tally: &mut Tally, kind: &str, record: &RawValue, sign: i64) -> bool {
     }
     let Ok(Record { meta, spec }) = serde_json::from_str(record.get()) else { return false };
     let Some(amounts) = amounts(kind, spec) else { return false };
+    // Else one project at its limit would keep people from signing in at all.
+    if kind == Grant::KIND && crate::provider::is_owner(&meta.owner) {
+        return false;
+    }
     for holder in meta.holders(kind, spec) {
         let held = tally.entry(holder).or_default();
         for (what, amount) in &amounts {

@@ -45,7 +45,7 @@ impl Resource for Role {
         if granted > 0 {
             let message = format!("role \"{}\" is granted {granted} times", old.name());
             return Err(Error::conflict(message)
-                .hint("`novacron grant list` shows to whom; `role revoke` takes it back"));
+                .hint("`novacron grant list` and `provider show` say to whom; `role revoke` takes it back"));
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;

@@ -3,7 +3,7 @@
 use novacron_model::grant::PLACE_INDEX;
 use novacron_model::request::Draft;
 use novacron_model::token::{HASH_INDEX, TokenLimits, TokenPurpose, TokenSpec, TokenStatus};
-use novacron_model::{Error, Object, Project, Result, Role, Time, Token};
+use novacron_model::{Error, Object, Project, Result, Role, Seconds, Time, Token, User};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, Resource, fixed, unchanged};
@@ -12,6 +12,8 @@ use crate::plan::Plan;
 use crate::user;
 
 const DESCRIPTION_BYTES_MAX: usize = 1024;
+/// For so long after a sign-in by a provider the user's tokens let in.
+const VOUCHED: Seconds = Seconds(30 * 24 * 60 * 60);
 
 /// Creates a token whose secret has this hex SHA-256.
 pub fn issue(
@@ -33,7 +35,17 @@ pub fn find(at: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Token>
 /// Whether a token is good for anything: it has not expired, and its user, if it has one, may come in.
 pub fn lets_in(at: &Snapshot, now: Time, token: &Object<Token>) -> bool {
     token.spec.expires.is_none_or(|expires| expires > now)
-        && token.spec.user.as_ref().is_none_or(|user| user::active(at, user).is_some())
+        && token
+            .spec
+            .user
+            .as_ref()
+            .is_none_or(|user| user::active(at, user).is_some_and(|it| is_vouched_for(&it, now)))
+}
+
+/// A provider does not tell whom it has let go; that shows only in that they sign in no more.
+fn is_vouched_for(user: &Object<User>, now: Time) -> bool {
+    let last = user.status.sign_in.as_ref();
+    user.status.identity.is_none() || last.is_some_and(|last| now < last.at.plus(VOUCHED))
 }
 
 /// Removes a token when its time is up.

@@ -28,7 +28,7 @@ use crate::audit::{self, Deed};
 use crate::problem::Answer;
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{edge, keys};
+use crate::{edge, keys, rates};
 use attempt::{Attempt, Browser, Flow};
 use oauth::Client;
 
@@ -48,7 +48,8 @@ pub fn redirect_uri(api: &Api, provider: &str) -> String {
     format!("{}/signin/{provider}", api.base_url)
 }
 
-pub async fn begin(api: &Api, asked: &BeginSignIn) -> Answer<SignInAttempt> {
+pub async fn begin(api: &Api, visitor: Visitor, asked: &BeginSignIn) -> Answer<SignInAttempt> {
+    rates::of_sign_in(api, visitor)?;
     let provider =
         object::expect::<Provider>(&api.store.snapshot(), None, asked.provider.as_str())?;
     let client = client(api, &provider, asked.device).await?;
@@ -69,6 +70,7 @@ pub async fn begin(api: &Api, asked: &BeginSignIn) -> Answer<SignInAttempt> {
 
 /// Opens a session for whom the provider names; gives its name.
 pub(super) async fn finish(api: &Api, visitor: Visitor, answer: &ProviderAnswer) -> Answer<String> {
+    rates::of_sign_in(api, visitor)?;
     let provider = object::expect::<Provider>(&api.store.snapshot(), None, answer.name.as_str())?;
     let entered = match identify(api, &provider, answer).await {
         Ok(profile) => enter(api, visitor, &provider, &profile).await,

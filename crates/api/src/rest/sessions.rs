@@ -41,9 +41,13 @@ pub async fn offer_providers(State(api): State<Arc<Api>>) -> Answer<Response> {
     Ok(Json(providers::offered(&api)).into_response())
 }
 
-pub async fn begin(State(api): State<Arc<Api>>, body: Payload) -> Answer<Response> {
+pub async fn begin(
+    State(api): State<Arc<Api>>,
+    Extension(visitor): Extension<Visitor>,
+    body: Payload,
+) -> Answer<Response> {
     ready(&api)?;
-    Ok(private(Json(providers::begin(&api, &body.into()?).await?).into_response()))
+    Ok(private(Json(providers::begin(&api, visitor, &body.into()?).await?).into_response()))
 }
 
 /// Browsers send a cookie and no body.

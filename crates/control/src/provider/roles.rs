@@ -8,6 +8,7 @@ use novacron_model::{Error, Grant, Meta, Name, Object, Provider, Result, User};
 use novacron_store::{Snapshot, Txn, object};
 
 use crate::admission::{DeleteOptions, Request, Resource};
+use crate::index::{self, Row, row};
 use crate::{grant, session};
 
 /// With a space, as no user is called.
@@ -18,19 +19,20 @@ pub(super) fn owner(provider: &Object<Provider>) -> String {
     format!("{OWNER}{}", provider.name())
 }
 
-pub(crate) fn has_given(grant: &Object<Grant>) -> bool {
-    grant.meta.owner.starts_with(OWNER)
+pub(crate) fn is_owner(owner: &str) -> bool {
+    owner.starts_with(OWNER)
 }
 
-/// Role and place are there; and who runs an organization's provider gets nothing beyond the organization.
-pub(super) fn check(
+/// The rows that keep role and place from being deleted: another tenant could get their names.
+/// Who runs an organization's provider gets nothing beyond the organization.
+pub(super) fn rows(
     at: &Snapshot,
     txn: &mut Txn,
     spec: &ProviderSpec,
     given: &GroupRole,
-) -> Result<()> {
-    grant::role(at, txn, &given.role)?;
-    grant::place(at, txn, given.organization.as_ref(), given.project.as_ref())?;
+) -> Result<[Row; 2]> {
+    let role = grant::role(at, txn, &given.role)?;
+    let (_, place) = grant::place(at, txn, given.organization.as_ref(), given.project.as_ref())?;
     let within = given.project.as_ref().map(|project| organization_of(project.as_str()));
     let within = within.or(given.organization.as_ref().map(Name::as_str));
     match &spec.organization {
@@ -38,7 +40,8 @@ pub(super) fn check(
             let message = format!("a provider of organization \"{own}\" gives roles there alone");
             Err(Error::invalid("spec.roles", message).hint("name it, or one of its projects"))
         }
-        _ => Ok(()),
+        _ if given.project.is_some() => Ok([role, row(index::PROJECT, &place)]),
+        _ => Ok([role, row(index::ORGANIZATION, &place)]),
     }
 }
 
@@ -83,8 +86,7 @@ pub(super) fn give(
         if held.contains(&spec) {
             continue;
         }
-        // A role or a project that has gone gives nothing, and keeps nobody from the others.
-        let Ok(rows) = grant::rows(request.at, txn, &spec) else { continue };
+        let rows = grant::rows(request.at, txn, &spec)?;
         let draft = DraftMeta { name: (request.fresh_uid)().to_string(), ..DraftMeta::default() };
         let meta = Meta { owner: owner(provider), ..request.new_meta::<Grant>(txn, draft)? };
         grant::add(request, txn, meta, spec.clone(), rows)?;
@@ -103,5 +105,5 @@ fn wanted(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec<GrantS
 
 fn held(at: &Snapshot, user: &Object<User>) -> Vec<Object<Grant>> {
     let all = object::indexed(at, GRANTEE_INDEX, &user.meta.uid.to_string());
-    all.into_iter().filter(has_given).collect()
+    all.into_iter().filter(|grant: &Object<Grant>| is_owner(&grant.meta.owner)).collect()
 }

@@ -104,6 +104,9 @@ fn follow(
     user: &mut Object<User>,
 ) -> Result<()> {
     let family = key::object::<User>(None, user.name());
+    if object::expect::<Provider>(request.at, None, provider.name())?.meta != provider.meta {
+        return Err(Error::conflict("the provider was changed meanwhile").hint("sign in again"));
+    }
     unchanged(txn, None, provider);
     unchanged_record(txn, request.at, &key::section(&family, IDENTITY));
     note_sign_in(request, txn, provider)?;

@@ -24,6 +24,7 @@ mod migrations;
 mod networks;
 mod placement;
 mod properties;
+mod providers;
 mod quotas;
 mod rounds;
 mod schedules;

@@ -15,6 +15,8 @@ use super::{http, refused};
 /// The secret goes in the form, not in a header.
 pub const SECRET_IN_FORM: &str = "client_secret_post";
 const SECRET_IN_HEADER: &str = "client_secret_basic";
+/// Offers both, and documents the form alone.
+const GOOGLE: &str = "https://accounts.google.com";
 
 /// What a provider says of itself (RFC 8414).
 #[derive(Default, Deserialize)]
@@ -114,15 +116,19 @@ impl Client {
 
     async fn post<T: DeserializeOwned>(&self, url: &str, fields: &[(&str, &str)]) -> Result<T> {
         let mut request = http::request(Method::POST, url)?;
-        let mut fields = [fields, &[("client_id", &self.id)]].concat();
+        let mut fields = fields.to_vec();
         let methods = &self.server.token_endpoint_auth_methods_supported;
         let takes = |method| methods.iter().any(|each| each == method);
-        match &self.secret {
-            None => {}
-            Some(secret) if takes(SECRET_IN_FORM) && !takes(SECRET_IN_HEADER) => {
-                fields.push(("client_secret", secret));
-            }
+        let in_form =
+            self.server.issuer == GOOGLE || (takes(SECRET_IN_FORM) && !takes(SECRET_IN_HEADER));
+        let in_header = self.secret.as_ref().filter(|_| !in_form);
+        match in_header {
             Some(secret) => request = request.basic_auth(encoded(&self.id), Some(encoded(secret))),
+            None => fields.extend(self.secret.as_deref().map(|secret| ("client_secret", secret))),
+        }
+        // Beside the header, some token endpoints take it for a second credential.
+        if in_header.is_none() || url != self.server.token_endpoint {
+            fields.push(("client_id", &self.id));
         }
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");

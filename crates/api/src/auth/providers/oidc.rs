@@ -33,6 +33,10 @@ pub async fn profile(
     let proven =
         Expected { issuer: &spec.issuer, client: &client.id, nonce }.verify(token, &keys)?;
     let groups_claim = spec.groups_claim.as_deref().unwrap_or("groups");
+    // As Entra does beyond 200 groups. Taken for none, the user would lose roles and tokens.
+    if proven["_claim_names"].get(groups_claim).is_some() {
+        return Err(http::unusable("it leaves out your groups, as they are too many"));
+    }
     let mut more = Value::Null;
     if let Some(url) = &client.server.userinfo_endpoint
         && (claim(&proven, groups_claim).is_none() || login(&proven).is_none())
