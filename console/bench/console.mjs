@@ -107,7 +107,9 @@ async function smooth(world, page, cookies) {
 }
 
 await weigh()
-const world = await World.start({ hosts: 20 }) // room for a thousand
+// One session makes all the changes here, more than the usual rates let it.
+const settings = '[rates]\ntoken = 0\nuser = 0\naddress = 0\n'
+const world = await World.start({ hosts: 20, settings }) // room for a thousand
 try {
   const page = await world.visitor()
   const cookies = await page.context().cookies()

@@ -1,12 +1,11 @@
 // Accessibility by axe-core, on every page, light and dark, wide and narrow; and the weight of the scripts.
 import assert from 'node:assert/strict'
 import { readdir, stat } from 'node:fs/promises'
-import { createRequire } from 'node:module'
 import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
+import { audit } from './audit.mjs'
 import { picture, until, World } from './world.mjs'
 
-const AXE = createRequire(import.meta.url).resolve('axe-core/axe.min.js')
 const VM = '/p/default/vms/hello'
 const TABS = ['serial', 'screen', 'hardware', 'snapshots', 'placement', 'logs', 'events', 'spec'].map((tab) => `${VM}/${tab}`)
 const PAGES = [
@@ -178,17 +177,3 @@ test('all scripts together are light', async () => {
   const sum = sizes.reduce((total, size) => total + size, 0)
   assert.ok(sum > 0 && sum <= SCRIPT_BYTES_MAX, `${sum} bytes of script`)
 })
-
-/** Serious and critical faults, and what is cut off at the window's edge. */
-async function audit(page, place) {
-  await page.addScriptTag({ path: AXE })
-  const { violations } = await page.evaluate(() => window.axe.run(document, { resultTypes: ['violations'] }))
-  const faults = violations
-    .filter((fault) => ['serious', 'critical'].includes(fault.impact))
-    .map((fault) => `${place}: ${fault.id}: ${fault.nodes.map((node) => node.target.join(' ')).slice(0, 3).join(', ')}`)
-  const wider = await page.evaluate(() => {
-    const main = document.querySelector('main')
-    return main !== null && main.scrollWidth > main.clientWidth + 1
-  })
-  return wider ? [...faults, `${place}: wider than the window`] : faults
-}

@@ -23,8 +23,11 @@ export class World {
   /** Complaints that a test brings about on purpose. */
   expected = []
 
-  /** `hosts`: how many are simulated; 0 runs real guests. `catalogue`: the text of another one. `args`: more for the server. */
-  static async start({ hosts = 3, catalogue, args = [] } = {}) {
+  /**
+   * `hosts`: how many are simulated; 0 runs real guests. `catalogue`: the text of another one. `args`: more for the
+   * server. `settings`: the text of its file.
+   */
+  static async start({ hosts = 3, catalogue, args = [], settings = '' } = {}) {
     const world = new World()
     world.bin = process.env.NOVACRON_BIN
     assert.ok(world.bin, 'NOVACRON_BIN must name the binary')
@@ -32,10 +35,13 @@ export class World {
     world.args = args
     world.data = await mkdtemp(path.join(os.tmpdir(), 'novacron-console-'))
     if (catalogue) {
-      world.settings = path.join(world.data, 'novacron.toml')
       const file = path.join(world.data, 'catalogue.toml')
       await writeFile(file, catalogue)
-      await writeFile(world.settings, `[images]\ncatalogue = "${file}"\n`)
+      settings += `[images]\ncatalogue = "${file}"\n`
+    }
+    if (settings) {
+      world.settings = path.join(world.data, 'novacron.toml')
+      await writeFile(world.settings, settings)
     }
     await world.startServer()
     return world
@@ -68,6 +74,11 @@ export class World {
   async cli(...args) {
     const { stdout } = await run(this.bin, ['--data-dir', this.data, ...args])
     return stdout
+  }
+
+  /** What the command line lists of a kind. */
+  async list(kind) {
+    return JSON.parse(await this.cli(kind, 'list', '-o', 'json'))
   }
 
   async signInLink() {

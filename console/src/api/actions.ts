@@ -71,9 +71,9 @@ export const createToken = (name: string, description: string, expires?: string,
 export const createOrganization = (name: string, description: string) => create('organization', '', { meta: { name }, spec: { description } })
 
 /** Sets limits, and leaves those alone that are not named. `known`: there is such a quota already. */
-export async function setQuota(holder: string, hard: Record<string, number>, known: boolean): Promise<void> {
-  if (known) noteObject('quota', await request<Quota>('PATCH', objectPath('quota', '', holder), { body: { spec: { hard } } }))
-  else await create('quota', '', { meta: { name: holder }, spec: { hard } })
+export async function setQuota(holder: string, spec: Quota['spec'], known: boolean): Promise<void> {
+  if (known) noteObject('quota', await request<Quota>('PATCH', objectPath('quota', '', holder), { body: { spec } }))
+  else await create('quota', '', { meta: { name: holder }, spec })
 }
 
 export const createRole = (name: string, description: string, permissions: string[]) =>
@@ -214,7 +214,7 @@ export function exportPath(object: string, choice: { format?: string; snapshot?:
   return `${object}/export${query && `?${query}`}`
 }
 
-/** By a name and a password, or by the code of a link. */
+/** By a name and a password, by the code of a link, or by a provider's answer. */
 export async function signIn(how: SignIn): Promise<void> {
   await send('POST', '/v1/session', { body: how })
   noteRenewal()

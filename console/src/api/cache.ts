@@ -6,13 +6,16 @@ import { Problem, request } from './client'
 import { listPath, objectPath, scopeOf } from './kinds'
 import type { AnyObject, ClusterEvent, KindName, Kinds, Page, Session, Task, Unreadable } from './types'
 
+/** By status; the pause doubles from one second on. A rate that is used up is whole again after ten. */
+const RETRIES: Partial<Record<number, number>> = { 0: 2, 429: 5 }
+
 export const queryClient = new QueryClient({
   defaultOptions: {
     queries: {
       staleTime: Infinity,
       gcTime: 10 * 60_000,
       refetchOnWindowFocus: false,
-      retry: (count, error) => error instanceof Problem && error.status === 0 && count < 2,
+      retry: (count, error) => error instanceof Problem && count < (RETRIES[error.status] ?? 0),
     },
   },
 })

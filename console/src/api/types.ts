@@ -16,7 +16,7 @@ type Sent<T> = T extends readonly (infer U)[]
 
 export type KindName =
   | 'vm' | 'volume' | 'image' | 'network' | 'snapshot' | 'group' | 'task' | 'node' | 'pool' | 'project' | 'token' | 'user'
-  | 'organization' | 'role' | 'grant' | 'quota'
+  | 'organization' | 'role' | 'grant' | 'quota' | 'provider'
 
 /** An empty set of labels is left out. */
 export type Meta = Sent<Omit<S['Meta'], 'labels' | 'annotations'>> & Pick<S['Meta'], 'labels' | 'annotations'>
@@ -78,6 +78,8 @@ export type Organization = Obj<Sent<S['OrganizationSpec']>>
 export type Role = Obj<Sent<S['RoleSpec']>>
 export type GrantSpec = S['GrantSpec']
 export type Grant = Obj<Sent<GrantSpec>>
+export type Provider = Obj<Sent<S['ProviderSpec']>, Sent<S['ProviderStatus']>>
+export type GroupRole = S['GroupRole']
 export type Snapshot = Obj<Sent<S['SnapshotSpec']>, Sent<S['SnapshotStatus']>>
 
 export type Figure = S['Figure']
@@ -94,6 +96,8 @@ export type Passage = Sent<S['Passage']>
 export type Level = S['Level']
 export type ClusterEvent = Sent<S['Event']>
 export type AuditEntry = S['AuditEntry']
+export type UsageReport = S['UsageReport']
+export type Consumption = S['Consumption']
 export type Verification = S['Verification']
 
 export type DiskBus = S['DiskBus']
@@ -103,6 +107,7 @@ export type NodeFit = S['NodeFit']
 export type Rehearsal = S['Rehearsal']
 export type Balance = S['Balance']
 export type ClusterVersion = S['ClusterVersion']
+export type KeyStatus = S['KeyStatus']
 export type ClusterView = S['ClusterView']
 export type MemberView = S['MemberView']
 export type MemberRole = S['MemberRole']
@@ -117,6 +122,8 @@ export type TicketRequest = S['TicketRequest']
 export type Session = S['Session']
 export type Account = S['Account']
 export type SignIn = S['SignIn']
+export type SignInAttempt = S['SignInAttempt']
+export type SignInProviders = S['SignInProviders']
 export type SignInLink = S['SignInLink']
 export type SecondFactorOffer = S['SecondFactorOffer']
 export type SecondFactorChoice = S['SecondFactorChoice']
@@ -141,4 +148,5 @@ export interface Kinds {
   role: Role
   grant: Grant
   quota: Quota
+  provider: Provider
 }

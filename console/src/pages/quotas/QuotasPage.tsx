@@ -5,7 +5,7 @@ import { refOf } from '../../api/refs'
 import type { Quota } from '../../api/types'
 import { ageColumn, nameColumn } from '../../components/cells'
 import { CommandLine } from '../../components/Copy'
-import { bytes, percent } from '../../components/format'
+import { bytes, count, percent } from '../../components/format'
 import { Empty } from '../../components/Page'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
@@ -33,6 +33,7 @@ function Bars({ quota: { spec, status } }: { quota: Quota }) {
           </span>
         )
       })}
+      {spec.requests && <span>{count(spec.requests, 'request')} a second</span>}
     </span>
   )
 }

@@ -26,19 +26,20 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
   const quotas = useList('quota', '').data?.items ?? []
   const [holder, setHolder] = useState('project.default')
   const [limits, setLimits] = useState<Record<string, string>>({})
-  const hard = read(limits)
-  const wrong = Object.entries(hard).find(([, limit]) => !(limit >= 0))?.[0]
+  const said = read(limits)
+  const { requests, ...hard } = said
+  const wrong = Object.entries(said).find(([, limit]) => !(limit >= 0))?.[0]
   return (
-    <FormDialog title="Set a quota" submit="Set" onSubmit={() => setQuota(holder, hard, quotas.some(({ meta }) => meta.name === holder))} onClose={onClose} disabled={Object.keys(hard).length === 0 || wrong !== undefined}>
+    <FormDialog title="Set a quota" submit="Set" onSubmit={() => setQuota(holder, { hard, requests }, quotas.some(({ meta }) => meta.name === holder))} onClose={onClose} disabled={Object.keys(said).length === 0 || wrong !== undefined}>
       {(problem) => (
         <>
           <SelectField label="For" data-autofocus="" value={holder} options={holders} error={errorAt(problem, 'meta.name')} onChange={(event) => setHolder(event.target.value)} />
           <fieldset className="grid grid-cols-2 gap-3">
             <legend className="mb-1 text-dim">No more than; what is left empty stays as it is</legend>
-            {COUNTED.map((what) => (
+            {[...COUNTED, 'requests'].map((what) => (
               <TextField
-                key={what} label={isBytes(what) ? `${what} (GiB)` : what} inputMode="numeric" value={limits[what] ?? ''}
-                error={what === wrong ? 'This is a number' : errorAt(problem, `spec.hard.${what}`)}
+                key={what} label={isBytes(what) ? `${what} (GiB)` : what === 'requests' ? 'requests a second' : what} inputMode="numeric" value={limits[what] ?? ''}
+                error={what === wrong ? 'This is a number' : errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
                 onChange={(event) => setLimits((before) => ({ ...before, [what]: event.target.value }))}
               />
             ))}

@@ -1,5 +1,5 @@
 // What quotas limit, in the order in which it is shown.
-export const COUNTED = ['vms', 'cpus', 'memory', 'volumes', 'storage', 'snapshots', 'images', 'networks', 'groups', 'projects', 'tokens']
+export const COUNTED = ['vms', 'cpus', 'memory', 'volumes', 'storage', 'snapshots', 'images', 'networks', 'groups', 'projects', 'tokens', 'users', 'grants']
 
 /** Shown and entered in GiB, sent in bytes. */
 export const isBytes = (what: string) => what === 'memory' || what === 'storage'
