@@ -78,6 +78,7 @@ const routes = root.addChildren([
       page('/tasks', lazyRouteComponent(() => import('../pages/tasks/TasksPage'), 'TasksPage')),
       page('/tasks/$name', lazyRouteComponent(() => import('../pages/tasks/TaskPage'), 'TaskPage')),
       page('/events', lazyRouteComponent(() => import('../pages/events/EventsPage'), 'EventsPage')),
+      page('/usage', lazyRouteComponent(() => import('../pages/usage/UsagePage'), 'UsagePage')),
       page('/$', NotFound),
     ]),
     systemPage('/nodes', lazyRouteComponent(() => import('../pages/nodes/NodesPage'), 'NodesPage')),

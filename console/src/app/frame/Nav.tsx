@@ -2,7 +2,7 @@
 import { Link } from '@tanstack/react-router'
 import {
   Activity, Boxes, Building, CircleGauge, Database, Disc3, Ellipsis, Gauge, Group, HardDrive, History, IdCard, KeyRound, ListChecks, Monitor, Network,
-  Scale, Server, Settings, ShieldCheck, Users,
+  Scale, Server, Settings, ShieldCheck, Timer, Users,
   type LucideIcon,
 } from 'lucide-react'
 import { useMemo, useState } from 'react'
@@ -31,6 +31,7 @@ export function projectPlaces(project: string): Place[] {
     { to: `${base}/groups`, label: 'Groups', icon: Group, key: 'g' },
     { to: `${base}/tasks`, label: 'Tasks', icon: ListChecks, key: 't' },
     { to: `${base}/events`, label: 'Events', icon: Activity, key: 'e' },
+    { to: `${base}/usage`, label: 'Usage', icon: Timer },
   ]
 }
 
