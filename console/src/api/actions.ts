@@ -159,6 +159,9 @@ export const removeMember = (member: string, force: boolean) => request<unknown>
 
 export const activateVersion = () => request<unknown>('POST', '/v1/cluster/activate')
 
+/** Ends all sessions, this one too. */
+export const rotateDataKey = () => request<unknown>('POST', '/v1/cluster/key/rotate', { body: {} })
+
 /** Has the moves made that the server proposes. */
 export async function applyBalance(): Promise<void> {
   noteTask(await request<Task>('POST', '/v1/cluster/balance', { body: {} }))

@@ -6,6 +6,7 @@ import { SelectField } from '../../components/Field'
 import { bytes, dateTime } from '../../components/format'
 import { Facts, Loaded, Page, Panel } from '../../components/Page'
 import { AccountPanel } from './AccountPanel'
+import { DataKey } from './DataKey'
 import { StateBackup } from './StateBackup'
 
 export function SettingsPage() {
@@ -43,6 +44,7 @@ export function SettingsPage() {
           </Loaded>
         </Panel>
         {session?.account?.kind === 'person' && <AccountPanel account={session.account} />}
+        {session?.system && <DataKey />}
         <StateBackup />
       </div>
     </Page>

@@ -1,0 +1,36 @@
+// The key that the cluster's secrets are sealed with, and its rotation.
+import { useQuery } from '@tanstack/react-query'
+import { useState } from 'react'
+import { rotateDataKey } from '../../api/actions'
+import { request } from '../../api/client'
+import type { KeyStatus } from '../../api/types'
+import { count, dateTime } from '../../components/format'
+import { FormDialog } from '../../components/FormDialog'
+import { Facts, Loaded, Panel } from '../../components/Page'
+
+export function DataKey() {
+  const [rotating, setRotating] = useState(false)
+  const query = useQuery({ queryKey: ['data-key'], queryFn: ({ signal }) => request<KeyStatus>('GET', '/v1/cluster/key', { signal }), staleTime: 0 })
+  // Asking again finds the session ended, which leads to the sign-in.
+  const rotate = () => rotateDataKey().then(() => query.refetch())
+  return (
+    <Panel title="Data key">
+      <Loaded query={query} rows={3}>
+        {({ id, since, secrets, stale }) => (
+          <>
+            <Facts facts={[['ID', id], ['Since', since ? dateTime(since) : 'the cluster began'], ['Secrets', secrets]]} />
+            {stale > 0 && <p className="mt-4 text-warn">A former key still seals {count(stale, 'secret')}: rotate again.</p>}
+          </>
+        )}
+      </Loaded>
+      <button type="button" className="btn mt-4" onClick={() => setRotating(true)}>
+        Rotate …
+      </button>
+      {rotating && (
+        <FormDialog title="Rotate the data key?" submit="Rotate" danger onSubmit={rotate} onClose={() => setRotating(false)}>
+          {() => <p>All secrets are sealed with a new key. Everybody is signed out, you too.</p>}
+        </FormDialog>
+      )}
+    </Panel>
+  )
+}
