@@ -5,6 +5,8 @@ import { asProblem } from '../api/client'
 import { sessionQuery, systemQuery } from '../api/queries'
 import { readListSearch } from '../components/table/listState'
 import { OverviewPage } from '../pages/overview/OverviewPage'
+import { noteWanted } from '../pages/signin/attempt'
+import { ProviderPage } from '../pages/signin/ProviderPage'
 import { SignInPage } from '../pages/signin/SignInPage'
 import { VmsPage } from '../pages/vms/VmsPage'
 import { Frame } from './frame/Frame'
@@ -20,6 +22,8 @@ const signIn = createRoute({
   component: SignInPage,
 })
 
+const signInByProvider = createRoute({ getParentRoute: () => root, path: '/signin/$provider', component: ProviderPage })
+
 /** Everything behind the sign-in. */
 const frame = createRoute({
   getParentRoute: () => root,
@@ -31,8 +35,9 @@ const frame = createRoute({
     try {
       await Promise.all([queryClient.query({ ...sessionQuery, staleTime: 'static' }), queryClient.query({ ...systemQuery, staleTime: 'static' })])
     } catch (error) {
-      if (asProblem(error).status === 401) throw redirect({ to: '/signin' })
-      throw error
+      if (asProblem(error).status !== 401) throw error
+      noteWanted()
+      throw redirect({ to: '/signin' })
     }
   },
 })
@@ -63,6 +68,7 @@ const node = lazyRouteComponent(() => import('../pages/nodes/NodePage'), 'NodePa
 
 const routes = root.addChildren([
   signIn,
+  signInByProvider,
   frame.addChildren([
     home,
     project.addChildren([

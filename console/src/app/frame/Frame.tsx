@@ -3,6 +3,7 @@ import { Outlet, useLocation, useNavigate, useRouter } from '@tanstack/react-rou
 import { Suspense, useCallback, useEffect, useRef, useState, type ReactNode } from 'react'
 import { keepSession, onSignedOut } from '../../api/client'
 import { Notices } from '../../components/Notices'
+import { noteWanted } from '../../pages/signin/attempt'
 import { listOf } from '../back'
 import { useKeys } from '../keys'
 import { useLiveStream } from '../liveState'
@@ -24,7 +25,10 @@ export function Frame() {
   const [drawer, setDrawer] = useState(false)
   const close = useCallback(() => setOver(undefined), [])
   const search = useCallback(() => setOver('search'), [])
-  const signedOut = useCallback(() => void navigate({ to: '/signin', search: { ended: '1' } }), [navigate])
+  const signedOut = useCallback(() => {
+    noteWanted()
+    void navigate({ to: '/signin', search: { ended: '1' } })
+  }, [navigate])
 
   useLiveStream(project, signedOut)
   useEffect(() => onSignedOut(signedOut), [signedOut])

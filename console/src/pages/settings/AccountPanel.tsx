@@ -10,11 +10,19 @@ export function AccountPanel({ account }: { account: Account }) {
   const [open, setOpen] = useState<'password' | 'factor'>()
   const close = () => setOpen(undefined)
   const since = account.second_factor
+  const name = account.full_name ? `${account.name} (${account.full_name})` : account.name
+  if (account.provider)
+    return (
+      <Panel title="Your account">
+        <Facts facts={[['Name', name], ['Provider', account.provider]]} />
+        <p className="mt-4 text-dim">Your password and second factor are the provider’s.</p>
+      </Panel>
+    )
   return (
     <Panel title="Your account">
       <Facts
         facts={[
-          ['Name', account.full_name ? `${account.name} (${account.full_name})` : account.name],
+          ['Name', name],
           ['Second factor', since ? `since ${dateTime(since)}, ${account.recovery_codes} recovery codes left` : 'none'],
         ]}
       />

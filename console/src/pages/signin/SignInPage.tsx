@@ -1,4 +1,4 @@
-// Signing in: by name and password, or by what a link has in its fragment: a code that is a session's worth, or an
+// Signing in: by name and password, by a provider, or by what a link has in its fragment: a code that is a session's worth, or an
 // invitation to choose a password.
 import { useNavigate, useSearch } from '@tanstack/react-router'
 import { useCallback, useEffect, useState } from 'react'
@@ -7,8 +7,10 @@ import { queryClient } from '../../api/cache'
 import type { SignIn } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { ProblemBox } from '../../components/Problem'
+import { Door } from './Door'
 import { InvitationForm } from './InvitationForm'
 import { PasswordForm } from './PasswordForm'
+import { ProviderButtons } from './ProviderButtons'
 
 interface Link {
   code?: string
@@ -44,34 +46,30 @@ export function SignInPage() {
   )
 
   useEffect(() => {
-    document.title = 'Sign in – NovaCron'
     if (!link.code || taken !== link) return
     taken = {} // good for one use
     enter({ code: link.code }).catch(setError)
   }, [link, enter])
 
   return (
-    <main className="flex min-h-dvh items-center justify-center bg-page p-4">
-      <div className="panel w-full max-w-md p-6">
-        <img src="/favicon.svg" alt="" width={36} height={36} className="mb-4" />
-        <h1 className="mb-2 text-xl font-semibold">{link.invitation ? `Welcome, ${link.user}` : 'Sign in to NovaCron'}</h1>
-        {error !== undefined && <ProblemBox error={error} />}
-        {link.invitation ? (
-          <InvitationForm user={link.user ?? ''} code={link.invitation} enter={enter} />
-        ) : link.code && error === undefined ? (
-          <p className="text-dim" role="status">
-            Signing in …
-          </p>
-        ) : (
-          <div className="space-y-4">
-            {ended && <p>Your session has ended.</p>}
-            <PasswordForm enter={enter} />
-            <hr className="border-line" />
-            <p className="text-dim">No password? On the machine that runs NovaCron, ask for a link and open it here. It is good for one use within five minutes.</p>
-            <CommandLine text="novacron web" />
-          </div>
-        )}
-      </div>
-    </main>
+    <Door title={link.invitation ? `Welcome, ${link.user}` : 'Sign in to NovaCron'}>
+      {error !== undefined && <ProblemBox error={error} />}
+      {link.invitation ? (
+        <InvitationForm user={link.user ?? ''} code={link.invitation} enter={enter} />
+      ) : link.code && error === undefined ? (
+        <p className="text-dim" role="status">
+          Signing in …
+        </p>
+      ) : (
+        <div className="space-y-4">
+          {ended && <p>Your session has ended.</p>}
+          <PasswordForm enter={enter} />
+          <ProviderButtons />
+          <hr className="border-line" />
+          <p className="text-dim">No password? On the machine that runs NovaCron, ask for a link and open it here. It is good for one use within five minutes.</p>
+          <CommandLine text="novacron web" />
+        </div>
+      )}
+    </Door>
   )
 }

@@ -23,17 +23,19 @@ type State = 'disabled' | 'locked' | 'invited' | 'enabled'
 function stateOf({ spec, status }: User): State {
   if (spec.disabled) return 'disabled'
   if (status.lock && Date.parse(status.lock.until) > Date.now()) return 'locked'
-  return spec.kind === 'person' && !status.password ? 'invited' : 'enabled'
+  return spec.kind === 'person' && !status.password && !status.identity ? 'invited' : 'enabled'
 }
 const LOOKS: Record<State, string> = { disabled: 'stopped', locked: 'suspect', invited: 'pending', enabled: 'ready' }
+
+const kindOf = ({ spec, status }: User) => (status.identity ? `by ${status.identity.provider}` : spec.kind)
 
 const COLUMNS: Column<User>[] = [
   nameColumn(),
   { id: 'full_name', title: 'Full name', width: '14rem', sort: (user) => user.spec.full_name, cell: (user) => user.spec.full_name || <Dash /> },
   { id: 'email', title: 'E-mail', width: '14rem', choice: 'shown', sort: (user) => user.spec.email, cell: (user) => user.spec.email || <Dash /> },
-  { id: 'kind', title: 'Kind', width: '7rem', sort: (user) => user.spec.kind, cell: (user) => user.spec.kind },
+  { id: 'kind', title: 'Kind', width: '7rem', sort: kindOf, cell: kindOf },
   { id: 'state', title: 'State', width: '8rem', narrow: true, sort: stateOf, cell: (user) => <StateMark state={LOOKS[stateOf(user)]} word={stateOf(user)} /> },
-  { id: 'factor', title: 'Second factor', width: '8rem', choice: 'shown', sort: (user) => user.status.second_factor ?? '', cell: (user) => (user.status.second_factor ? 'yes' : 'no') },
+  { id: 'factor', title: 'Second factor', width: '8rem', choice: 'shown', sort: (user) => user.status.second_factor ?? '', cell: (user) => (user.status.identity ? <Dash /> : user.status.second_factor ? 'yes' : 'no') },
   {
     id: 'sign_in', title: 'Last sign-in', width: '9rem', right: true, choice: 'shown', sort: (user) => user.status.sign_in?.at ?? '',
     cell: (user) => (user.status.sign_in ? <Age from={user.status.sign_in.at} /> : <Dash />),
@@ -49,7 +51,7 @@ function Actions({ user }: { user: User }) {
     done.catch((error: unknown) => notifyError(`${user.meta.name} was not changed`, error))
   }
   const items = [{ label: disabled ? 'Enable' : 'Disable', onSelect: () => change(disableUser(user, !disabled)) }]
-  if (kind === 'person') items.push({ label: 'Reset password …', onSelect: () => setResetting(true) })
+  if (kind === 'person' && !user.status.identity) items.push({ label: 'Reset password …', onSelect: () => setResetting(true) })
   if (user.status.lock) items.push({ label: 'Unlock', onSelect: () => change(unlockUser(user)) })
   return (
     <span className="inline-flex">

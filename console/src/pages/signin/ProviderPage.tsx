@@ -1,0 +1,34 @@
+// The page of one identity provider: its users may begin here, and it sends them back here.
+import { Link, useNavigate, useParams } from '@tanstack/react-router'
+import { useEffect, useState } from 'react'
+import { ProblemBox } from '../../components/Problem'
+import { finish, hasAnswer } from './attempt'
+import { Door } from './Door'
+import { ProviderButton } from './ProviderButtons'
+
+export function ProviderPage() {
+  const navigate = useNavigate()
+  const { provider } = useParams({ from: '/signin/$provider' })
+  const [answered] = useState(hasAnswer)
+  const [error, setError] = useState<unknown>()
+  useEffect(() => {
+    if (hasAnswer()) finish(provider).then((href) => navigate({ href, replace: true })).catch(setError)
+  }, [provider, navigate])
+  return (
+    <Door title="Sign in to NovaCron">
+      {error !== undefined && <ProblemBox error={error} />}
+      {answered && error === undefined ? (
+        <p className="text-dim" role="status">
+          Signing in …
+        </p>
+      ) : (
+        <div className="mt-4 space-y-4">
+          <ProviderButton name={provider} primary />
+          <Link to="/signin" className="link block">
+            Other ways to sign in
+          </Link>
+        </div>
+      )}
+    </Door>
+  )
+}
