@@ -4,7 +4,7 @@ import { noteObject, noteTask } from './cache'
 import { noteRenewal, request, send } from './client'
 import { listPath, objectPath } from './kinds'
 import type {
-  DeletePreview, DiskBus, DrainRequest, GrantSpec, GroupSpec, Image, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, NodePatch, ObjectRef, Quota,
+  DeletePreview, DiskBus, DrainRequest, GrantSpec, GroupSpec, Image, ImageDraft, JoinTokenSpec, KindName, NewJoinToken, NewToken, Node, NodePatch, ObjectRef, Provider, Quota,
   RecoveryCodes, SecondFactorChoice, SecondFactorOffer, SignIn, SignInLink, Snapshot, StopRequest, Task, Ticket, TicketRequest, User, UserSpec, Vm, VmDraft, VmPatch, Volume, VolumeDraft,
 } from './types'
 
@@ -81,6 +81,14 @@ export const createRole = (name: string, description: string, permissions: strin
 
 /** Gives a role to a user. */
 export const createGrant = (spec: GrantSpec) => create('grant', '', { meta: {}, spec })
+
+export const createProvider = (name: string, spec: object) => create('provider', '', { meta: { name }, spec })
+
+/** As [`patchVm`], for a provider. */
+export async function patchProvider({ meta }: Provider, spec: object): Promise<void> {
+  const headers = { 'if-match': `"${meta.revision}"` }
+  noteObject('provider', await request<Provider>('PATCH', objectPath('provider', '', meta.name), { body: { spec }, headers }))
+}
 
 export const createUser = (name: string, spec: UserSpec) => create<User>('user', '', { meta: { name }, spec })
 

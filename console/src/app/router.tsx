@@ -100,6 +100,7 @@ const routes = root.addChildren([
     systemPage('/access', lazyRouteComponent(() => import('../pages/access/AccessPage'), 'AccessPage')),
     systemPage('/roles', lazyRouteComponent(() => import('../pages/roles/RolesPage'), 'RolesPage')),
     systemPage('/organizations', lazyRouteComponent(() => import('../pages/organizations/OrganizationsPage'), 'OrganizationsPage')),
+    systemPage('/providers', lazyRouteComponent(() => import('../pages/providers/ProvidersPage'), 'ProvidersPage')),
     systemPage('/quotas', lazyRouteComponent(() => import('../pages/quotas/QuotasPage'), 'QuotasPage')),
     systemPage('/settings', lazyRouteComponent(() => import('../pages/settings/SettingsPage'), 'SettingsPage')),
     systemPage('/$', NotFound),

@@ -48,7 +48,9 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
     gcTime: 0,
     retry: false,
   })
-  const ready = targets.length > 0 && !preview.error && (!phrase || typed.trim() === phrase) && (running.length === 0 || force)
+  const hasUsers = first?.kind === 'provider' && preview.data?.some((each) => each.goes.some(({ kind }) => kind === 'user'))
+  const needsForce = hasUsers || running.length > 0
+  const ready = targets.length > 0 && !preview.error && (!phrase || typed.trim() === phrase) && (!needsForce || force)
 
   const go = async () => {
     setBusy(true)
@@ -90,11 +92,13 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
       )}
       {kept.length > 0 && <p className="mt-4">Protected, and kept: {kept.join(', ')}.</p>}
       {unprotect && <p className="mt-4 text-warn">{what} is protected against deletion.</p>}
-      {running.length > 0 && (
+      {needsForce && (
         <label className="mt-4 flex items-start gap-2">
           <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
           <span>
-            {running.length === 1 ? `${running[0]} is running` : `${running.length} are running`}: cut the power and delete anyway
+            {hasUsers
+              ? 'Delete its users, too; what they made stays'
+              : `${running.length === 1 ? `${running[0]} is` : `${running.length} are`} running: cut the power and delete anyway`}
           </span>
         </label>
       )}

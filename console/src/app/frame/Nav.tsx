@@ -1,7 +1,7 @@
 // Where one can go: the side navigation, and the bar at the bottom of a phone.
 import { Link } from '@tanstack/react-router'
 import {
-  Activity, Boxes, Building, CircleGauge, Database, Disc3, Ellipsis, Gauge, Group, HardDrive, History, IdCard, KeyRound, ListChecks, Monitor, Network,
+  Activity, Boxes, Building, CircleGauge, Database, Disc3, Ellipsis, Gauge, Group, HardDrive, History, IdCard, KeyRound, ListChecks, LogIn, Monitor, Network,
   Scale, Server, Settings, ShieldCheck, Timer, Users,
   type LucideIcon,
 } from 'lucide-react'
@@ -46,6 +46,7 @@ const SYSTEM_PLACES: Place[] = [
   { to: '/access', label: 'Access', icon: ShieldCheck, key: 'a', tenants: true },
   { to: '/roles', label: 'Roles', icon: IdCard, tenants: true },
   { to: '/organizations', label: 'Organizations', icon: Building, tenants: true },
+  { to: '/providers', label: 'Providers', icon: LogIn },
   { to: '/quotas', label: 'Quotas', icon: Gauge },
   { to: '/settings', label: 'Settings', icon: Settings, tenants: true },
 ]

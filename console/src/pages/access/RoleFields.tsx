@@ -1,0 +1,32 @@
+// The fields that choose a role and where it counts.
+import type { Problem } from '../../api/client'
+import { useList, useSystemRole } from '../../api/queries'
+import { SelectField } from '../../components/Field'
+import { errorAt } from '../../components/FormDialog'
+
+interface Choice {
+  role: string
+  /** As `readPlace` reads it. */
+  place: string
+}
+
+export function RoleFields({ value: { role, place }, onChange, problem }: { value: Choice; onChange: (choice: Choice) => void; problem?: Problem }) {
+  const names = (kind: 'project' | 'organization', items: { meta: { name: string } }[] = []) => items.map((each) => `${kind} ${each.meta.name}`).sort()
+  const projects = names('project', useList('project', '').data?.items)
+  const organizations = names('organization', useList('organization', '').data?.items)
+  const roles = useList('role', '').data?.items ?? []
+  const places = [...projects, ...organizations, ...(useSystemRole() ? ['system'] : [])]
+  const described = roles.find((each) => each.meta.name === role)?.spec.description
+  return (
+    <>
+      <SelectField
+        label="Role" value={role} hint={described} error={errorAt(problem, 'spec.role')} onChange={(event) => onChange({ role: event.target.value, place })}
+        options={roles.map(({ meta: { name } }) => ({ value: name, label: name }))}
+      />
+      <SelectField
+        label="Of" value={place} error={errorAt(problem, 'spec.project')} onChange={(event) => onChange({ role, place: event.target.value })}
+        options={places.map((value) => ({ value, label: value === 'system' ? 'the whole system' : value }))}
+      />
+    </>
+  )
+}

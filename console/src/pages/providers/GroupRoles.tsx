@@ -1,0 +1,49 @@
+// The roles of a provider's groups: give one, take one back. Both write the whole list, unless somebody was faster.
+import { useState } from 'react'
+import { patchProvider } from '../../api/actions'
+import type { GroupRole, Provider } from '../../api/types'
+import { useProject } from '../../app/project'
+import { TextField } from '../../components/Field'
+import { FormDialog } from '../../components/FormDialog'
+import { placeOf, readPlace } from '../access/place'
+import { RoleFields } from '../access/RoleFields'
+
+interface Props {
+  provider: Provider
+  onClose: () => void
+}
+
+/** `ops: admin of project team` */
+export const called = (spec: GroupRole) => `${spec.group}: ${spec.role} of ${placeOf({ spec })}`
+
+const without = ({ spec }: Provider, given: GroupRole) => spec.roles.filter((other) => called(other) !== called(given))
+
+export function GiveGroupRole({ provider, onClose }: Props) {
+  const project = useProject()
+  const { organization } = provider.spec
+  const [group, setGroup] = useState('')
+  const [choice, setChoice] = useState({ role: 'member', place: organization ? `organization ${organization}` : `project ${project}` })
+  const given = { group, role: choice.role, ...readPlace(choice.place) }
+  const submit = () => patchProvider(provider, { roles: [...without(provider, given), given] })
+  return (
+    <FormDialog title="Give a role to a group" submit="Give" onSubmit={submit} onClose={onClose} disabled={!group}>
+      {() => (
+        <>
+          <TextField
+            label="Group" data-autofocus="" value={group} hint="As the provider writes it; * is everybody whom it knows. Counts from the next sign-in on"
+            onChange={(event) => setGroup(event.target.value)}
+          />
+          <RoleFields value={choice} onChange={setChoice} />
+        </>
+      )}
+    </FormDialog>
+  )
+}
+
+export function RevokeGroupRole({ provider, given, onClose }: Props & { given: GroupRole }) {
+  return (
+    <FormDialog title={`Revoke ${called(given)}?`} submit="Revoke" danger onSubmit={() => patchProvider(provider, { roles: without(provider, given) })} onClose={onClose}>
+      {() => <p>Its users lose it at once. Whose groups give no other role loses sessions and tokens, too.</p>}
+    </FormDialog>
+  )
+}

@@ -1,0 +1,50 @@
+// The form for a new identity provider, and for what can be changed of one.
+import { useState } from 'react'
+import { createProvider, patchProvider } from '../../api/actions'
+import type { Problem } from '../../api/client'
+import type { Provider } from '../../api/types'
+import { SelectField, TextField } from '../../components/Field'
+import { errorAt, FormDialog } from '../../components/FormDialog'
+
+const KINDS = [{ value: 'oidc', label: 'OpenID Connect' }, { value: 'github', label: 'GitHub' }]
+
+export function ProviderForm({ provider, onClose }: { provider?: Provider; onClose: () => void }) {
+  // As it was when the form was filled from it: what others change meanwhile is not written over.
+  const [old] = useState(provider)
+  const [form, setForm] = useState({
+    name: old?.meta.name ?? '', kind: old?.spec.kind ?? 'oidc', issuer: '', organization: '',
+    id: old?.spec.client.id ?? '', secret: '', claim: old?.spec.groups_claim ?? '', scopes: old?.spec.scopes.join(' ') ?? '',
+  })
+  const { name, kind, issuer, organization, id, secret, claim, scopes } = form
+  const field = (key: keyof typeof form, problem: Problem | undefined, path: string) => ({
+    value: form[key],
+    error: errorAt(problem, path),
+    onChange: (event: { target: { value: string } }) => setForm({ ...form, [key]: event.target.value }),
+  })
+  const spec = { client: { id, secret: secret || undefined }, groups_claim: claim || null, scopes: scopes.match(/\S+/g) ?? [] }
+  const submit = () => (old ? patchProvider(old, spec) : createProvider(name, { ...spec, kind, issuer, organization: organization || null }))
+  return (
+    <FormDialog title={old ? `Change ${name}` : 'Create a provider'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!name || !id}>
+      {(problem) => (
+        <>
+          {!old && (
+            <>
+              <div className="grid grid-cols-2 gap-3">
+                <TextField label="Name" data-autofocus="" placeholder="staff" {...field('name', problem, 'meta.name')} />
+                <SelectField label="Kind" options={KINDS} {...field('kind', problem, 'spec.kind')} />
+              </div>
+              <TextField label="Issuer" placeholder={kind === 'oidc' ? 'https://sso.example.org' : 'https://github.com'} {...field('issuer', problem, 'spec.issuer')} />
+              <TextField label="Organization (optional)" hint="Its users belong to it, and the sign-in page does not list it" {...field('organization', problem, 'spec.organization')} />
+            </>
+          )}
+          <div className="grid grid-cols-2 gap-3">
+            <TextField label="Client ID" data-autofocus="" {...field('id', problem, 'spec.client.id')} />
+            <TextField label="Client secret" type="password" autoComplete="new-password" placeholder={old ? 'stays as it is' : 'none'} {...field('secret', problem, 'spec.client.secret')} />
+          </div>
+          {kind === 'oidc' && <TextField label="Groups claim (optional)" placeholder="groups" {...field('claim', problem, 'spec.groups_claim')} />}
+          <TextField label="More scopes (optional)" hint="With spaces between them" {...field('scopes', problem, 'spec.scopes')} />
+        </>
+      )}
+    </FormDialog>
+  )
+}

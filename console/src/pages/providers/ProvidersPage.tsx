@@ -1,0 +1,83 @@
+// The identity providers, each with the roles of its groups: create, change, delete.
+import { useState } from 'react'
+import { useList } from '../../api/queries'
+import { refOf } from '../../api/refs'
+import type { GroupRole, Provider } from '../../api/types'
+import { Dash } from '../../components/cells'
+import { CommandLine, CopyText } from '../../components/Copy'
+import { Empty, Facts, Loaded, Page, Panel } from '../../components/Page'
+import { RowDelete } from '../../components/RowDelete'
+import { called, GiveGroupRole, RevokeGroupRole } from './GroupRoles'
+import { ProviderForm } from './ProviderForm'
+
+export function ProvidersPage() {
+  const [creating, setCreating] = useState(false)
+  const create = (
+    <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
+      Create a provider
+    </button>
+  )
+  const command = <CommandLine text="novacron provider create staff --issuer https://sso.example.org --client-id novacron --client-secret" />
+  return (
+    <Page title="Providers" actions={create}>
+      <Loaded query={useList('provider', '')}>
+        {({ items }) =>
+          items.length === 0 ? (
+            <Empty text="No identity providers: users sign in with a password." action={create} command={command} />
+          ) : (
+            <div className="grid gap-4 lg:grid-cols-2">
+              {items.map((provider) => (
+                <ProviderPanel key={provider.meta.uid} provider={provider} />
+              ))}
+            </div>
+          )
+        }
+      </Loaded>
+      {creating && <ProviderForm onClose={() => setCreating(false)} />}
+    </Page>
+  )
+}
+
+function ProviderPanel({ provider }: { provider: Provider }) {
+  const { meta, spec, status } = provider
+  const [open, setOpen] = useState<'change' | 'give' | GroupRole>()
+  const close = () => setOpen(undefined)
+  // A new user does not change the provider, so its own count would not be live.
+  const users = useList('user', '').data?.items.filter((user) => user.status.identity?.provider === meta.name).length
+  return (
+    <Panel title={meta.name} actions={<RowDelete target={refOf('provider', provider)} />}>
+      <Facts
+        facts={[
+          ['Issuer', spec.issuer],
+          ['Client ID', spec.client.id],
+          ['Redirect URI', <CopyText key="uri" text={status.redirect_uri}><span className="link">{status.redirect_uri}</span></CopyText>],
+          ['Organization', spec.organization ?? <Dash />],
+          ['Users', users ?? status.users],
+        ]}
+      />
+      <h3 className="mt-4 font-medium">Roles of its groups</h3>
+      {spec.roles.length === 0 && <p className="text-warn">None: nobody is let in yet.</p>}
+      <ul className="divide-y divide-line">
+        {spec.roles.map((given) => (
+          <li key={called(given)} className="flex min-h-9 items-center justify-between gap-2 wrap-anywhere">
+            {called(given)}
+            <button type="button" className="btn btn-quiet" aria-label={`Revoke ${called(given)}`} onClick={() => setOpen(given)}>
+              Revoke
+            </button>
+          </li>
+        ))}
+      </ul>
+      <div className="mt-4 flex flex-wrap gap-2">
+        <button type="button" className="btn" onClick={() => setOpen('give')}>
+          Give a role
+        </button>
+        <button type="button" className="btn" onClick={() => setOpen('change')}>
+          Change
+        </button>
+      </div>
+      {open === 'change' && <ProviderForm provider={provider} onClose={close} />}
+      {open === 'give' && <GiveGroupRole provider={provider} onClose={close} />}
+      {typeof open === 'object' && <RevokeGroupRole provider={provider} given={open} onClose={close} />}
+    </Panel>
+  )
+}
