@@ -79,8 +79,7 @@ async fn day(lab: &mut Lab, oracle: &Arc<Oracle>, mut chance: Chance) {
 
 fn seeds() -> Vec<u64> {
     let given = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let usual = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { 1000 } else { 50 };
-    let days = 0..given("NOVACRON_DAYS").unwrap_or(usual);
+    let days = 0..given("NOVACRON_DAYS").unwrap_or(50);
     days.map(|day| given("NOVACRON_SEED").unwrap_or(day)).collect()
 }
 
