@@ -261,7 +261,21 @@ pub fn make(api: &Api, caller: &Caller, row: &Row, draft: &Value) -> Answer<()> 
         _ => return Ok(()),
     };
     decide(caller, &sight.rights, permission(row.kind, "create")?, place)?;
-    if row.kind == Grant::KIND { give(api, caller, &sight, spec, place) } else { Ok(()) }
+    match (row.kind, place) {
+        (Grant::KIND, _) => give(api, caller, &sight, spec, place),
+        (User::KIND, Place::Organization(own)) => name_within(&sight, own, name),
+        _ => Ok(()),
+    }
+}
+
+/// A user's name is unique in the cluster. Who does not see all users is not to find them by trying which are taken.
+fn name_within(sight: &Sight, organization: &str, name: &str) -> Answer<()> {
+    let prefix = format!("{organization}-");
+    if name.starts_with(&prefix) || sight.may(User::KIND, "read", Place::System) {
+        return Ok(());
+    }
+    let message = format!("the names of users that you make begin with \"{prefix}\"");
+    Err(Error::invalid("meta.name", message).hint(format!("write {prefix}NAME")).into())
 }
 
 /// Nobody gives more than he has, or to somebody whom he does not know.

@@ -32,7 +32,8 @@ async fn world() -> World {
         make(&within("vms"), "web", json!({})).await;
         make(&within("volumes"), "data", json!({ "size": 1 << 20 })).await;
         make("/v1/tokens", "ci", json!({})).await;
-        make("/v1/users", &format!("{user}-2"), json!({ "organization": organization })).await;
+        make("/v1/users", &format!("{organization}-2"), json!({ "organization": organization }))
+            .await;
         tokens.push(token);
     }
     let [ana, bob] = tokens.try_into().unwrap();
@@ -77,7 +78,7 @@ async fn what_belongs_to_others_answers_as_what_is_not_there() {
         ("organizations", "acme", "none"),
         ("projects", "acme:shop", "acme:none"),
         ("users", "ana", "none"),
-        ("users", "ana-2", "none"),
+        ("users", "acme-2", "none"),
         ("tokens", "ana.ci", "ana.none"),
         ("grants", &grant, no_grant),
     ] {
@@ -190,17 +191,17 @@ async fn an_organizations_admin_manages_what_is_its_own_and_gives_no_more() {
         ask(Method::POST, "/v1/grants", json!({ "meta": {}, "spec": spec })).await
     };
     let team = json!({ "project": "acme:shop" });
-    give("member", "ana-2", team.clone()).await.expect(StatusCode::CREATED);
-    give("member", "ana-2", team.clone()).await.problem(409, "");
-    give("member", "ana-2", json!({})).await.problem(403, "");
-    ask(Method::PATCH, "/v1/users/ana-2", json!({ "spec": { "disabled": true } }))
+    give("member", "acme-2", team.clone()).await.expect(StatusCode::CREATED);
+    give("member", "acme-2", team.clone()).await.problem(409, "");
+    give("member", "acme-2", json!({})).await.problem(403, "");
+    ask(Method::PATCH, "/v1/users/acme-2", json!({ "spec": { "disabled": true } }))
         .await
         .expect(StatusCode::OK);
     let moved = json!({ "spec": { "organization": null } });
-    ask(Method::PATCH, "/v1/users/ana-2", moved).await.problem(422, "spec.organization");
+    ask(Method::PATCH, "/v1/users/acme-2", moved).await.problem(422, "spec.organization");
     // Who may do more than she does is not hers to speak for.
-    server.grant("operator", "ana-2", &json!({})).await;
-    let token = json!({ "meta": { "name": "x" }, "spec": { "user": { "name": "ana-2" } } });
+    server.grant("operator", "acme-2", &json!({})).await;
+    let token = json!({ "meta": { "name": "x" }, "spec": { "user": { "name": "acme-2" } } });
     ask(Method::POST, "/v1/tokens", token).await.problem(403, "");
     for (path, spec) in [
         ("/v1/organizations", json!({})),
@@ -280,8 +281,11 @@ async fn there_is_no_way_around() {
     let draft = |name: &str, spec: Value| json!({ "meta": { "name": name }, "spec": spec });
     let bridge = draft("b", json!({ "kind": { "bridge": null }, "bridge": "br0" }));
     ask(&ana, Method::POST, "/v1/projects/acme:shop/networks", bridge).await.problem(403, "");
-    let root = draft("root", json!({ "organization": "acme" }));
-    ask(&ana, Method::POST, "/v1/users", root).await.problem(422, "meta.name");
+    // Taken or not.
+    for name in ["root", "bob", "free"] {
+        let user = draft(name, json!({ "organization": "acme" }));
+        ask(&ana, Method::POST, "/v1/users", user).await.problem(422, "meta.name");
+    }
     // A token for one project knows nothing of what else its user has, nor he of other projects by it.
     let only = draft("only", json!({ "project": "acme:shop" }));
     let only = ask(&ana, Method::POST, "/v1/tokens", only).await.expect(StatusCode::CREATED);
@@ -296,7 +300,7 @@ async fn there_is_no_way_around() {
     // What others do with a token that opens more than one project is not hers to begin.
     let other = |spec: Value| {
         let mut spec = spec;
-        spec["user"] = json!({ "name": "ana-2" });
+        spec["user"] = json!({ "name": "acme-2" });
         draft("other", spec)
     };
     ask(&ana, Method::POST, "/v1/tokens", other(json!({}))).await.problem(403, "");
@@ -311,6 +315,6 @@ async fn there_is_no_way_around() {
     let projects = ask(&eva, Method::GET, "/v1/projects", json!({})).await;
     assert_eq!(projects.expect(StatusCode::OK)["items"], json!([]));
     // Nobody shuts out who may do more.
-    server.grant("operator", "ana-2", &json!({})).await;
-    ask(&ana, Method::DELETE, "/v1/users/ana-2", json!({})).await.problem(403, "");
+    server.grant("operator", "acme-2", &json!({})).await;
+    ask(&ana, Method::DELETE, "/v1/users/acme-2", json!({})).await.problem(403, "");
 }
