@@ -3,6 +3,7 @@
 //! This crate is wiring. `server` opens the data directory and the store, then starts the control
 //! loop, the agents and the API; everything else on the command line speaks to a running server.
 
+mod allocator;
 mod cidata;
 mod clock;
 mod cluster;
@@ -31,11 +32,6 @@ use novacron_cli::{ClusterCommand, Format, Globals, StateCommand};
 use rustls::crypto::aws_lc_rs;
 
 use config::Config;
-
-/// A commit copies some nodes of persistent maps and frees as many: with glibc's allocator that is a quarter of a busy
-/// member's time.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 #[derive(Parser)]
 #[command(name = "novacron", version, about = novacron_cli::ABOUT, disable_help_subcommand = true)]

@@ -26,7 +26,7 @@ use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::gateway::LocalGateway;
 use crate::log_ring::LogRing;
-use crate::{clock, history, identity, logging, nodes, notify, state};
+use crate::{allocator, clock, history, identity, logging, nodes, notify, state};
 
 /// Pause before a leader is looked for again.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
@@ -60,6 +60,7 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     let config = settings(args)?;
     let log = logging::start(&config.log)?;
     raise_file_limit();
+    tokio::spawn(allocator::keep_trimmed());
     let end = ending()?;
     let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;
     state::restore::finish(data.path())?;
