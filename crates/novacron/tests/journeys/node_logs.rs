@@ -28,6 +28,8 @@ fn a_nodes_log_is_what_its_daemon_writes_from_its_start_on() {
     follower.args(["node", "logs", "n1", "--follow", "--tail", "0"]);
     let mut follower = follower.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
     let mut lines = BufReader::new(follower.stdout.take().unwrap()).lines();
+    // With its first line it is known to follow; at this level the daemon is never silent for long.
+    lines.next().unwrap().unwrap();
     daemon.run(&["project", "create", "beside"]);
     // Other requests of the command line come before it.
     let seen = lines.find(|line| line.as_ref().unwrap().contains("method=\"POST\""));
