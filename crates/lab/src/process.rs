@@ -1,7 +1,7 @@
 //! Processes of a lab: they outlive whoever started them, and are known by their data directory.
 
 use std::fs::{self, File};
-use std::io::{Error, Result};
+use std::io::{Error, Read, Result};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -43,7 +43,7 @@ pub fn look(pid: u32, data: &Path) -> Daemon {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     match stat.rsplit(") ").next().and_then(|rest| rest.chars().next()) {
         Some('T' | 't') => Daemon::Paused,
-        Some('Z') | None => Daemon::Down,
+        Some('Z' | 'X') | None => Daemon::Down,
         Some(_) => Daemon::Runs,
     }
 }
@@ -71,6 +71,8 @@ pub fn end_guests(data: &Path) {
 
 /// Words end with a zero; empty when the process has ended.
 fn command_line(pid: &str) -> String {
-    let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-    String::from_utf8_lossy(&line).into_owned()
+    // In one read: between two the process may end or become another, and half a line looks like a stranger's.
+    let mut line = vec![0; 64 << 10];
+    let read = File::open(format!("/proc/{pid}/cmdline")).and_then(|mut file| file.read(&mut line));
+    String::from_utf8_lossy(&line[..read.unwrap_or(0)]).into_owned()
 }
