@@ -44,6 +44,7 @@ struct Worlds {
 impl Drop for Worlds {
     fn drop(&mut self) {
         self.planners.abort();
+        self.agents.drain(..).for_each(crate::stage::dismiss);
     }
 }
 

@@ -39,6 +39,14 @@ pub struct Stage {
 impl Drop for Stage {
     fn drop(&mut self) {
         self.planners.abort();
+        dismiss(self.agent.take());
+    }
+}
+
+/// An agent that stayed would live through the time of all later rounds of its test.
+pub fn dismiss(agent: Option<AgentHandle>) {
+    if let Some(agent) = agent {
+        tokio::spawn(async move { agent.kill().await });
     }
 }
 
