@@ -19,7 +19,9 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 async fn open(disk: &SimDisk) -> Arc<RaftStore> {
-    let options = Options { reserve_bytes: 256 << 10, ..small() };
+    // The mark lies above all that the store has: what it frees by compacting its log, at a time of
+    // its own, does not end the shortage.
+    let options = Options { reserve_bytes: 256 << 10, low_water_bytes: 4 << 20, ..small() };
     RaftStore::open_on(Arc::new(disk.clone()), options, Arc::new(NoPeers)).await.expect("opens")
 }
 
