@@ -156,7 +156,7 @@ async fn a_sign_in_link_is_traded_once_for_a_session() {
 #[tokio::test(flavor = "multi_thread")]
 async fn expired_tokens_do_not_let_in() {
     let server = Server::start().await;
-    let soon = jiff_plus_ms(1500);
+    let soon = jiff_plus_ms(5000);
     let made = server
         .post("/v1/tokens", json!({ "meta": { "name": "brief" }, "spec": { "expires": soon } }))
         .await

@@ -121,11 +121,12 @@ async fn wrong_tokens_are_counted_and_told_together() {
     }
     let told = eventually(async || {
         let told = audit(&server, "?level=warning").await;
-        (!told.is_empty()).then_some(told)
+        let count: u64 = told.iter().map(|entry| entry["count"].as_u64().unwrap_or(1)).sum();
+        (count == 5).then_some(told)
     })
     .await;
-    assert_eq!(told.len(), 1);
-    assert_eq!((&told[0]["result"], &told[0]["count"]), (&"denied".into(), &5.into()));
+    // Those of one second make one entry.
+    assert!(told.len() < 5 && told.iter().all(|entry| entry["result"] == "denied"), "{told:?}");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use novacron_raft::{OpenError, Options, RaftStore};
 
+use crate::full_disk::until;
 use crate::ledger::Ledger;
 
 fn options() -> Options {
@@ -22,6 +23,9 @@ async fn filled() -> (tempfile::TempDir, Ledger) {
     let store = RaftStore::open(dir.path(), options()).await.expect("opens");
     let mut ledger = Ledger::new(3);
     assert!(ledger.write(&store, 30).await.is_empty());
+    // Until then the store does not need its snapshot.
+    let meta = || fs::read_to_string(dir.path().join("meta")).expect("reads");
+    until("the log is purged", || meta().contains("\"purged\":{")).await;
     store.shutdown().await;
     (dir, ledger)
 }

@@ -10,7 +10,7 @@ use novacron_store::{CommitError, Store, Txn};
 use crate::ledger::{Ledger, raise};
 use crate::power_loss::small;
 
-async fn until(what: &str, holds: impl Fn() -> bool) {
+pub async fn until(what: &str, holds: impl Fn() -> bool) {
     let start = Instant::now();
     while !holds() {
         assert!(start.elapsed() < Duration::from_mins(1), "never: {what}");

@@ -31,8 +31,13 @@ impl Fixture for Follower {
     }
 }
 
+/// For members whose first leader is to stay, however busy the machine is.
+pub fn loyal() -> Options {
+    Options { election: Duration::from_mins(1), ..quick() }
+}
+
 async fn follower() -> Follower {
-    let cluster = Cluster::of(3, quick()).await;
+    let cluster = Cluster::of(3, loyal()).await;
     let number = cluster.follower().await;
     Follower { store: cluster.members[&number].clone(), cluster }
 }
@@ -124,8 +129,11 @@ async fn a_transaction_whose_answer_is_lost_is_not_sent_again() {
 async fn without_a_majority_nothing_is_done_and_it_is_said() {
     let mut cluster = Cluster::of(3, quick()).await;
     let follower = cluster.follower().await;
-    let others: Vec<u64> =
+    let mut others: Vec<u64> =
         cluster.members.keys().copied().filter(|number| *number != follower).collect();
+    // The leader last: two would elect another.
+    let leader = cluster.leader().await;
+    others.sort_by_key(|number| *number == leader);
     for other in others {
         cluster.stop(other).await;
     }

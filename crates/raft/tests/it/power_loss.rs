@@ -3,10 +3,12 @@
 
 use std::sync::Arc;
 
+use novacron_raft::disk::Disk;
 use novacron_raft::{NoPeers, Options, RaftStore};
 use novacron_raft_sim::{Chance, Faults, SimDisk};
 use novacron_store::{CommitError, Store};
 
+use crate::full_disk::until;
 use crate::ledger::{Ledger, raise};
 
 const WRITERS: usize = 4;
@@ -77,6 +79,8 @@ async fn a_failed_sync_stops_the_store_for_good() {
     assert!(ledger.write(&store, 20).await.is_empty());
     assert_eq!(store.health().failed, None);
 
+    // Else the sync that fails may be one of the spare, which is made in the background.
+    until("the spare is made", || disk.open("log-spare").is_ok()).await;
     disk.set_faults(Faults { fail_sync_after: Some(3), ..Faults::default() });
     let errors = ledger.write(&store, 1000).await;
     assert_eq!(errors.len(), WRITERS, "{errors:?}");

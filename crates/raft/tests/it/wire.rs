@@ -11,13 +11,13 @@ use hyper::{Request, Response, StatusCode};
 use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, Purpose, member_name};
 use novacron_raft::wire::{Body, Caller, Handler, Links, connect_pinned, full, refuse, serve};
 use novacron_raft::{CallError, Options, Peer, Peers, RaftStore, Wanted};
-use novacron_raft_sim::quick;
 use novacron_store::Store;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use crate::ledger::raise;
+use crate::members::loyal;
 
 /// Answers members only.
 #[derive(Default)]
@@ -60,7 +60,7 @@ async fn member(ca: &Authority, number: u64) -> Member {
     let server = identity.server().expect("serves");
     tokio::spawn(serve(listener, server, door.clone(), end.clone()));
     let links = Arc::new(Links::new(identity.client().expect("calls")));
-    let options = Options { node: number, found: number == 1, ..quick() };
+    let options = Options { node: number, found: number == 1, ..loyal() };
     let store = RaftStore::open_member(&dir.path().join("store"), options, links).await;
     let store = store.expect("opens");
     assert!(door.0.set(store.clone()).is_ok());
