@@ -3,7 +3,7 @@
 //! Who must, does. Members that may fill the number up to the largest of 1, 3, 5 and 7 that there
 //! are candidates for: an even number would bear no more losses than the odd one below it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use novacron_model::member::MemberRole;
 
@@ -17,13 +17,13 @@ pub struct Candidate<'a> {
     pub role: MemberRole,
     pub zone: Option<&'a str>,
     /// One that cannot be reached gets no vote, which would only raise the quorum; who has one
-    /// keeps it until the member is removed.
+    /// does not lose it for that.
     pub reachable: bool,
 }
 
 /// The numbers of the members that should vote, `current` being those that do. Voters of now come
-/// first, then zones with the fewest voters, then the lowest number. Never empty unless `current` is
-/// and nobody may vote.
+/// first, then zones with the fewest voters, then the lowest number; a zone with two votes more than another gives
+/// one away. Never empty unless `current` is and nobody may vote.
 pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u64> {
     let votes = |member: &Candidate<'_>| current.contains(&member.number);
     let fit = members.iter().filter(|member| member.role.may_vote());
@@ -32,7 +32,8 @@ pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u6
     let target = largest(forced.len() + spare.len());
     let mut chosen = Chosen::default();
     chosen.fill(forced, MOST, current);
-    chosen.fill(spare, target.max(chosen.company()), current);
+    chosen.fill(spare.clone(), target.max(chosen.company()), current);
+    chosen.spread(&spare, current);
     if chosen.members.is_empty() {
         return current.clone();
     }
@@ -48,7 +49,6 @@ fn largest(candidates: usize) -> usize {
 #[derive(Default)]
 struct Chosen<'a> {
     members: Vec<Candidate<'a>>,
-    zones: BTreeMap<Option<&'a str>, usize>,
 }
 
 impl<'a> Chosen<'a> {
@@ -65,15 +65,37 @@ impl<'a> Chosen<'a> {
     fn fill(&mut self, mut from: Vec<Candidate<'a>>, target: usize, current: &BTreeSet<u64>) {
         while self.members.len() < target {
             let rank = |member: &Candidate<'a>| {
-                let in_zone = self.zones.get(&member.zone).copied().unwrap_or(0);
                 let new = !current.contains(&member.number);
-                (new, !member.reachable, in_zone, member.number)
+                (new, !member.reachable, self.beside(member), member.number)
             };
             let best = from.iter().enumerate().min_by_key(|(_, member)| rank(member));
             let Some((place, _)) = best else { return };
-            let best = from.swap_remove(place);
-            *self.zones.entry(best.zone).or_default() += 1;
-            self.members.push(best);
+            self.members.push(from.swap_remove(place));
         }
+    }
+
+    /// Moves votes to zones that have fewer: nodes vote before anybody has told where they stand. One for one and
+    /// only to those who can be reached, so that a majority that was there stays.
+    fn spread(&mut self, spare: &[Candidate<'a>], current: &BTreeSet<u64>) {
+        loop {
+            let zoned = spare.iter().filter(|member| member.zone.is_some());
+            let (voting, idle): (Vec<_>, Vec<_>) =
+                zoned.copied().partition(|member| self.members.contains(member));
+            let from = voting.iter().max_by_key(|it| (self.beside(it), !it.reachable, it.number));
+            let idle = idle.iter().filter(|member| member.reachable);
+            let to =
+                idle.min_by_key(|it| (self.beside(it), !current.contains(&it.number), it.number));
+            let (Some(from), Some(to)) = (from, to) else { return };
+            if self.beside(from) < self.beside(to) + 2 {
+                return;
+            }
+            self.members.retain(|member| member != from);
+            self.members.push(*to);
+        }
+    }
+
+    /// The votes in a member's zone.
+    fn beside(&self, member: &Candidate<'_>) -> usize {
+        self.members.iter().filter(|it| it.zone == member.zone).count()
     }
 }

@@ -62,7 +62,12 @@ fn voters_fit_the_cluster() {
         ("a1a1a1a2a3", &[], &[1, 2, 3, 4, 5]),
         ("a1a1a2a3", &[], &[1, 3, 4]),
         ("a1a1a1a2", &[1], &[1, 2, 4]),
-        ("a1a1a2a3", &[1, 2], &[1, 2, 3]),
+        ("a1a1a2a3", &[1, 2, 3], &[1, 3, 4]),
+        ("a1!a1a2a3", &[1, 2, 3], &[2, 3, 4]),
+        ("a1a1a2a3!", &[1, 2, 3], &[1, 2, 3]),
+        ("v1v1a2a3", &[1, 2, 3], &[1, 2, 3]),
+        ("a1a1a2a2", &[1, 2, 3], &[1, 2, 3]),
+        ("a1a1a1a", &[1, 2, 3], &[1, 2, 3]),
         // Nobody may vote: who does goes on.
         ("kk", &[1], &[1]),
         ("", &[1], &[1]),
@@ -121,12 +126,17 @@ proptest! {
         // Odd, unless only those that must vote do, or they needed company.
         let padded = forced.len() == 1 || (!forced.is_empty() && witnesses(&forced));
         prop_assert!(chosen.len() % 2 == 1 || chosen.is_subset(&forced) || padded);
-        // Who votes goes on, but for those who must and for a smaller number.
+        // Who votes goes on, but for those who must, for a smaller number, and for a zone with fewer.
         let before: BTreeSet<u64> =
             fit.iter().map(|it| it.number).filter(|it| current.contains(it)).collect();
         let new = forced.difference(&before).count();
         if chosen.len() >= before.len() + new {
-            prop_assert!(before.is_subset(&chosen));
+            let votes = |zone: Option<&str>| fit.iter().filter(|it| it.zone == zone && chosen.contains(&it.number)).count();
+            let come = fit.iter().filter(|it| chosen.contains(&it.number) && !before.contains(&it.number));
+            for gone in fit.iter().filter(|it| before.contains(&it.number) && !chosen.contains(&it.number)) {
+                let gains = |it: &&Candidate<'_>| it.zone != gone.zone && votes(it.zone) <= votes(gone.zone) + 1;
+                prop_assert!(gone.zone.is_some() && votes(gone.zone) > 0 && come.clone().any(gains));
+            }
         }
         // What was chosen stays chosen, in whatever order members are listed.
         let mut reversed = members.clone();
