@@ -3512,10 +3512,7 @@ export interface components {
              * @description The node's id in Raft. Fixed, and never given to another.
              */
             number: number;
-            /**
-             * @description It has a copy of the state, and the cluster's keys. A worker may have none; it cannot vote before it has
-             *     joined anew.
-             */
+            /** @description It has a copy of the state, and the cluster's keys. Who has none is given them when it is to vote. */
             replica?: boolean;
             role?: components["schemas"]["MemberRole"];
         };

@@ -11,6 +11,7 @@
 
 mod join;
 mod recover;
+mod recruit;
 mod remove;
 pub(crate) mod roll;
 pub mod version;
@@ -18,6 +19,7 @@ mod voters;
 
 pub use join::{Joined, Joining, join};
 pub use recover::recover;
+pub use recruit::recruit;
 pub use roll::was_given;
 pub use voters::{Candidate, voters};
 
@@ -26,7 +28,7 @@ pub(crate) use recover::await_no_more;
 use novacron_model::member::{MemberRole, MemberSpec, MemberStatus, check_address};
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time};
-use novacron_store::version::KNOWN;
+use novacron_store::version::{KNOWN, RECRUITS};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
@@ -177,7 +179,7 @@ impl Resource for Member {
             return Err(fixed("spec.address").hint("a node tells its address when it starts"));
         }
         if old.spec.replica != new.spec.replica {
-            return Err(fixed("spec.replica").hint("it is decided when a node joins"));
+            return Err(fixed("spec.replica").hint("a member gets a copy when it is to vote"));
         }
         let mut txn = Txn::new();
         if old.spec.role != new.spec.role {
@@ -214,11 +216,7 @@ fn check_role(
     if !role.may_vote() {
         check_others(request.at, member, "spec.role")?;
     } else if !member.spec.replica {
-        let name = member.name();
-        let message = format!("member \"{name}\" has no copy of the state and cannot vote");
-        return Err(Error::conflict(message).at("spec.role").hint(format!(
-            "drain it, `novacron cluster remove {name}`, and let it join anew with a token for a voter"
-        )));
+        version::require(request.at, RECRUITS, "a vote for a worker")?;
     }
     if role == MemberRole::Witness {
         remove::check_empty(request.at, txn, member.name())?;
@@ -230,7 +228,7 @@ fn check_role(
 fn check_others(at: &Snapshot, member: &Object<Member>, field: &str) -> Result<()> {
     let members = object::list::<Member>(at, None);
     let mut others = members.iter().filter(|other| other.spec.number != member.spec.number);
-    if others.any(|other| other.spec.role.may_vote()) {
+    if others.any(|other| other.spec.replica && other.spec.role.may_vote()) {
         return Ok(());
     }
     let message = format!("no other member than \"{}\" may vote", member.name());

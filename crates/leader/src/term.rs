@@ -31,7 +31,7 @@ pub async fn lead(
         let shared: Arc<dyn Store> = store.clone();
         let planning = control_loop::run(shared, leases.clocks.clone(), term.clone());
         let mut planning = tokio::spawn(planning);
-        let tending = tokio::spawn(tend(store.clone(), term.clone()));
+        let tending = tokio::spawn(tend(store.clone(), leases.clocks.clone(), term.clone()));
         let watching = watch_nodes(leases.clone(), store.clone(), term.clone());
         let watching = tokio::spawn(watching);
         let metering =

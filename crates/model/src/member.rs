@@ -30,8 +30,7 @@ pub struct MemberSpec {
     pub address: String,
     #[serde(default)]
     pub role: MemberRole,
-    /// It has a copy of the state, and the cluster's keys. A worker may have none; it cannot vote before it has
-    /// joined anew.
+    /// It has a copy of the state, and the cluster's keys. Who has none is given them when it is to vote.
     #[serde(default = "has_copy")]
     pub replica: bool,
 }

@@ -2,12 +2,12 @@
 //!
 //! ```text
 //!  joining ─▶ membership (which number am I) ─┬─▶ Member: with a copy of the state, and the cluster's keys
-//!                                             └─▶ Worker: with neither
+//!                                             └─▶ Worker: with neither, until it is to vote
 //!  of both:    around ─▶ the other members     port, inside ─▶ what those find here
 //!  of Member:  door ◀── other members, joiners, workers (`tending`)
 //!              removal ─▶ its end, once it is no member any more
 //!              leases ─▶ who is there, and may run what would start elsewhere
-//!              keys ─▶ a new data key for the others
+//!              keys ─▶ the cluster's keys for the others
 //!              view ─▶ what the API says of the cluster
 //!  of Worker:  uplink ─▶ the members with a copy, one of which feeds its store
 //! ```

@@ -66,7 +66,7 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     state::restore::finish(data.path())?;
     let membership = membership(args, &config, &data).await?;
     if membership.worker {
-        return worker::serve(args, &config, &data, &membership, log, &end).await;
+        return Box::pin(worker::serve(args, &config, &data, &membership, log, &end)).await;
     }
     let member = || Member::new(&config, &data, membership);
     let (store, member) = state::open_store(&config, &data, member).await?;

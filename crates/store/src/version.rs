@@ -9,6 +9,8 @@ pub const FIRST: u32 = 1;
 pub const KNOWN: u32 = 3;
 /// With which came identity providers, further data keys, and quotas of users and grants.
 pub const SHARING: u32 = 3;
+/// With which a member that has no copy of the state takes one when it is told to.
+pub const RECRUITS: u32 = 3;
 
 /// The record that holds the active one.
 pub const ACTIVE: &str = "version/active";

@@ -52,15 +52,16 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
     free_name(&mut txn, &joining.name);
     let number = roll::next(request.at)?;
     roll::enter(&mut txn, request.at, number)?;
-    let (role, replica) = part(request.at, token.spec.role, joining)?;
+    let role = token.spec.role;
+    let replica = gets_copy(request.at, role, joining)?;
     let spec = MemberSpec { number, address: joining.address.clone(), role, replica };
     enlist(request, &mut txn, joining, spec)?;
     use_up(request, &mut txn, &token, joining)?;
     Ok(Joined { txn, number, role, replica })
 }
 
-/// How the node takes part, and whether it gets a copy. Where there are enough, nobody waits for its vote.
-fn part(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<(MemberRole, bool)> {
+/// Where there are enough copies, a node does without until its vote is needed.
+fn gets_copy(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool> {
     let enough = || {
         let members = object::list::<Member>(at, None);
         // Who has a copy and may not vote takes no lost voter's place.
@@ -73,9 +74,9 @@ fn part(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<(MemberRol
             let message = "a worker gets no copy of the state, and this node's version needs one";
             Err(Error::conflict(message).hint("install the cluster's version there"))
         }
-        MemberRole::Worker => Ok((role, false)),
-        MemberRole::Auto if joining.remote && enough() => Ok((MemberRole::Worker, false)),
-        _ => Ok((role, true)),
+        MemberRole::Worker => Ok(false),
+        MemberRole::Auto if joining.remote && enough() => Ok(false),
+        _ => Ok(true),
     }
 }
 

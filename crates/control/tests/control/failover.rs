@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use super::world::{World, says};
 
 /// What the leader says of a node.
-fn call(world: &mut World, node: &str, state: NodeState) {
+pub fn call(world: &mut World, node: &str, state: NodeState) {
     let before = world.get::<Node>(node).status.health.map_or(0, |health| health.losses);
     let losses = before + u64::from(state == NodeState::Lost);
     let health = Health { state, since: world.now, losses };

@@ -5,6 +5,7 @@ use novacron_control::member::{self, Joining, version};
 use novacron_control::{Admitted, join_token};
 use novacron_model::join_token::JoinTokenSpec;
 use novacron_model::member::MemberRole;
+use novacron_model::node::NodeState;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::vm::begin_era;
 use novacron_model::{
@@ -14,6 +15,7 @@ use novacron_store::CommitError;
 use novacron_store::version::KNOWN;
 use serde_json::json;
 
+use super::failover::call;
 use super::world::{World, says};
 
 /// Node `n1` with its member.
@@ -172,6 +174,57 @@ fn there_are_seven_copies_with_members_that_may_vote() {
     world.ask(|request| member::demote(request, &demoted)).unwrap();
     assert!(world.get::<Member>("n7").spec.replica);
     assert!(gets_copy(&mut world, "n9"), "a lost voter is to be replaced");
+}
+
+/// Who gets a copy of the state now.
+fn recruits(world: &mut World) -> Vec<String> {
+    let mut lacking = world.list::<Member>();
+    loop {
+        let txn = member::recruit(&world.at(), world.now, &world.list()).unwrap();
+        if txn.is_empty() {
+            lacking.retain(|it| !it.spec.replica && world.get::<Member>(it.name()).spec.replica);
+            return lacking.iter().map(|it| it.name().to_owned()).collect();
+        }
+        world.commit(&txn).unwrap();
+    }
+}
+
+/// `n1` to `n7` with a copy; `n8` and `n9` without, and so `n0`, which is a worker by its role and came before them.
+fn ten() -> World {
+    let mut world = alone();
+    for name in ["n2", "n3", "n4", "n5", "n6", "n7", "n0", "n8", "n9"] {
+        let role = if name == "n0" { MemberRole::Worker } else { MemberRole::Auto };
+        invite(&mut world, name, JoinTokenSpec { role, ..JoinTokenSpec::default() }).unwrap();
+        join_as(&mut world, name, &Joining { remote: true, ..joining(name) }).unwrap();
+        world.add_node(name, 8, Bytes::gib(64));
+    }
+    assert!(recruits(&mut world).is_empty());
+    world
+}
+
+#[test]
+fn a_member_that_answers_takes_the_place_of_a_removed_voter() {
+    let mut world = ten();
+    call(&mut world, "n2", NodeState::Lost);
+    call(&mut world, "n8", NodeState::Lost);
+    assert!(recruits(&mut world).is_empty(), "it may come back");
+    world.delete::<Member>("n2", false).unwrap();
+    assert_eq!(recruits(&mut world), ["n9"]);
+}
+
+#[test]
+fn a_zone_without_a_vote_gets_a_copy_and_a_worker_only_when_promoted() {
+    let mut world = ten();
+    let holders = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"].map(|node| (node, "x"));
+    for (node, zone) in [("n9", "y"), ("n0", "z")].into_iter().chain(holders) {
+        assert!(recruits(&mut world).is_empty(), "the zone of {node} is not told yet");
+        world.set::<Node>(node, &json!({"zone": zone})).unwrap();
+    }
+    assert_eq!(recruits(&mut world), ["n9"]);
+    call(&mut world, "n0", NodeState::Lost);
+    let worker = world.get::<Member>("n0");
+    world.ask(|request| member::promote(request, &worker)).unwrap();
+    assert_eq!(recruits(&mut world), ["n0"]);
 }
 
 #[test]

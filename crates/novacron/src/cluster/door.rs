@@ -23,7 +23,7 @@ use super::images::IMAGES;
 use super::inside::Visitor;
 use super::keys::{self, KEY};
 use super::leases::{self, LEASE};
-use super::messages::{Admission, JOIN, JoinRequest, Keys, to_bytes, to_text};
+use super::messages::{Admission, JOIN, JoinRequest, to_bytes};
 use super::{Member, tending};
 use crate::{clock, identity};
 
@@ -151,17 +151,13 @@ impl Door {
         };
         let joined = self.enlist(&asked.secret, &joining, asked.knows).await?;
         info!(name = %asked.name, number = joined.number, version = %asked.version, "a node joins");
-        let keys = || Keys {
-            ca_key: self.member.authority.key_pem(),
-            data_key: to_text(&self.member.keys.ring.to_bytes()),
-        };
         let worker = || tending::credentials(&self.member, &key, joined.number);
         Ok(Admission {
             name: asked.name,
             number: joined.number,
             role: joined.role,
             ca: self.member.authority.pem().to_owned(),
-            keys: joined.replica.then(keys),
+            keys: joined.replica.then(|| keys::all(&self.member)),
             worker: (!joined.replica).then(worker).transpose()?,
         })
     }

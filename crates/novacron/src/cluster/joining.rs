@@ -15,18 +15,17 @@ use anyhow::{Context, Result, bail};
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use novacron_model::invitation::Invitation;
-use novacron_model::{Image, Keyring, Kind, Name, Vm, Volume};
-use novacron_pki::{ANY_MEMBER, Authority, MemberKey};
+use novacron_model::{Image, Kind, Name, Vm, Volume};
+use novacron_pki::{ANY_MEMBER, MemberKey};
 use novacron_raft::wire::{connect_pinned, full};
 use novacron_raft::{Options, RaftStore};
 use novacron_store::Store;
 use tracing::info;
 
-use super::messages::{Admission, JOIN, JoinRequest, to_bytes, to_text};
-use super::{Membership, address, membership};
+use super::messages::{Admission, JOIN, JoinRequest, to_text};
+use super::{Membership, address, keys, membership};
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::key_file::KeyFile;
 use crate::{identity, state};
 
 const ANSWER_BYTES_MAX: usize = 1 << 20;
@@ -53,9 +52,7 @@ pub fn finish(data: &DataDir) -> Result<()> {
     if Membership::read(path)?.is_none() {
         state::restore::put_aside(path, &["tls", "data.key", "history", "store"])?;
         if let Some(keys) = &admission.keys {
-            Authority::store(&path.join("tls"), &admission.ca, &keys.ca_key)?;
-            let ring = to_bytes(&keys.data_key).and_then(|bytes| Keyring::from_bytes(&bytes));
-            KeyFile::adopt(path, &ring.context("the cluster's data key is damaged")?)?;
+            keys::adopt(path, &admission.ca, keys)?;
         }
         if let Some(credentials) = &admission.worker {
             membership::write(&membership::credentials_file(path), credentials)?;

@@ -1,20 +1,38 @@
-//! How a new data key reaches the members with a copy of the state.
+//! How the cluster's keys reach the members with a copy of the state: all at first, then each new data key.
 
+use std::path::Path;
+
+use anyhow::Context;
 use async_trait::async_trait;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use hyper::body::Incoming;
 use novacron_api::Keys;
 use novacron_model::{DataKey, Error, Keyring, Member as Listed, Object, Result};
-use novacron_pki::member_name;
+use novacron_pki::{Authority, member_name};
 use novacron_raft::wire::full;
 use tokio::time::{Duration, timeout};
 
 use super::Member;
+use super::messages::{self, to_bytes, to_text};
+use crate::key_file::KeyFile;
 
 /// Where a member is given a key: the body is its bytes.
 pub const KEY: &str = "/member/key";
 const PATIENCE: Duration = Duration::from_secs(15);
+
+/// For a member that gets a copy.
+pub fn all(member: &Member) -> messages::Keys {
+    let data_key = to_text(&member.keys.ring.to_bytes());
+    messages::Keys { ca_key: member.authority.key_pem(), data_key }
+}
+
+/// Writes them into its data directory, with the CA's certificate (PEM). May be done twice.
+pub fn adopt(data: &Path, ca: &str, keys: &messages::Keys) -> anyhow::Result<()> {
+    Authority::store(&data.join("tls"), ca, &keys.ca_key)?;
+    let ring = to_bytes(&keys.data_key).and_then(|bytes| Keyring::from_bytes(&bytes));
+    Ok(KeyFile::adopt(data, &ring.context("the cluster's data key is damaged")?)?)
+}
 
 #[async_trait]
 impl Keys for Member {

@@ -86,6 +86,8 @@ pub const COMMIT: &str = "/worker/commit";
 pub const SECRET: &str = "/worker/secret";
 /// gets a new certificate,
 pub const CERTIFICATE: &str = "/worker/certificate";
+/// fetches the cluster's keys once it is to have a copy of the state,
+pub const KEYS: &str = "/worker/keys";
 /// and sees the cluster as it is.
 pub const CLUSTER: &str = "/worker/cluster";
 

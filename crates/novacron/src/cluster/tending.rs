@@ -17,6 +17,7 @@ use novacron_model::key::NODE_INDEX;
 use novacron_model::vm::migration::LEFT;
 use novacron_model::{Code, Error, Member as Listed, Name, Object, Result, Secret, Vm};
 use novacron_pki::{PublicKey, Purpose, member_name};
+use novacron_raft::RaftStore;
 use novacron_raft::wire::{Body, full, refuse, streamed};
 use novacron_store::share::Patch;
 use novacron_store::{Record, Shares, Snapshot, Store, object};
@@ -25,10 +26,10 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use super::messages::{
-    Asked, CERTIFICATE, CLUSTER, COMMIT, Contact, Credentials, FOLLOW, Follow, SECRET, Unseal,
-    Write, to_bytes, to_text,
+    Asked, CERTIFICATE, CLUSTER, COMMIT, Contact, Credentials, FOLLOW, Follow, KEYS, Keys, SECRET,
+    Unseal, Write, to_bytes, to_text,
 };
-use super::{Member, view};
+use super::{Member, keys, view};
 use crate::nodes;
 
 /// The longest question: a transaction, or the revisions of all records that a large node has.
@@ -62,6 +63,7 @@ pub async fn answer(
                 let key = to_bytes(&key).ok_or_else(|| Error::invalid("key", "it is no base64"))?;
                 json(&credentials(member, &PublicKey::new(&key)?, number)?)
             }
+            KEYS => json(&entrust(member, number, &body).await?),
             CLUSTER => {
                 let (_, ()) = asked(member, number, &body)?;
                 json(&view::Door { member: member.clone() }.view().await)
@@ -119,11 +121,8 @@ pub async fn beat(member: Arc<Member>) {
 
 /// Shows a worker what it may see, from what it has on.
 async fn follow(member: &Member, number: u64, body: &[u8]) -> Result<Response<Body>> {
-    let store = member.store()?.clone();
     // One that starts has nothing to compare this with: it would run what has gone elsewhere since.
-    if !store.catch_up().await {
-        return Err(Error::unavailable("this member does not know what the others have"));
-    }
+    let store = caught_up(member).await?;
     let (node, Follow { address, known, guests, knows }) = asked(member, number, body)?;
     member.enter(&node, number, &address, knows).await?;
     let registered = nodes::register(&*store, &node).await;
@@ -157,6 +156,31 @@ fn frame(patch: &Patch) -> Result<Bytes> {
     let patch = serde_json::to_vec(patch).map_err(|error| failed(&error))?;
     let length = u32::try_from(patch.len()).map_err(|error| failed(&error))?;
     Ok(Bytes::from([length.to_be_bytes().as_slice(), &patch].concat()))
+}
+
+/// The cluster's keys, for a worker that is listed as having a copy of the state.
+async fn entrust(member: &Member, number: u64, body: &[u8]) -> Result<Keys> {
+    // It may have been removed since, and a new data key made for that reason.
+    let store = caught_up(member).await?;
+    let (node, ()) = asked(member, number, body)?;
+    let listed = object::expect::<Listed>(&store.snapshot(), None, node.as_str())?;
+    if !listed.spec.replica || !listed.spec.role.may_vote() {
+        return Err(Error::new(Code::Denied, format!("node \"{node}\" is not to have the keys")));
+    }
+    // As a worker it calls others. From now on it is called, and would wait for that for ever.
+    let peer = member.around.peer(node.as_str())?;
+    let deaf =
+        |why: &dyn std::fmt::Display| Error::unavailable(format!("{peer} cannot be called: {why}"));
+    let call = Request::get(format!("https://{}/", member_name(number))).body(full(Vec::new()));
+    let answer = member.around.links.request(&peer, call.map_err(|why| deaf(&why))?).await;
+    answer.map(|_| keys::all(member)).map_err(|why| deaf(&why))
+}
+
+/// The store, once it has all that was acknowledged.
+async fn caught_up(member: &Member) -> Result<Arc<RaftStore>> {
+    let store = member.store()?;
+    let behind = || Error::unavailable("this member does not know what the others have");
+    store.catch_up().await.then(|| store.clone()).ok_or_else(behind)
 }
 
 /// The plain text of a secret that a VM on the worker needs.

@@ -21,20 +21,19 @@ use novacron_store::{Selection, Snapshot, Store, object};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
-use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 use super::around::Around;
 use super::images::IMAGES;
 use super::inside::{Inside, Visitor};
-use super::messages::{CERTIFICATE, CLUSTER, Contact, Credentials, to_bytes, to_text};
+use super::messages::{CERTIFICATE, CLUSTER, Contact, Credentials, KEYS, to_bytes, to_text};
 use super::port::Port;
 use super::uplink::{Guests, Uplink};
-use super::{Membership, RENEWED, joining, membership};
+use super::{Membership, RENEWED, joining, keys, membership};
 use crate::config::Config;
 use crate::nodes::Surroundings;
 
-/// Before a certificate that could not be renewed is asked for again.
+/// Before what a voter did not give is asked for again.
 const AGAIN: Duration = Duration::from_secs(10);
 /// For how long a caller may be unknown: what it is here for may still be on its way.
 const NEWS: Duration = Duration::from_secs(3);
@@ -42,6 +41,7 @@ const LOOK: Duration = Duration::from_millis(50);
 
 pub struct Worker {
     data: PathBuf,
+    number: u64,
     key: MemberKey,
     identity: Identity,
     pub around: Arc<Around>,
@@ -57,10 +57,7 @@ impl Worker {
         membership: &Membership,
         guests: Guests,
     ) -> Result<Arc<Self>> {
-        let file = membership::credentials_file(data);
-        let credentials: Option<Credentials> = membership::read(&file)?;
-        let credentials = credentials
-            .with_context(|| format!("{} is missing: let the node join anew", file.display()))?;
+        let credentials = stored(data)?;
         let key = MemberKey::load_or_make(&membership::key_file(data))?;
         let identity = identify(&credentials, &key)?;
         let links = Arc::new(Links::new(identity.client()?));
@@ -69,6 +66,7 @@ impl Worker {
         uplink.know(&credentials.copies, membership.number);
         Ok(Arc::new(Self {
             data: data.to_owned(),
+            number: membership.number,
             key,
             identity,
             around: Around::new(links),
@@ -102,12 +100,9 @@ impl Worker {
         }
     }
 
-    /// Keeps what the node shows and whom it asks up to date, until `end`.
-    pub async fn keep(self: Arc<Self>, store: Arc<dyn Store>, end: CancellationToken) {
-        end.run_until_cancelled(self.renew_all(&*store)).await;
-    }
-
-    async fn renew_all(&self, store: &dyn Store) {
+    /// Keeps what the node shows and whom it asks up to date, for as long as it is a worker: returns once its data
+    /// directory is that of a member with a copy of the state.
+    pub async fn keep(&self, store: &dyn Store) {
         let (mut known, mut due) = (None, Instant::now());
         loop {
             let at = store.snapshot();
@@ -122,11 +117,25 @@ impl Worker {
                 }
                 (known, due) = (Some(now), Instant::now() + RENEWED);
             }
+            let own = self.around.member(self.number);
+            if own.is_some_and(|own| own.spec.replica && own.spec.role.may_vote()) {
+                let Err(error) = self.take_keys().await else { return };
+                warn!(%error, "this node is to vote, and did not get the cluster's keys");
+                due = Instant::now() + AGAIN;
+            }
             tokio::select! {
                 () = sleep_until(due) => known = None,
-                heard = changes.next() => if heard.is_none() { return },
+                Some(_) = changes.next() => {}
             }
         }
+    }
+
+    /// The membership comes last: who dies before that starts as a worker, and asks again.
+    async fn take_keys(&self) -> Result<()> {
+        let keys = self.uplink.ask(KEYS, &()).await?;
+        keys::adopt(&self.data, &stored(&self.data)?.ca, &keys)?;
+        let name = self.uplink.node.clone();
+        Membership { name, number: self.number, worker: false }.write(&self.data)
     }
 
     async fn renew(&self) -> Result<()> {
@@ -147,6 +156,12 @@ pub async fn enlist(data: &Path, name: Name, own: String, token: &Invitation) ->
     let uplink = Uplink::new(name, own, Box::new(Vec::<String>::new), links);
     uplink.know(&credentials.copies, admission.number);
     Ok(uplink)
+}
+
+fn stored(data: &Path) -> Result<Credentials> {
+    let file = membership::credentials_file(data);
+    membership::read(&file)?
+        .with_context(|| format!("{} is missing: let the node join anew", file.display()))
 }
 
 /// What a node shows that was given these credentials.

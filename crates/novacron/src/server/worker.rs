@@ -1,7 +1,9 @@
 //! The server of a node without a copy of the state: its agent, and an API that passes on what it is asked.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -51,7 +53,18 @@ pub async fn serve(
     worker.close();
     following.abort();
     store.close();
-    served
+    served?;
+    if end.is_cancelled() { Ok(()) } else { Err(start_anew()) }
+}
+
+/// Has this process begin again with the same words, as what its data directory says now. To guests that is a restart
+/// of the daemon like any other; a service manager sees none. Returns only why it could not.
+fn start_anew() -> anyhow::Error {
+    // By its name, which the process then keeps, unless another version lies there by now.
+    let named = std::env::current_exe().ok().filter(|program| program.exists());
+    let program = named.unwrap_or_else(|| "/proc/self/exe".into());
+    let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
+    anyhow::Error::new(error).context("this node is to vote from now on: start it again")
 }
 
 /// Uids of guests that may run here.
@@ -77,6 +90,7 @@ async fn end_with_membership(worker: Arc<Worker>, end: CancellationToken) {
     }
 }
 
+/// Until `end`, or until the node is a worker no more.
 async fn work(
     config: &Config,
     data: &DataDir,
@@ -85,16 +99,18 @@ async fn work(
     log: LogRing,
     end: &CancellationToken,
 ) -> Result<()> {
-    tokio::spawn(worker.clone().keep(store.clone(), end.clone()));
     let agent = nodes::real(config, data, worker.surroundings(), &store).await?;
-    let served = match api(config, data, worker, store, &agent, log).await {
+    let served = match api(config, data, worker, store.clone(), &agent, log).await {
         Ok(api) => {
             worker.serve(api.for_members(), agent.clone());
             announce(&api);
             notify::ready();
-            end.cancelled().await;
-            notify::stopping();
-            info!("stopping; guests go on");
+            if end.run_until_cancelled(worker.keep(&*store)).await.is_some() {
+                info!("starting anew with a copy of the state; guests go on");
+            } else {
+                notify::stopping();
+                info!("stopping; guests go on");
+            }
             api.shutdown().await;
             Ok(())
         }

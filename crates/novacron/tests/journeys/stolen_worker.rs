@@ -51,6 +51,8 @@ async fn a_workers_certificate_opens_nothing_beyond_its_node() {
         ("/worker/commit", "a", put("node/-/a#report"), "another member's"),
         ("/worker/commit", "w", tell("audit"), "only what it has done itself"),
         ("/worker/commit", "w", tell("events"), "only what it has done itself"),
+        ("/worker/keys", "w", Value::Null, "is not to have the keys"),
+        ("/worker/keys", "a", Value::Null, "another member's"),
         ("/worker/secret", "w", json!({"vm": vm, "secret": "hunter2"}), "has this secret"),
     ] {
         let said = ask(&worker, path, json!({"node": node, "what": what}).to_string()).await;

@@ -1,6 +1,7 @@
 //! A node without a copy of the state runs guests, passes on what it is asked, goes on with another voter when its
-//! own is lost, and holds no key of the cluster.
+//! own is lost, and holds no key of the cluster until it is to vote.
 
+use std::fs;
 use std::process::Output;
 
 use serde_json::Value;
@@ -71,4 +72,86 @@ fn a_worker_runs_guests_without_a_copy_of_the_state_and_outlives_its_voter() {
     assert!(!alive(pid_of(&again)));
     other.run(&["cluster", "remove", "w", "--force", "--yes"]);
     assert!(worker.ended().contains("was removed"), "{}", worker.log());
+}
+
+fn votes(status: &Value, name: &str) -> bool {
+    let mut members = status["members"].as_array().unwrap().iter();
+    members.any(|member| member["name"] == name && member["voter"] == true)
+}
+
+#[test]
+fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_has_missed_that() {
+    let (dir, [mut a, mut b, mut c]) = three();
+    let mut worker = server(dir.path(), "w", &["--join", &token(&a, &["--role", "worker"])]);
+    worker.up();
+    a.run(&["node", "set", "w", "--zone", "far"]);
+    a.run(&["vm", "create", "web", "--memory", "64MiB", "--zone", "far", "--password", "hunter2"]);
+    a.run(&["start", "web"]);
+    let web = until_vm(&a, "running");
+    a.run(&["cluster", "promote", "c"]);
+    c.stop();
+
+    a.succeeds(PATIENCE, &["cluster", "promote", "w"]);
+    a.until(&["cluster", "status"], "its vote", |status| {
+        votes(status, "w") && status["voters"] == 3
+    });
+    worker.succeeds(PATIENCE, &["project", "create", "own"]);
+    assert_eq!(pid_of(&until_vm(&worker, "running")), pid_of(&web));
+
+    // Of the two that are left, one knows the other as a worker, and lacks too much to lead.
+    a.kill();
+    b.kill();
+    c.up();
+    c.run(&["project", "show", "own"]);
+    worker.succeeds(PATIENCE, &["stop", "web", "--force", "--timeout", "1s"]);
+    assert!(!alive(pid_of(&web)));
+    // It opens the password by itself.
+    worker.run(&["start", "web"]);
+}
+
+#[test]
+fn a_promoted_worker_that_nobody_can_call_works_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut voter = server(dir.path(), "a", &[]);
+    voter.up();
+    let joining = token(&voter, &["--role", "worker"]);
+    let mut worker = server(dir.path(), "w", &["--join", &joining, "--advertise", "127.0.0.1:1"]);
+    worker.up();
+    voter.run(&["cluster", "promote", "w"]);
+    eventually("the reason", || worker.log().contains("cannot be called"));
+    assert!(!worker.data().join("data.key").exists());
+    voter.run(&["node", "set", "w", "--zone", "far"]);
+    voter.run(&["vm", "create", "web", "--memory", "64MiB", "--zone", "far"]);
+    voter.run(&["start", "web"]);
+}
+
+#[test]
+fn the_eighth_node_takes_the_place_of_a_removed_voter() {
+    let (dir, [a, mut b, _c]) = three();
+    let [_d, _e, _f, _g, mut eighth] = ["d", "e", "f", "g", "h"].map(|name| {
+        let mut node = server(dir.path(), name, &["--join", &token(&a, &[])]);
+        node.up();
+        node
+    });
+    a.until(&["cluster", "status"], "seven voters", |status| status["voters"] == 7);
+    let key = eighth.data().join("data.key");
+    assert!(!key.exists());
+    // Its membership cannot be written: it dies with the keys, and as a worker.
+    let [membership, aside] =
+        ["member.json", "aside"].map(|it| eighth.data().join("cluster").join(it));
+    fs::rename(&membership, &aside).unwrap();
+    fs::create_dir(&membership).unwrap();
+    b.kill();
+    a.succeeds(PATIENCE, &["cluster", "remove", "b", "--yes"]);
+    eventually("the keys", || key.exists());
+    eighth.kill();
+    fs::remove_dir(&membership).unwrap();
+    fs::rename(&aside, &membership).unwrap();
+
+    eighth.up();
+    a.until(&["cluster", "status"], "seven again", |status| {
+        votes(status, "h") && status["voters"] == 7
+    });
+    a.run(&["cluster", "key", "rotate", "--yes"]);
+    assert_eq!(fs::read(key).unwrap(), fs::read(a.data().join("data.key")).unwrap());
 }
