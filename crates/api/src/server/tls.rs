@@ -1,5 +1,8 @@
 //! TLS for every address that is not loopback: with a given certificate, or one that the cluster's
 //! own CA signs. The CA lives in `<data>/tls`; server certificates are made anew at each start.
+//!
+//! A worker has a CA for itself alone, in `<data>/worker-tls`: if the cluster's signed for the names that a worker
+//! claims, that could pass for a voter.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -44,12 +47,8 @@ pub(super) fn setup(config: &ApiConfig, addresses: &[SocketAddr]) -> Result<Tls>
         let (chain, key) = given(files)?;
         return Ok(Tls { acceptor: Some(acceptor(chain, key)?), authority: None });
     }
-    if config.upwards.is_some() {
-        let message = "a worker has no certificate authority to serve other machines with";
-        return Err(Error::invalid("tls", message)
-            .hint("give it [tls] cert and key in its settings, or let it listen on loopback"));
-    }
-    let ca = Ca::load_or_make(&config.data_dir.join("tls"))?;
+    let folder = if config.upwards.is_some() { "worker-tls" } else { "tls" };
+    let ca = Ca::load_or_make(&config.data_dir.join(folder))?;
     let (chain, key) = issue(&ca, names::for_certificate(config, addresses))?;
     let authority = Authority { fingerprint: ca.fingerprint(), ca_pem: ca.pem().to_owned() };
     Ok(Tls { acceptor: Some(acceptor(chain, key)?), authority: Some(authority) })

@@ -1,6 +1,5 @@
 //! The server of a node without a copy of the state: its agent, and an API that passes on what it is asked.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Command;
@@ -132,33 +131,13 @@ async fn api(
     let gateway = LocalGateway::new(agents, store.clone(), config.images.catalogue(), log);
     let node = agent.node().to_owned();
     let here = [node.clone()].into();
-    let mut api = ApiConfig {
+    let api = ApiConfig {
         upwards: Some(worker.uplink.clone()),
         cluster: Arc::new(Seen(worker.uplink.clone())),
         nodes: Arc::new(Others { around: worker.around.clone(), here }),
         ..api_config(config, data, node, None)
     };
-    if api.tls.is_none() {
-        api.listen.iter_mut().for_each(stay_inside);
-    }
     api.readiness.set(true);
     let served = novacron_api::serve(api, store, gateway).await;
     served.with_context(|| format!("cannot serve on {}", config.api.listen))
-}
-
-/// Other machines are served with TLS, for which a worker has no CA. It runs guests all the same.
-fn stay_inside(address: &mut SocketAddr) {
-    if address.ip().is_loopback() {
-        return;
-    }
-    let loopback = match address.ip() {
-        IpAddr::V4(_) => IpAddr::from(Ipv4Addr::LOCALHOST),
-        IpAddr::V6(_) => IpAddr::from(Ipv6Addr::LOCALHOST),
-    };
-    let wanted = *address;
-    address.set_ip(loopback);
-    warn!(
-        "this node is a worker and serves its API on {address}, not on {wanted}: for other machines it needs [tls] \
-         cert and key in its settings"
-    );
 }

@@ -1,8 +1,10 @@
 //! Beyond loopback the API is served with TLS, by an authority that clients pin.
 
+use std::path::Path;
 use std::process::{Command, Output};
 
-use crate::daemon::{Daemon, host, novacron};
+use crate::clusters::{server, token};
+use crate::daemon::{Daemon, eventually, host, novacron};
 
 #[test]
 fn a_remote_context_trusts_by_fingerprint() {
@@ -77,9 +79,36 @@ fn a_certificate_of_the_users_own_is_served() {
     assert!(said.contains("absent.pem"), "{said}");
 }
 
+#[test]
+fn a_worker_serves_other_machines_and_does_not_pass_for_a_voter() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut voter = server(dir.path(), "a", &[]);
+    voter.up();
+    let joining = token(&voter, &["--role", "worker"]);
+    let mut worker = server(dir.path(), "w", &["--join", &joining]).listen("0.0.0.0:0");
+    worker.up();
+    let port = said_after(&worker, "url=https://").rsplit_once(':').unwrap().1.to_owned();
+    let url = format!("https://127.0.0.1:{port}");
+    let bearer = format!("authorization: Bearer {}", voter.run(&["token", "create", "ana"]).trim());
+    let get = |authority: &Path, path: &str| {
+        let mut curl = Command::new("curl");
+        curl.args(["-sf", "-H", &bearer, &format!("{url}{path}"), "--cacert"]).arg(authority);
+        curl.output().unwrap()
+    };
+    let own = dir.path().join("ca.pem");
+    std::fs::write(&own, host("curl", &["-sk", &format!("{url}/ca.pem")])).unwrap();
+    for (path, text) in [("/v1/projects", "\"default\""), ("/", "<html")] {
+        let answer = get(&own, path);
+        assert!(String::from_utf8_lossy(&answer.stdout).contains(text), "{answer:?}");
+    }
+    let untrusted = Some(60);
+    assert_eq!(get(&voter.data().join("tls/ca.pem"), "/").status.code(), untrusted);
+}
+
 /// The rest of the word, or of the line, that follows in the daemon's output.
 fn said_after(daemon: &Daemon, mark: &str) -> String {
+    eventually(mark, || daemon.log().contains(mark));
     let log = daemon.log();
-    let rest = &log[log.find(mark).unwrap_or_else(|| panic!("no {mark} in {log}")) + mark.len()..];
+    let (_, rest) = log.split_once(mark).unwrap();
     rest.split_whitespace().next().unwrap().to_owned()
 }
