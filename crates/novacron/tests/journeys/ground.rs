@@ -108,14 +108,25 @@ pub struct Watch {
 
 impl Watch {
     pub fn begin(ground: &Ground, node: &Daemon, path: &str) -> Self {
-        let file = ground.dir.path().join("watch");
+        Self::of(ground.dir.path(), &mut curl(node, path))
+    }
+
+    /// Of a request that is made ready; its file lies in `dir`.
+    pub fn of(dir: &Path, curl: &mut Command) -> Self {
+        let file = dir.join("watch");
         let heard = std::fs::File::create(&file).unwrap();
-        let process = curl(node, path)
+        let process = curl
             .args(["--silent", "--no-buffer", "--header", "accept: text/event-stream"])
             .stdout(heard)
             .spawn()
             .unwrap();
         Self { process, file }
+    }
+
+    /// All that it has heard, once the stream has ended.
+    pub fn ended(mut self) -> String {
+        self.process.wait().unwrap();
+        self.heard()
     }
 
     pub fn heard(&self) -> String {
@@ -130,7 +141,7 @@ impl Drop for Watch {
     }
 }
 
-fn curl(node: &Daemon, path: &str) -> Command {
+pub fn curl(node: &Daemon, path: &str) -> Command {
     let mut command = Command::new("curl");
     command.arg("--unix-socket").arg(node.data().join("api.sock"));
     command.arg(format!("http://localhost{path}")).stdin(Stdio::null());

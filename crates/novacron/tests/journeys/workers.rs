@@ -8,6 +8,7 @@ use serde_json::Value;
 
 use crate::clusters::{server, three, token};
 use crate::daemon::{Daemon, PATIENCE, alive, eventually, pid_of, state_of};
+use crate::ground::{Watch, curl};
 
 /// The CLI on the worker's machine, as a user whom the cluster knows.
 fn signed(worker: &Daemon, token: &str, args: &[&str]) -> Output {
@@ -72,6 +73,32 @@ fn a_worker_runs_guests_without_a_copy_of_the_state_and_outlives_its_voter() {
     assert!(!alive(pid_of(&again)));
     other.run(&["cluster", "remove", "w", "--force", "--yes"]);
     assert!(worker.ended().contains("was removed"), "{}", worker.log());
+}
+
+#[test]
+fn a_watch_through_a_worker_is_taken_up_where_it_ended_with_its_voter() {
+    let (dir, mut voters) = three();
+    let joining = token(&voters[0], &["--role", "worker"]);
+    let bearer =
+        format!("authorization: Bearer {}", voters[0].run(&["token", "create", "ana"]).trim());
+    voters[0].run(&["project", "create", "brief"]);
+    let mut worker = server(dir.path(), "w", &["--join", &joining]);
+    worker.up();
+    let watch = |since: &str| {
+        let headers = ["-H", &bearer, "-H", &format!("last-event-id:{since}")];
+        Watch::of(dir.path(), curl(&worker, "/v1/projects?watch=true").args(headers))
+    };
+    let first = watch("");
+    eventually("the list", || first.heard().contains("synced"));
+    let fed = fed_by(&worker);
+    voters[fed].kill();
+    let heard = first.ended();
+    voters[(fed + 1) % 3].succeeds(PATIENCE, &["project", "delete", "brief", "--yes"]);
+
+    let second = watch(heard.lines().rev().find_map(|line| line.strip_prefix("id:")).unwrap());
+    eventually("what has gone meanwhile", || second.heard().contains("event: gone"));
+    let heard = second.heard();
+    assert!(heard.contains("brief") && !heard.contains("event: reset"), "{heard}");
 }
 
 fn votes(status: &Value, name: &str) -> bool {
