@@ -5,7 +5,7 @@ use novacron_model::node::{Health, NodeState};
 use novacron_model::pool::{PoolNode, PoolUsage};
 use novacron_model::request::StopRequest;
 use novacron_model::vm::VmState;
-use novacron_model::{Bytes, Name, Node, Object, Pool, Result, Vm, Volume};
+use novacron_model::{Bytes, Group, Name, Node, Object, Pool, Result, Vm, Volume};
 use novacron_store::{Key, Txn, object};
 use serde_json::{Value, json};
 
@@ -81,6 +81,23 @@ fn vms_of_a_lost_node_go_elsewhere_in_their_order_and_others_say_that_it_is_lost
     world.drive();
     assert_eq!(world.get::<Vm>("stays").status.reason, None);
     assert_eq!(place(&world, "stays"), ("a".into(), 1));
+}
+
+#[test]
+fn a_vm_of_a_lost_node_waits_rather_than_join_one_that_it_is_kept_from() {
+    let mut world = World::new(&[("a", 8, 64), ("b", 8, 16)]);
+    world.create::<Group>("db", json!({"policy": "anti_affinity"})).unwrap();
+    for name in ["one", "two"] {
+        launch(&mut world, name, &json!({"ha": "restart", "groups": ["db"]}));
+    }
+    call(&mut world, "a", NodeState::Lost);
+    world.drive();
+    assert_eq!((place(&world, "one"), place(&world, "two")), (("a".into(), 1), ("b".into(), 1)));
+    let reason = world.get::<Vm>("one").status.reason.unwrap();
+    assert!(reason.contains("\"db\""), "{reason}");
+    world.add_node("c", 8, Bytes::gib(4));
+    world.drive();
+    assert_eq!(place(&world, "one"), ("c".into(), 2));
 }
 
 #[test]

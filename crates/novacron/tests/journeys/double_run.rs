@@ -50,6 +50,13 @@ impl Journal {
         (1..).map_while(read).collect()
     }
 
+    /// Waits for more entries, which are of no further boot than so many.
+    fn goes_on(&self, boots: usize) {
+        let written = self.entries().len();
+        eventually("more entries", || self.entries().len() > written + 20);
+        assert_eq!(runs(&self.entries()), Ok(boots));
+    }
+
     /// Waits until so many boots have written.
     fn reaches(&self, boots: usize) {
         eventually(&format!("boot {boots} of the guest"), || match runs(&self.entries()) {
@@ -91,7 +98,7 @@ fn runs(entries: &[Entry]) -> Result<usize, String> {
 }
 
 #[test]
-fn a_guest_that_fails_over_never_finds_another_in_its_journal() {
+fn a_guest_that_migrates_and_fails_over_never_finds_another_in_its_journal() {
     let dir = tempfile::tempdir().unwrap();
     let journal = Journal::begin(dir.path());
     let mut ground = Ground::with_settings(&format!("[qemu]\nbinary = {:?}\n", journal.qemu));
@@ -99,6 +106,11 @@ fn a_guest_that_fails_over_never_finds_another_in_its_journal() {
     a.run(&["vm", "create", "web", "--cpus", "1", "--memory", "32MiB", "--ha", "restart"]);
     a.run(&["start", "web"]);
     journal.reaches(1);
+    for mode in ["pre-copy", "post-copy"] {
+        a.run(&["migrate", "web", "--mode", mode, "--max-downtime", "5s"]);
+        journal.goes_on(1);
+    }
+    a.vm_until("web", "at rest", |vm| vm["status"]["left"][0].is_null());
 
     let home = node_of(&a);
     ground.lab().cut(&[&home]).unwrap();
@@ -113,9 +125,7 @@ fn a_guest_that_fails_over_never_finds_another_in_its_journal() {
     journal.reaches(3);
     ground.lab().start(&next).unwrap();
     ready(&there, &next);
-    let written = journal.entries().len();
-    eventually("more entries", || journal.entries().len() > written + 20);
-    assert_eq!(runs(&journal.entries()), Ok(3));
+    journal.goes_on(3);
 }
 
 fn node(vm: &Value) -> &str {

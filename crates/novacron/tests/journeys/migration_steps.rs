@@ -1,4 +1,4 @@
-//! Daemons die and lines break at the steps of a migration, between nodes in networks of their own.
+//! Daemons and QEMUs die and lines break at the steps of a migration, between nodes in networks of their own.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::bad_days::leader;
-use crate::daemon::{Daemon, eventually, pid_of, signal, state_of};
+use crate::daemon::{self, Daemon, eventually, pid_of, signal, state_of};
 use crate::ground::Ground;
 use crate::migrations::{count, counts_beyond, node_of, processes, ticks};
 
@@ -59,6 +59,13 @@ impl Move {
         let earlier: Vec<_> = STEPS.into_iter().take_while(|each| *each != step).collect();
         self.leader.vm_until("web", step, |vm| {
             earlier.iter().all(|each| vm["status"]["migration"]["step"] != *each)
+        });
+    }
+
+    /// Returns once a third node tells of memory that has gone.
+    fn sends(&self) {
+        self.leader.until(&["task", "show", &self.task], "progress", |task| {
+            task["status"]["live"]["done"].as_u64() > Some(0)
         });
     }
 
@@ -130,14 +137,33 @@ fn a_guest_counts_in_one_place_whichever_daemon_is_killed_at_which_step() {
 }
 
 #[test]
+fn a_pre_copy_is_undone_when_either_qemu_is_killed() {
+    let ground = counting("640MiB");
+    let going = Move::begin(&ground, "pre-copy");
+    going.sends();
+    let uid = going.before["meta"]["uid"].as_str().unwrap();
+    let mut both = daemon::processes(&["qemu-system", uid]).into_iter();
+    signal(both.find(|pid| *pid != pid_of(&going.before)).unwrap(), Signal::KILL);
+    assert!(!going.end("without its target"));
+    assert_eq!(pid_of(&going.leader.vm("web")), pid_of(&going.before));
+
+    let going = Move::begin(&ground, "pre-copy");
+    going.sends();
+    signal(pid_of(&going.before), Signal::KILL);
+    let failed = |task: &Value| task["status"]["state"] == "failed";
+    going.leader.until(&["task", "show", &going.task], "failed", failed);
+    eventually("a new beginning", || ticks(&going.leader).windows(2).any(|pair| pair[1] == 0));
+    let vm = rests(&going.leader);
+    assert_eq!((node_of(&going.leader).as_str(), processes(&vm)), (going.nodes[0], 1));
+}
+
+#[test]
 fn a_post_copy_outlives_its_line_and_not_its_source() {
     let mut ground = counting("2GiB");
     let going = Move::begin(&ground, "post-copy");
     let source = going.nodes[0];
     going.fetches();
-    going.leader.until(&["task", "show", &going.task], "progress on a third node", |task| {
-        task["status"]["live"]["done"].as_u64() > Some(0)
-    });
+    going.sends();
     ground.lab().cut(&[source]).unwrap();
     let log = ground.lab().log(source);
     eventually("a broken line", || {

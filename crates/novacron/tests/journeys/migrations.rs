@@ -7,6 +7,7 @@ use tempfile::TempDir;
 
 use crate::clusters::three;
 use crate::daemon::{Daemon, eventually, state_of};
+use crate::ground::curl;
 use crate::images::request;
 
 /// A disk whose guest counts on its serial line.
@@ -170,4 +171,22 @@ fn a_migration_that_is_cancelled_leaves_the_guest_in_one_place() {
     assert_eq!(node_of(&c), if arrived { "b" } else { "a" });
     eventually("one process", || processes(&c.vm("web")) == 1);
     counts_on(&c, "cancelled");
+}
+
+#[test]
+fn graphql_moves_a_guest_and_drains_its_node() {
+    let (_dir, [a, _b, _c]) = counting();
+    let order = |mutation: &str| {
+        let query =
+            json!({"query": format!("mutation {{ task: {mutation} {{ meta {{ name }} }} }}")});
+        let answer = curl(&a, "/graphql").args(["--json", &query.to_string()]).output().unwrap();
+        let answer: Value = serde_json::from_slice(&answer.stdout).unwrap();
+        let task = answer["data"]["task"]["meta"]["name"].as_str();
+        a.run(&["task", "wait", task.unwrap_or_else(|| panic!("{answer}"))]);
+    };
+    order("migrateVm(name: \"web\", input: {to: \"b\"})");
+    assert_eq!(node_of(&a), "b");
+    order("drainNode(name: \"b\")");
+    assert_ne!(node_of(&a), "b");
+    counts_on(&a, "after both");
 }

@@ -62,6 +62,7 @@ fn cast(a: &Daemon) -> (String, &'static str, &'static str, String) {
     loop {
         let leader = leader(&a.json(&["cluster", "status"])).to_owned();
         let homes = VMS.map(|vm| home(&a.vm(vm)));
+        assert_ne!(homes[0], homes[1], "each machine is a zone");
         let free = MACHINES.into_iter().find(|machine| !homes.iter().any(|it| it == machine));
         let free = free.unwrap().to_owned();
         match homes.iter().position(|home| *home == leader) {
@@ -104,7 +105,8 @@ fn a_vm_moves_while_it_works_and_the_leader_is_cut_off_and_nothing_is_lost_or_do
     let (old, stays, moves, free) = cast(&ground.node("a"));
     let from = home(&ground.node("a").vm(moves));
     let there = ground.node(&from);
-    there.run(&["set", stays, "--ha", "restart"]);
+    // In its group it would race the other one for the free machine, and may win.
+    there.run(&["set", stays, "--ha", "restart", "--no-group"]);
     there.vm_until(stays, "under its lease", |vm| vm["status"]["runtime"]["leased"] == true);
     there.sh(moves, WORK);
     let ticks = |node: &Daemon| counted(&node.run(&["logs", moves]));
@@ -116,11 +118,10 @@ fn a_vm_moves_while_it_works_and_the_leader_is_cut_off_and_nothing_is_lost_or_do
     let mut wish = there.command().args(["migrate", moves, "--to", &free]).spawn().unwrap();
     there.vm_until(moves, "on its way", |vm| vm["status"]["migration"]["step"] == "copy");
     ground.lab().cut(&[&old]).unwrap();
-    wish.wait().unwrap();
+    assert!(wish.wait().unwrap().success());
     let settled = |vm: &Value| vm["status"]["migration"].is_null() && state_of(vm) == "running";
     let vm = there.vm_until(moves, "settled", settled);
-    let at = home(&vm);
-    assert!([&from, &free].contains(&&at), "{at}");
+    assert_eq!(home(&vm), free);
     writer.goes_on();
 
     // The VM on the leader's machine runs elsewhere, once it has ended there.
@@ -139,7 +140,7 @@ fn a_vm_moves_while_it_works_and_the_leader_is_cut_off_and_nothing_is_lost_or_do
     eventually("it counts on", || ticks(&there).len() > reached + 5);
     end.store(true, Ordering::Relaxed);
     let stall = stall.join().unwrap();
-    println!("from {from} to {free}, now on {at}; no number came for {stall:?} at most");
+    println!("from {from} to {free}; no number came for {stall:?} at most");
     let counted = ticks(&there);
     assert!((0..).zip(&counted).all(|(wanted, is)| wanted == *is), "{counted:?}");
     let acknowledged = writer.end();
