@@ -11,7 +11,7 @@
 //! * `run_dir`, `log`: what lies on disk; `command`, `cpu`, `spawn`, `cgroup`: how QEMU is started.
 //! * `process`, `guest`, `qmp`, `status`, `failure`: what is known of a live one and of its end.
 //! * `keep`, `tpm`: what a VM keeps over its starts, and who keeps it.
-//! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `freeze`, `power`, `figures`,
+//! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `hotplug` (`files`), `freeze`, `power`, `figures`,
 //!   `migration` (`mirror`), `post_copy` (`rescue`), `bridges`, `affinity`: the optional powers.
 //!
 //! A guest's identity is boot id, pid and start time, confirmed by `query-uuid` when its control
@@ -26,6 +26,7 @@ mod command;
 mod cpu;
 mod failure;
 mod figures;
+mod files;
 mod freeze;
 mod growth;
 mod guest;

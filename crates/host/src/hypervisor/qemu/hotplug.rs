@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep};
 use super::super::{CdromDrive, Drive, Forward, Handle, Hotplug, no_such_device};
 use super::guest::Guest;
 use super::run_dir::Mark;
-use super::{QemuHypervisor, command, snapshots};
+use super::{QemuHypervisor, command, files, snapshots};
 
 /// How long a guest may take to let go of a disk, or of the medium in a drive.
 const LET_GO: Duration = Duration::from_secs(5);
@@ -84,7 +84,7 @@ impl Guest {
             return Ok(node);
         }
         let node = format!("plug-{}", drive.serial);
-        self.call("blockdev-add", command::disk_block(&node, drive)?).await?;
+        self.add_block(command::disk_block(&node, drive)?).await?;
         Ok(node)
     }
 
@@ -126,7 +126,7 @@ impl Guest {
                 done => drop(done?),
             }
         }
-        Ok(())
+        self.take_file(path).await
     }
 
     async fn ask_to_let_go(&self, device: &str) -> Result<()> {
@@ -160,8 +160,9 @@ impl Guest {
         let id = command::cdrom_id(&cdrom.name);
         let drive = self.drive_of(&id).await?;
         let wanted = cdrom.medium.as_deref();
-        let lies = drive["inserted"]["file"].as_str().map(Path::new);
-        if lies == wanted && drive["tray_open"] != true {
+        let lies = &drive["inserted"]["file"];
+        let is_wanted = wanted.map_or(lies.is_null(), |path| files::is_called(path, lies));
+        if is_wanted && drive["tray_open"] != true {
             return Ok(());
         }
         // Opened before the old one is given up: a file that cannot be read changes nothing.
@@ -202,7 +203,7 @@ impl Guest {
         let node = if lies == Some(one.as_str()) { other } else { one };
         // Of a try that was broken off.
         self.close_medium(&node).await?;
-        self.call("blockdev-add", command::medium_block(&node, medium)?).await?;
+        self.add_block(command::medium_block(&node, medium)?).await?;
         Ok(node)
     }
 

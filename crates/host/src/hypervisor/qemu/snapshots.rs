@@ -15,6 +15,7 @@ use uuid::Uuid;
 
 use super::super::{Drive, Handle, Snapshots, snapshot_missing, snapshot_of_raw};
 use super::QemuHypervisor;
+use super::files::is_called;
 use super::guest::Guest;
 use crate::storage::qemu_img::die_with;
 use crate::storage::{fault, layers, qcow2};
@@ -164,9 +165,7 @@ impl Guest {
 /// The format node of a drive, found by the file beneath it: the order of the drives at the
 /// guest's start need not be known.
 pub(super) fn node_over<'a>(nodes: &'a [Value], path: &Path) -> Option<&'a Value> {
-    let file = nodes
-        .iter()
-        .find(|node| node["drv"] == "file" && node["file"].as_str().map(Path::new) == Some(path));
+    let file = nodes.iter().find(|node| node["drv"] == "file" && is_called(path, &node["file"]));
     let name = file.and_then(|node| node["node-name"].as_str()?.strip_suffix("-file"));
     nodes.iter().find(|node| name.is_some() && node["node-name"].as_str() == name)
 }
