@@ -503,6 +503,9 @@ pub enum Plug {
     Cut(String),
 }
 
+/// Ports of the host that take root. A guest gets them with its process, or not at all.
+pub const PRIVILEGED_PORTS: std::ops::Range<u16> = 1..1024;
+
 /// What bridge networks need where the power is missing.
 pub const BRIDGES_NEED: &str = "bridge networks need root (CAP_NET_ADMIN)";
 

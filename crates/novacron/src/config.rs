@@ -114,11 +114,12 @@ pub enum LogFormat {
 pub struct Qemu {
     pub binary: PathBuf,
     pub cpu_without: Vec<String>,
+    pub own_users: bool,
 }
 
 impl Default for Qemu {
     fn default() -> Self {
-        Self { binary: "qemu-system-x86_64".into(), cpu_without: Vec::new() }
+        Self { binary: "qemu-system-x86_64".into(), cpu_without: Vec::new(), own_users: true }
     }
 }
 

@@ -40,6 +40,7 @@ pub async fn real(
     let qemu = QemuConfig {
         binary: config.qemu.binary.clone(),
         cpu_without: config.qemu.cpu_without.clone(),
+        own_users: config.qemu.own_users,
         ..QemuConfig::new(data.path())
     };
     let hypervisor =

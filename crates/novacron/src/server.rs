@@ -16,7 +16,8 @@ use novacron_leader::lead;
 use novacron_model::{Bytes, Invitation, Name};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, Store};
-use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use rustix::fs::Mode;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit, umask};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -60,6 +61,8 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     let config = settings(args)?;
     let log = logging::start(&config.log)?;
     raise_file_limit();
+    // Nothing that is made here is for other users, of which each guest is one.
+    umask(Mode::RWXG | Mode::RWXO);
     tokio::spawn(allocator::keep_trimmed());
     let end = ending()?;
     let data = DataDir::open(&std::path::absolute(config.data_dir(globals))?)?;

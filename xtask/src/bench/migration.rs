@@ -1,5 +1,6 @@
 //! A guest with something in its memory goes from node to node, against the same pair of QEMU driven by hand.
 
+use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -129,6 +130,11 @@ fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     let line = format!("unix:{}", dir.path().join("line").display());
     let logs = [run.join("serial.live"), dir.path().join("serial.live")];
     make_keys(dir.path())?;
+    // Both processes run as the guest's own user.
+    let user = std::fs::metadata(run.join("home"))?.uid();
+    for name in [".", "keys.psk", "dh-params.pem"] {
+        chown(dir.path().join(name), Some(user), None)?;
+    }
     let keys = tls.then_some(dir.path());
     let mut guest = None;
     let moved = times.add(&logs, || {

@@ -39,8 +39,7 @@ pub(super) async fn expect(scene: Scene<'_>) -> Result<Handle> {
     Ok(handle)
 }
 
-/// The VM with the machine that its guest has, in the epoch that begins when it has arrived. Ports of
-/// the host follow once the guest is this node's.
+/// The VM with the machine that its guest has, in the epoch that begins when it has arrived.
 fn as_it_runs(vm: &Object<Vm>) -> Object<Vm> {
     let mut coming = vm.clone();
     let has = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.clone());
@@ -48,7 +47,7 @@ fn as_it_runs(vm: &Object<Vm>) -> Object<Vm> {
         (coming.spec.disks, coming.spec.cdroms) = (has.disks.clone(), has.cdroms.clone());
         coming.spec.revert_to(&has);
     }
-    coming.spec.nics.iter_mut().flatten().for_each(|nic| nic.ports.clear());
+    coming.spec.nics.iter_mut().flatten().for_each(machine::keep_early_ports);
     if let Some(placement) = &mut coming.status.placement {
         placement.epoch += 1;
         let migration = vm.status.migration.as_ref();

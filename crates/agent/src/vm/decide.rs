@@ -97,8 +97,8 @@ pub fn adopt(runtime: &mut Runtime, guest: &Guest, now: Time) {
     if runtime.epoch < guest.handle.epoch
         && let Some(hardware) = runtime.hardware.as_mut().filter(|_| runtime.started.is_some())
     {
-        // It came from another node, whose ports led to it; those of this one do not yet.
-        hardware.nics.iter_mut().for_each(|nic| nic.ports.clear());
+        // It came from another node, whose ports led to it; most of this one do not yet.
+        hardware.nics.iter_mut().for_each(super::machine::keep_early_ports);
     }
     runtime.handle = handle_value(guest);
     runtime.pid = Some(guest.handle.pid);

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use novacron_host::Machine;
-use novacron_host::hypervisor::{Boot, CdromDrive, Drive, Forward, NicPort};
+use novacron_host::hypervisor::{Boot, CdromDrive, Drive, Forward, NicPort, PRIVILEGED_PORTS};
 use novacron_model::image::ImageKind;
 use novacron_model::vm::{Cdrom, Cpu, Disk, Nic, PortForward, Runtime, VmSpec};
 use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, network};
@@ -270,6 +270,11 @@ pub(super) fn forwards(ports: &[PortForward]) -> Vec<Forward> {
         protocol: port.protocol,
     };
     ports.iter().map(forward).collect()
+}
+
+/// Leaves the ports of the host that a guest has while it arrives. The others follow once it is this node's.
+pub(super) fn keep_early_ports(nic: &mut Nic) {
+    nic.ports.retain(|port| PRIVILEGED_PORTS.contains(&port.host));
 }
 
 #[cfg(test)]

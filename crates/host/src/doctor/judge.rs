@@ -135,7 +135,10 @@ pub fn data_dir(path: &Path, writable: bool, free: Bytes) -> Finding {
 pub fn rights(root: bool) -> Finding {
     let what = "rights";
     if root {
-        return ok(what, "runs as root: so does QEMU, inside its sandbox and a cgroup of its own");
+        return ok(
+            what,
+            "runs as root: each guest has a sandbox, a cgroup and, from QEMU 9.1 on, a user of its own",
+        );
     }
     warn(
         what,

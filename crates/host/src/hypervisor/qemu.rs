@@ -8,7 +8,7 @@
 //!        └── <data>/run/<uid>/      └──── pidfd ────────────────┘
 //! ```
 //!
-//! * `run_dir`, `log`: what lies on disk; `command`, `cpu`, `spawn`, `cgroup`: how QEMU is started.
+//! * `run_dir`, `log`: what lies on disk; `command`, `cpu`, `spawn`, `user`, `cgroup`: how QEMU is started.
 //! * `process`, `guest`, `qmp`, `status`, `failure`: what is known of a live one and of its end.
 //! * `keep`, `tpm`: what a VM keeps over its starts, and who keeps it.
 //! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `hotplug` (`files`), `freeze`, `power`, `figures`,
@@ -49,6 +49,7 @@ mod spawn;
 mod start;
 mod status;
 mod tpm;
+mod user;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -120,6 +121,8 @@ pub struct QemuConfig {
     pub accelerator: Option<Accelerator>,
     /// Features of the CPU, in QEMU's words, that no guest is given here.
     pub cpu_without: Vec<String>,
+    /// Whether guests run as users of their own where this process is root.
+    pub own_users: bool,
     /// Bytes of a guest's serial history that are kept at least; it takes up to five times as much.
     pub serial_history: u64,
 }
@@ -132,6 +135,7 @@ impl QemuConfig {
             qemu_img: "qemu-img".into(),
             accelerator: None,
             cpu_without: Vec::new(),
+            own_users: true,
             serial_history: SERIAL_HISTORY,
         }
     }
@@ -142,6 +146,8 @@ pub struct QemuHypervisor {
     capabilities: Capabilities,
     /// Why it is not known which CPU guests can have.
     cpu_unknown: Option<String>,
+    /// Why guests run as root.
+    as_root: Option<&'static str>,
     /// Ends the driver's tasks with it; guests go on.
     _stop: DropGuard,
 }
@@ -149,6 +155,8 @@ pub struct QemuHypervisor {
 struct Shared {
     config: QemuConfig,
     accelerator: Accelerator,
+    /// See [`user`].
+    own_users: bool,
     /// `<data>/run`.
     runs: PathBuf,
     cgroups: Cgroups,
@@ -184,9 +192,12 @@ impl QemuHypervisor {
         let cpu = cpu::offer(&config.binary, accelerator, &config.cpu_without).await;
         let runs = config.data_dir.join("run");
         std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
+        let root = rustix::process::geteuid().is_root();
+        let as_root = user::obstacle(config.own_users, &version).filter(|_| root);
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             accelerator,
+            own_users: root && as_root.is_none(),
             cgroups: Cgroups::probe(),
             links: open_links()?,
             largest_file: log::largest_file(&runs),
@@ -200,7 +211,8 @@ impl QemuHypervisor {
         });
         tokio::spawn(stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))));
         let bridges = shared.links.is_some().then_some(BRIDGES);
-        let post_copy = post_copy::is_allowed().then_some(POST_COPY);
+        let faults = post_copy::is_allowed() && (!shared.own_users || user::handles_faults());
+        let post_copy = faults.then_some(POST_COPY);
         let capabilities = Capabilities {
             driver: DRIVER,
             version,
@@ -211,12 +223,13 @@ impl QemuHypervisor {
             lacks: keep::missing().chain((!tpm::is_installed()).then_some("tpm")).collect(),
             cpu: cpu.as_ref().ok().cloned(),
         };
-        Ok(Self { shared, capabilities, cpu_unknown: cpu.err(), _stop: stop.drop_guard() })
+        Ok(Self { shared, capabilities, cpu_unknown: cpu.err(), as_root, _stop: stop.drop_guard() })
     }
 
     /// What users of this node should know, in sentences.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
+        remarks.extend(self.as_root.map(|why| format!("guests run as root: {why}")));
         if self.shared.cgroups.is_empty() {
             remarks.push(
                 "guests share the daemon's cgroup, for want of rights to make others: a service \

@@ -77,6 +77,42 @@ async fn a_guest_is_cut_off_from_the_daemon() {
     contract::end(&*driver, &handle).await;
 }
 
+#[tokio::test]
+async fn guests_of_root_are_neither_root_nor_each_other() {
+    let qemu = Qemu::new();
+    let driver = qemu.driver().await;
+    let mut users = Vec::new();
+    for machine in [qemu.machine(), qemu.machine()] {
+        let handle = contract::start(&*driver, &machine).await;
+        let status = fs::read_to_string(format!("/proc/{}/status", handle.pid)).unwrap();
+        for line in ["CapPrm:\t0000000000000000", "NoNewPrivs:\t1"] {
+            assert!(status.contains(line), "{status}");
+        }
+        let ids = |name| status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+        let all = ["Uid:", "Gid:", "Groups:"].map(ids).concat();
+        assert!(all.split_whitespace().all(|id| id != "0"), "{status}");
+        users.push(ids("Uid:").to_owned());
+        contract::end(&*driver, &handle).await;
+    }
+    assert_eq!(users[0] != users[1], rustix::process::geteuid().is_root());
+}
+
+#[tokio::test]
+async fn memory_is_not_led_to_a_socket_that_a_guest_names() {
+    let qemu = Qemu::new();
+    let driver = qemu.driver().await;
+    let machine = Machine { incoming: true, ..qemu.machine() };
+    let handle = driver.ensure(&machine).await.unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let api = dir.path().join("api.sock");
+    let _listener = std::os::unix::net::UnixListener::bind(&api).unwrap();
+    let own = qemu.data.join(format!("run/{}/home/memory.sock", machine.uid));
+    std::os::unix::fs::symlink(api, own).unwrap();
+    let refused = driver.migration().unwrap().inlet(&handle).await.err().unwrap();
+    assert_eq!(refused.code, Code::Conflict);
+    contract::end(&*driver, &handle).await;
+}
+
 /// NovaCron's groups, in the trees by which service managers kill.
 fn novacron_cgroups() -> Vec<PathBuf> {
     let trees = ["systemd", "unified", ""].map(|tree| Path::new("/sys/fs/cgroup").join(tree));

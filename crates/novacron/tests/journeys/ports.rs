@@ -4,6 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use crate::daemon::{Daemon, PATIENCE, eventually, free_port, pid_of, state_of};
+use crate::ground::Ground;
 
 #[test]
 fn a_forwarded_port_reaches_the_guests_server() {
@@ -44,6 +45,30 @@ fn a_port_that_another_program_uses_is_named() {
     drop(taken);
     daemon.succeeds(PATIENCE, &["start", "web"]);
     assert_eq!(state_of(&daemon.vm("web")), "running");
+}
+
+#[test]
+fn a_port_that_takes_root_follows_its_guest_and_comes_with_a_start_alone() {
+    let ground = Ground::three();
+    let a = ground.node("a");
+    a.run(&["vm", "create", "web", "--memory", "32MiB", "--port", "80:80", "--port", "8080:80"]);
+    a.run(&["start", "web"]);
+    let listens = |port: u16| {
+        let sockets = std::fs::read_to_string(format!("/proc/{}/net/tcp", pid_of(&a.vm("web"))));
+        sockets.is_ok_and(|all| all.contains(&format!(":{port:04X} 00000000:0000 0A")))
+    };
+    a.run(&["migrate", "web", "--max-downtime", "5s"]);
+    eventually("both ports on the new node", || listens(80) && listens(8080));
+    let wish = ["set", "web", "--port", "443:443"];
+    let is_refused = || a.vm("web").to_string().contains("port 443 can be had only");
+    a.run(&wish);
+    eventually("the reason", is_refused);
+    a.run(&["set", "web", "--port", "80:80"]);
+    eventually("the first port alone", || !is_refused() && listens(80) && !listens(8080));
+    a.run(&wish);
+    a.run(&["stop", "web", "--force", "--timeout", "1s", "--yes"]);
+    a.run(&["start", "web"]);
+    assert!(listens(443));
 }
 
 fn page(url: &str) -> String {

@@ -42,11 +42,13 @@ const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=
 /// Bytes that guests take for granted.
 const MTU: u32 = 1500;
 /// QEMU's list of system calls to do without, as strict as its features here allow.
-const SANDBOX: &str = "on,obsolete=deny,elevateprivileges=deny,spawn=deny,resourcecontrol=deny";
+const SANDBOX: &str = "on,obsolete=deny,spawn=deny,resourcecontrol=deny";
 
 /// What a command line needs beside the machine.
 pub(super) struct Place<'a> {
     pub accelerator: Accelerator,
+    /// Whom it runs as once it has started; the daemon's user unless said.
+    pub user: Option<u32>,
     pub pid_file: &'a Path,
     pub serial_log: &'a Path,
     /// Numbers of inherited, listening sockets.
@@ -125,7 +127,13 @@ impl Line {
         // Else the reason why a guest ended would go with the process.
         self.word("-no-shutdown");
         self.option("-action", "panic=pause");
-        self.option("-sandbox", SANDBOX);
+        if let Some(user) = place.user {
+            // The calls that raise rights are the ones that give them up; after that they fail by themselves.
+            self.option("-sandbox", SANDBOX);
+            self.option("-run-with", format!("user={user}:{user}"));
+        } else {
+            self.option("-sandbox", format!("{SANDBOX},elevateprivileges=deny"));
+        }
         self.option("-pidfile", text(place.pid_file)?);
         let cpu = cpu::argument(machine.cpu.as_ref(), place.accelerator);
         let (accelerator, cpu) = match (place.accelerator, machine.preset) {

@@ -14,7 +14,7 @@ use novacron_model::{Code, Error, Result};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::super::{CdromDrive, Drive, Forward, Handle, Hotplug, no_such_device};
+use super::super::{CdromDrive, Drive, Forward, Handle, Hotplug, PRIVILEGED_PORTS, no_such_device};
 use super::guest::Guest;
 use super::run_dir::Mark;
 use super::{QemuHypervisor, command, files, snapshots};
@@ -226,8 +226,20 @@ impl Guest {
         let held = |begin: &&Forward| {
             ends.iter().any(|end| (end.host, end.protocol) == (begin.host, begin.protocol))
         };
-        let (taken_over, free): (Vec<&Forward>, Vec<_>) = begins.iter().partition(held);
+        let barred =
+            |begin: &&Forward| PRIVILEGED_PORTS.contains(&begin.host) && self.run.user().is_some();
+        let (barred, begins): (Vec<&Forward>, Vec<_>) = begins.iter().partition(barred);
+        let (taken_over, free): (Vec<&Forward>, Vec<_>) = begins.into_iter().partition(held);
         self.begin_forwards(nic, &free).await?;
+        // Those stay: after a migration they are what the guest had before.
+        for forward in barred {
+            if held(&forward) || !self.has_forward(forward).await? {
+                let message =
+                    format!("port {} can be had only while the guest is started", forward.host);
+                return Err(Error::conflict(message)
+                    .hint("restart the VM, or forward a port of 1024 or above"));
+            }
+        }
         let Err(error) = self.take_over(nic, ends, &taken_over).await else { return Ok(()) };
         // As far as it can be had, all is as before; the first error is the one to tell.
         for forward in free {
@@ -269,6 +281,15 @@ impl Guest {
         let message =
             format!("port {} on {} cannot be used: {said}", forward.host, forward.address);
         Err(Error::conflict(message).hint("end what uses it, or forward another port"))
+    }
+
+    async fn has_forward(&self, forward: &Forward) -> Result<bool> {
+        let kind = format!("{:?}[HOST_FORWARD]", forward.protocol).to_uppercase();
+        let ports = [forward.host, forward.guest].map(|port| port.to_string());
+        Ok(self.say("info usernet".to_owned()).await?.lines().any(|line| {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            matches!(words[..], [is, _, _, host, _, guest, ..] if is == kind && ports == [host, guest])
+        }))
     }
 
     /// Does nothing where there is no such forward.

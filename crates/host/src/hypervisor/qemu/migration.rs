@@ -20,7 +20,7 @@ use super::super::migration::halted_for_good;
 use super::super::{Duplex, Handle, Migration, Mirror, Sending, Streams, Transfer, TransferState};
 use super::guest::Guest;
 use super::mirror::Job;
-use super::run_dir::{MEMORY, Mark, io_failed};
+use super::run_dir::{Mark, io_failed};
 use super::{QemuHypervisor, rescue};
 
 /// QEMU's own limit is meant for shared lines; here the line itself is the limit.
@@ -100,13 +100,21 @@ impl Migration for QemuHypervisor {
             guest.run.mark(Mark::Partial)?;
             rescue::open(&guest.run)?;
         }
-        guest.call("migrate-incoming", json!({"uri": guest.run.uri(MEMORY)})).await.map(drop)
+        guest.call("migrate-incoming", json!({"uri": guest.run.memory_uri()})).await.map(drop)
     }
 
     async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
         let guest = self.guest(handle)?;
-        let stream = guest.run.connect(MEMORY).await;
-        Ok(Box::new(stream.map_err(|error| io_failed("call QEMU in", guest.run.path(), &error))?))
+        let failed = |error| io_failed("call QEMU in", guest.run.path(), &error);
+        let stream = guest.run.connect(guest.run.memory()).await.map_err(failed)?;
+        // A link there might lead to any socket of the host, which would take what comes for root's word.
+        if stream.peer_cred().map_err(failed)?.pid() != i32::try_from(handle.pid).ok() {
+            return Err(Error::conflict(format!(
+                "another than guest {} waits for its memory",
+                handle.uid
+            )));
+        }
+        Ok(Box::new(stream))
     }
 
     async fn split(&self, handle: &Handle) -> Result<()> {
@@ -150,11 +158,11 @@ impl Migration for QemuHypervisor {
 impl Guest {
     /// Has QEMU begin to send, or `resume` a post-copy.
     pub(super) async fn migrate(&self, resume: bool) -> Result<Streams> {
-        let listener = self.run.listen(MEMORY)?;
+        let listener = self.run.listen_for_memory()?;
         let listener =
             listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener));
         let listener = listener.map_err(|error| io_failed("listen in", self.run.path(), &error))?;
-        self.call("migrate", json!({"uri": self.run.uri(MEMORY), "resume": resume})).await?;
+        self.call("migrate", json!({"uri": self.run.memory_uri(), "resume": resume})).await?;
         // A stream that cannot be taken is closed with the listener, which QEMU tells.
         Ok(Box::pin(futures::stream::unfold(listener, async |listener| {
             let stream: Box<dyn Duplex> = Box::new(listener.accept().await.ok()?.0);

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::super::{Handle, Observed, Phase, PostCopy, Streams};
 use super::guest::Guest;
 use super::migration::LOOK_AGAIN;
-use super::run_dir::{MEMORY, Mark};
+use super::run_dir::Mark;
 use super::{QemuHypervisor, rescue};
 
 /// A process that takes longer to answer is taken to wait for a page.
@@ -37,10 +37,10 @@ pub(super) fn is_allowed() -> bool {
 impl PostCopy for QemuHypervisor {
     async fn receive_again(&self, handle: &Handle) -> Result<()> {
         let run = &self.guest(handle)?.run;
-        run.remove_socket(MEMORY)?;
-        rescue::order(run, "migrate-recover", &json!({"uri": run.uri(MEMORY)}))?;
+        run.remove_socket(run.memory())?;
+        rescue::order(run, "migrate-recover", &json!({"uri": run.memory_uri()}))?;
         let listens = async {
-            while !run.has(MEMORY) {
+            while !run.has(run.memory()) {
                 sleep(LOOK_AGAIN).await;
             }
         };

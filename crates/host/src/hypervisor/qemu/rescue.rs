@@ -14,9 +14,9 @@ use serde_json::{Value, json};
 
 use super::run_dir::{RunDir, io_failed};
 
-/// QEMU's options; it finds [`FILES`] in its working directory.
+/// QEMU's options; it finds [`FILES`] beside its working directory.
 pub(super) const OPTIONS: [(&str, &str); 2] =
-    [("-chardev", "pipe,id=rescue,path=rescue"), ("-mon", "chardev=rescue,mode=control")];
+    [("-chardev", "pipe,id=rescue,path=../rescue"), ("-mon", "chardev=rescue,mode=control")];
 pub(super) const FILES: [&str; 2] = ["rescue.in", "rescue.out"];
 
 /// Before the process is started.

@@ -3,11 +3,13 @@
 //! Unix socket paths hold 107 bytes at most, data directories may be longer. Sockets are therefore
 //! reached through a descriptor of their directory (`/proc/self/fd/N/qmp.sock`), and QEMU gets
 //! them listening already, as inherited descriptors.
+//!
+//! QEMU works in `home/` below it, the one place that a guest's own user may change: nothing in there is believed.
 
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::os::unix::fs::DirBuilderExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, lchown};
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
@@ -25,7 +27,9 @@ const SOCKETS: [&str; 3] = [QMP, SERIAL, AGENT];
 /// There while disks are lent to another machine.
 pub(super) const DISKS: &str = "disks.sock";
 /// There while memory leaves or enters.
-pub(super) const MEMORY: &str = "memory.sock";
+const MEMORY: &str = "memory.sock";
+const HOME: &str = "home";
+const MEMORY_AT_HOME: &str = "home/memory.sock";
 const SOCKET_PATH_MAX: usize = 107;
 /// Follows the id while a guest's memory has yet to go.
 const NOT_YET: &str = " not yet";
@@ -145,12 +149,39 @@ impl RunDir {
         removed.map_err(|error| self.failed("clear", &error))
     }
 
-    /// A socket as QEMU names one that it opens itself. It works in this directory, unless an earlier version has
-    /// started it.
-    pub fn uri(&self, name: &str) -> String {
-        let path = self.path.join(name);
-        let fits = path.as_os_str().len() <= SOCKET_PATH_MAX;
-        format!("unix:{}", if fits { &path } else { Path::new(name) }.display())
+    /// Makes QEMU's working directory, for `user` unless that is the daemon's.
+    pub fn make_home(&self, user: Option<u32>) -> Result<PathBuf> {
+        let home = self.path.join(HOME);
+        let made = fs::DirBuilder::new().mode(0o700).create(&home);
+        let given = made.and_then(|()| lchown(&home, user, user));
+        given.map(|()| home).map_err(|error| self.failed("make a folder in", &error))
+    }
+
+    /// The guest's own user, if it has one.
+    pub fn user(&self) -> Option<u32> {
+        let owner = fs::metadata(self.path.join(HOME)).ok()?.uid();
+        (owner != rustix::process::geteuid().as_raw()).then_some(owner)
+    }
+
+    /// The name of the socket for memory. Guests that an earlier version has started have no home.
+    pub fn memory(&self) -> &'static str {
+        if self.has(HOME) { MEMORY_AT_HOME } else { MEMORY }
+    }
+
+    /// That socket as QEMU names it.
+    pub fn memory_uri(&self) -> String {
+        let path = self.path.join(MEMORY);
+        let whole = !self.has(HOME) && path.as_os_str().len() <= SOCKET_PATH_MAX;
+        format!("unix:{}", if whole { &path } else { Path::new(MEMORY) }.display())
+    }
+
+    /// Listens on it. It changes owners before the guest can put something else in its place.
+    pub fn listen_for_memory(&self) -> Result<UnixListener> {
+        let (listener, made) = (self.listen(MEMORY)?, self.path.join(MEMORY));
+        lchown(&made, self.user(), self.user())
+            .and_then(|()| fs::rename(&made, self.path.join(self.memory())))
+            .map_err(|error| self.failed("hand a socket over in", &error))?;
+        Ok(listener)
     }
 
     pub fn mark(&self, mark: Mark) -> Result<()> {
@@ -189,10 +220,11 @@ impl RunDir {
 
     /// Removes all that was noted of a guest.
     pub fn unmark(&self) -> Result<()> {
+        self.remove_tree(&self.path.join(HOME))?;
         let names = Mark::ALL
             .map(Mark::name)
             .into_iter()
-            .chain([DISKS, MEMORY])
+            .chain([DISKS, MEMORY, super::user::OWN_DEVICE])
             .chain(super::rescue::FILES);
         let mut files = names.map(|name| self.path.join(name)).chain([self.sending_file()]);
         files
@@ -214,7 +246,11 @@ impl RunDir {
     }
 
     pub fn remove(&self) -> Result<()> {
-        match fs::remove_dir_all(&self.path) {
+        self.remove_tree(&self.path)
+    }
+
+    fn remove_tree(&self, path: &Path) -> Result<()> {
+        match fs::remove_dir_all(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {
                 Err(self.failed("remove", &error))
             }

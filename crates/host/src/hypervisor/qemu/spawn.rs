@@ -21,6 +21,8 @@ pub(super) struct Launch<'a> {
     pub dir: &'a Path,
     /// Where it runs from its first instruction on; anywhere unless said.
     pub cpus: Option<CpuSet>,
+    /// Whether it has a device for userfaultfd of its own.
+    pub own_device: bool,
     /// Takes standard output and error.
     pub log: File,
     /// Sockets and taps, kept open under the same numbers.
@@ -31,7 +33,7 @@ impl Launch<'_> {
     /// Returns the new process's pid. The caller must reap it.
     pub fn start(self) -> io::Result<u32> {
         let sockets: Vec<RawFd> = self.sockets.iter().map(AsRawFd::as_raw_fd).collect();
-        let cpus = self.cpus;
+        let (cpus, own_device) = (self.cpus, self.own_device);
         let mut command = Command::new(self.binary);
         command
             .args(self.arguments)
@@ -46,7 +48,7 @@ impl Launch<'_> {
         // SAFETY: `enter` makes system calls only; it neither allocates nor takes locks, as is
         // asked of code between fork and exec. Its descriptors stay open until `spawn` returns.
         unsafe {
-            command.pre_exec(move || enter(&sockets, cpus.as_ref()));
+            command.pre_exec(move || enter(&sockets, cpus.as_ref(), own_device));
         }
         let child = command.spawn()?;
         Ok(child.id())
@@ -54,11 +56,15 @@ impl Launch<'_> {
 }
 
 /// Runs in the child.
-fn enter(sockets: &[RawFd], cpus: Option<&CpuSet>) -> io::Result<()> {
+fn enter(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> io::Result<()> {
     rustix::process::setsid()?;
     if let Some(cpus) = cpus {
         // Whoever seats the guest's threads next says what is wrong with them.
         let _ = rustix::thread::sched_setaffinity(None, cpus);
+    }
+    if own_device {
+        // A pre-copy does without, and a post-copy says what it lacks before it begins.
+        let _ = super::user::use_device();
     }
     // A core file would hold the guest's memory.
     let none = Rlimit { current: Some(0), maximum: Some(0) };

@@ -14,7 +14,7 @@ use super::run_dir::{AGENT, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
 use super::{
     LOG_MARK, Shared, affinity, command, failure, handle_of, lock, qemu_log, qemu_output, rescue,
-    tpm,
+    tpm, user,
 };
 use crate::network::Tap;
 
@@ -77,6 +77,10 @@ impl Shared {
         run.create()?;
         // Of a guest that has gone since.
         run.unmark()?;
+        let user = self.own_users.then(|| user::of(machine.uid));
+        let home = run.make_home(user)?;
+        let own_device = machine.incoming
+            && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {
             rescue::make(run)?;
         }
@@ -90,6 +94,7 @@ impl Shared {
         let tpm = if machine.tpm { Some(tpm::start(&keep.tpm()?)?) } else { None };
         let place = command::Place {
             accelerator: self.accelerator,
+            user,
             firmware,
             tpm: tpm.as_ref().map(AsRawFd::as_raw_fd),
             taps: &taps,
@@ -109,7 +114,8 @@ impl Shared {
         let launch = Launch {
             binary: &self.config.binary,
             arguments: &arguments,
-            dir: run.path(),
+            dir: &home,
+            own_device,
             cpus: machine.seats.as_ref().map(affinity::of_all),
             log,
             sockets: sockets

@@ -50,6 +50,7 @@ fn words(machine: &Machine) -> Vec<String> {
 fn words_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
     let place = Place {
         accelerator: Accelerator::Tcg,
+        user: None,
         pid_file: Path::new("/data/run/7/pid"),
         serial_log: Path::new("/data/run/7/serial.live"),
         qmp: 10,
@@ -156,6 +157,7 @@ fn forwards_are_written_as_slirp_reads_them() {
     machine.nics[0].forwards[0].address = "::1".parse().unwrap();
     let place = Place {
         accelerator: Accelerator::Kvm,
+        user: None,
         pid_file: Path::new("/p"),
         serial_log: Path::new("/s"),
         qmp: 1,
@@ -204,6 +206,7 @@ fn secure_firmware_guards_its_variables() {
     let files = FirmwareFiles { code: "/code.fd".into(), variables: "/vars.fd".into() };
     let place = Place {
         accelerator: Accelerator::Tcg,
+        user: None,
         pid_file: Path::new("/p"),
         serial_log: Path::new("/s"),
         qmp: 1,
