@@ -1,5 +1,5 @@
 //! A disk and what lies below it, as `--image-opts` of QEMU's tools: every layer with its format, so
-//! that nothing is probed and no header is believed.
+//! that nothing is probed. What else a header may name is for [`super::qcow2::check_names`].
 
 use std::path::Path;
 

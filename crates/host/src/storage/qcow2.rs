@@ -11,7 +11,7 @@ mod held;
 
 pub use blank::blank;
 pub use create::{SIZE_MAX, create};
-pub use header::{Extension, Header, MAGIC};
+pub use header::{Extension, Header, MAGIC, check_names};
 pub use held::held;
 
 /// Type of a header extension.

@@ -21,6 +21,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 pub use self::flatten::Layers;
+use super::qcow2::check_names;
 use super::{Base, Percent, fault, layers};
 
 /// Address space: caches and thread stacks of a conversion fit several times.
@@ -178,6 +179,7 @@ impl QemuImg {
     /// Copies what a disk itself holds into an empty disk of the same format that lies over the same
     /// image; not yet durable. `progress` hears per cent.
     pub async fn copy(&self, copy: &Copy<'_>, progress: Percent<'_>) -> Result<()> {
+        check_names((copy.from, copy.format), copy.image.is_some())?;
         let limits = Limits { output: room_for(copy.size), time: time_for(copy.size.0) };
         let args = copy.arguments();
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
@@ -191,6 +193,7 @@ impl QemuImg {
     /// Raises the size of a qcow2 disk that nobody uses; not yet durable. Its tables are written
     /// anew and named in the header last, so a crash leaves the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes) -> Result<()> {
+        check_names((path, DiskFormat::Qcow2), true)?;
         let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
         // the tables of the new part; snapshots hold theirs besides
         let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);
@@ -208,6 +211,7 @@ impl QemuImg {
     /// Has the header of a qcow2 disk that nobody uses name the image beneath it, whose content is the same as
     /// that of the one it named; not yet durable.
     pub async fn rebase(&self, path: &Path, base: (&str, DiskFormat)) -> Result<()> {
+        check_names((path, DiskFormat::Qcow2), true)?;
         let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
         let limits = Limits { output: now.saturating_add(64 << 20), time: PATIENCE };
         let (name, format) = (base.0, base.1.as_str());
@@ -218,6 +222,7 @@ impl QemuImg {
 
     /// Makes the reference counts of a qcow2 disk that nobody uses agree with its tables; not yet durable.
     pub async fn recount(&self, path: &Path, image: Option<&Base>) -> Result<()> {
+        check_names((path, DiskFormat::Qcow2), image.is_some())?;
         let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
         let limits = Limits { output: room_for(Bytes(now)), time: time_for(now) };
         let image = image.map(|image| (image.path.as_path(), image.format));

@@ -289,6 +289,18 @@ async fn a_machine_beyond_the_node_says_so() {
 }
 
 #[tokio::test]
+async fn a_disk_that_names_a_file_for_its_data_starts_no_guest() {
+    let qemu = Qemu::new();
+    let machine = qemu.machine();
+    let disk = &machine.drives[0].path;
+    let option = format!("data_file={}", disk.with_extension("key").display());
+    let create = ["create", "-q", "-f", "qcow2", "-o", &option];
+    crate::qemu::run(Command::new("qemu-img").args(create).arg(disk).arg("1M"));
+    let error = qemu.driver().await.ensure(&machine).await.unwrap_err();
+    assert!(error.message.contains("names another file"), "{error}");
+}
+
+#[tokio::test]
 async fn a_start_that_fails_leaves_no_tpm_behind() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;

@@ -173,3 +173,18 @@ async fn inner_small_disk() {
     let exported = pool.export_volume(&wanted).await.unwrap();
     assert!(exported.size.0 >= SIZE as u64);
 }
+
+#[tokio::test]
+async fn a_forged_header_brings_no_file_of_the_host_into_an_export() {
+    let dir = tempfile::tempdir().unwrap();
+    let pool = DirPool::open(dir.path().join("pool"), QemuImg::default()).await.unwrap();
+    let (path, wanted) = volume(&pool, Raw).await;
+    let wanted = ExportWanted { backing: None, ..wanted };
+    let key = dir.path().join("data.key");
+    for option in ["data_file", "backing_fmt=raw,backing_file"] {
+        let option = format!("{option}={}", key.display());
+        qemu_img(&["create", "-f", "qcow2", "-o", &option, path.to_str().unwrap(), "1M"]);
+        let error = pool.export_volume(&wanted).await.unwrap_err();
+        assert!(error.message.contains("names another file"), "{error}");
+    }
+}

@@ -215,6 +215,7 @@ impl QemuHypervisor {
     }
 
     async fn qemu_img(&self, words: &[String], drive: &Drive, options: String) -> Result<Vec<u8>> {
+        qcow2::check_names((&drive.path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
         command.args(words).arg(options).stdin(Stdio::null()).kill_on_drop(true);
         die_with(&mut command, getpid());

@@ -17,6 +17,7 @@ use super::{
     tpm, user,
 };
 use crate::network::Tap;
+use crate::storage::qcow2;
 
 impl Shared {
     /// No process of this VM may live.
@@ -74,6 +75,10 @@ impl Shared {
     }
 
     fn launch(&self, machine: &Machine, run: &RunDir, taps: BTreeMap<usize, Tap>) -> Result<u32> {
+        for drive in &machine.drives {
+            // QEMU is told the image, or that there is none.
+            qcow2::check_names((&drive.path, drive.format), true)?;
+        }
         run.create()?;
         // Of a guest that has gone since.
         run.unmark()?;

@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
+use std::path::Path;
 
 use novacron_model::units::Bytes;
+use novacron_model::volume::DiskFormat;
 use novacron_model::{Error, Result};
 
 use super::super::fault;
@@ -94,6 +96,27 @@ impl Header {
     pub fn is_plain(&self) -> bool {
         !self.dirty && !self.corrupt && self.snapshots == 0 && self.extensions.is_empty()
     }
+}
+
+/// Refuses a volume whose header would have root open another file: one for its data, or an image unless it
+/// `may_name_image`. Who has broken into a guest's QEMU can write that. What cannot be read is left to its reader.
+pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) -> Result<()> {
+    let mut bytes = [0; VERSION_3 as usize];
+    let mut read = || File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0));
+    if format != DiskFormat::Qcow2 || read().is_err() || bytes[..4] != MAGIC {
+        return Ok(());
+    }
+    let fields = Fields(&bytes);
+    let named = fields.extensions(if fields.u32(4) > 2 { fields.u64(72) } else { 0 });
+    if named.contains(&Extension::DataFile)
+        || (named.contains(&Extension::BackingFile) && !may_name_image)
+    {
+        let message = format!("{} names another file, which it was not made with", path.display());
+        return Err(
+            Error::conflict(message).hint("its guest may have broken out; do not use the volume")
+        );
+    }
+    Ok(())
 }
 
 /// The header's numbers by their offset; all big-endian.

@@ -9,7 +9,7 @@ use novacron_model::{Error, Result};
 use uuid::Uuid;
 
 use super::{Format, Limits, QemuImg, room_for, time_for};
-use crate::storage::{Base, fault, layers};
+use crate::storage::{Base, fault, layers, qcow2};
 
 /// A disk with the image beneath it.
 #[derive(Debug, Clone, Copy)]
@@ -25,6 +25,7 @@ impl QemuImg {
     /// write the disk meanwhile; a snapshot's clusters stay as they are while it exists, so that
     /// one can be read beneath a running guest.
     pub async fn flatten(&self, from: Layers<'_>, to: (&Path, Format), size: Bytes) -> Result<()> {
+        qcow2::check_names((&from.top.path, from.top.format), from.backing.is_some())?;
         let limits = Limits { output: room_for(size), time: time_for(size.0) };
         // Without locks (`-U`): a guest has the file beneath a snapshot, and the lock of a killed
         // `qemu-img` would outlive its caller for a moment and keep a guest from its start.
