@@ -27,7 +27,7 @@ use novacron_model::vm::{
     Left, LeftFile, Migration, MigrationMethod, MigrationSide, MigrationStep, Placement, SideState,
 };
 use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, key};
-use novacron_store::{Key, Snapshot, Txn, object};
+use novacron_store::{CommitError, Key, Snapshot, Txn, object};
 
 use self::next::{Next, Seen, next};
 use crate::admission::{Home, Request, unchanged, unchanged_record};
@@ -67,6 +67,9 @@ pub(crate) fn plan(
             match at.after(&switch) {
                 Ok(_) if next == Next::Split => split(at, family, &home, migration)?,
                 Ok(_) => switch,
+                Err(CommitError::Precondition { .. }) => {
+                    undo(at, family, &home, migration, overtaken(&migration.to))?
+                }
                 Err(why) => undo(at, family, &home, migration, refusal(&why))?,
             }
         }
@@ -75,6 +78,14 @@ pub(crate) fn plan(
     let due = migration.began.plus(migration.deadline);
     let wake = (due > now).then_some(due);
     Ok(Plan { wake, ..Plan::commit(txn) })
+}
+
+/// A migration holds CPUs and memory ready, and no place in a group: a VM of a lost node is not to wait for it.
+fn overtaken(to: &Name) -> Error {
+    Error::conflict(format!(
+        "a VM that its group keeps it from has come to node \"{to}\" or its zone first"
+    ))
+    .hint("`novacron explain` shows where it can go now")
 }
 
 fn undo(

@@ -5,7 +5,7 @@ use novacron_control::{Admitted, Request, capacity, task, vm};
 use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::vm::migration::{ARRIVAL, DEPARTURE, Pace, SWITCH};
 use novacron_model::vm::{MigrationMode, MigrationSide, MigrationStep, SideState};
-use novacron_model::{Bytes, Error, Name, Object, Result, Seconds, Task, Vm, key};
+use novacron_model::{Bytes, Error, Group, Name, Object, Result, Seconds, Task, Vm, key};
 use novacron_store::{Key, Txn};
 use serde_json::json;
 use uuid::Uuid;
@@ -90,6 +90,24 @@ fn a_guest_goes_step_by_step_and_its_share_goes_before_it() {
         vms/n2 = 1
     "#]]
     .assert_eq(&world.show());
+}
+
+#[test]
+fn a_guest_stays_and_says_why_when_one_of_its_group_is_there_first() {
+    let mut world = running();
+    world.create::<Group>("apart", json!({"policy": "anti_affinity"})).unwrap();
+    world.set::<Vm>("web", &json!({"groups": ["apart"]})).unwrap();
+    world.run();
+    let task = migrate(&mut world, &to("n2")).unwrap();
+    world.settle();
+    both(&mut world, SideState::Ready);
+    world.create::<Vm>("db", json!({"groups": ["apart"], "memory": Bytes::gib(10)})).unwrap();
+    world.settle();
+    both(&mut world, SideState::Done);
+    world.run();
+    assert_eq!(node(&world), "n1");
+    assert!(world.outcome(task).contains("its group keeps it from"), "{}", world.outcome(task));
+    sound(&world);
 }
 
 /// The transaction that lies ready for the target.
