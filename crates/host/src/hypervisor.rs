@@ -446,7 +446,8 @@ pub trait Hotplug: Send + Sync {
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()>;
 
     /// Ends forwards of the NIC at index `nic`, which is on a network of kind `user`, and begins
-    /// others. All or nothing.
+    /// others. All or nothing, but where one of [`PRIVILEGED_PORTS`] is refused: then none has ended,
+    /// and those on free ports have begun.
     async fn change_forwards(
         &self,
         handle: &Handle,
