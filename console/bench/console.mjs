@@ -3,7 +3,7 @@
 // `cargo xtask bench console`. NOVACRON_BIN names the binary.
 import { readdir, stat } from 'node:fs/promises'
 import path from 'node:path'
-import { until, World } from '../e2e/world.mjs'
+import { until, World } from '../e2e/support/world.mjs'
 
 const VMS = Number(process.env.NOVACRON_BENCH_VMS ?? 1000)
 const CHANGES_PER_S = 200

@@ -1,7 +1,7 @@
 // Takes the pictures of the README from a real node with a few real guests.
 // NOVACRON_GUEST_MICRO names the micro guest's bundle; NOVACRON_PICTURES the folder to write to,
 // docs/pictures unless said.
-import { until, World } from './world.mjs'
+import { until, World } from './support/world.mjs'
 
 const PICTURES = process.env.NOVACRON_PICTURES ?? new URL('../../docs/pictures', import.meta.url).pathname
 const BOOT_MS = 180_000

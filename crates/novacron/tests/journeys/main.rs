@@ -1,54 +1,16 @@
-//! What users live through, on the built binary with real guests. One file for each journey.
+//! End-to-end tests of the built binary with real guests, in one module per area.
+//!
+//! `make test` runs the smoke set that `.config/nextest.toml` lists; `make nightly AREA=NAME` runs a
+//! whole module.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on says where")]
+#![expect(clippy::unwrap_used, reason = "a panic shows where a test failed")]
 
-mod bad_days;
-mod bridges;
-mod clock;
-mod clones;
-mod clusters;
-mod crash_steps;
-mod daemon;
-mod daemon_dies;
-mod debian;
-mod disk_fails;
-mod disk_full;
-mod double_run;
-mod exports;
-mod failover;
-mod firmware;
-mod first_vm;
-mod first_week;
-mod ground;
-mod guest_dies;
-mod halting_tool;
-mod handed_over;
-mod hardware;
-mod history;
-mod hostile_store;
-mod https;
-mod images;
-mod install;
-mod killed_in_steps;
-mod luggage;
-mod migration_steps;
-mod migrations;
-mod no_room;
-mod node_logs;
-mod on_the_system;
-mod ports;
-mod power_cuts;
-mod presets;
-mod qmp;
-mod secrets;
-mod settings;
-mod sign_in;
-mod snapshots;
-mod state;
-mod stolen_worker;
-mod tenants;
-mod three_machines;
-mod tls;
-mod upgrades;
-mod volumes;
-mod workers;
+mod cluster;
+mod compute;
+mod identity;
+mod migration;
+mod network;
+mod node;
+mod release;
+mod storage;
+mod support;

@@ -1,0 +1,39 @@
+// A quota of requests, and a page that runs into it.
+import assert from 'node:assert/strict'
+import { after, afterEach, before, test } from 'node:test'
+import { auditLooks } from '../support/audit.mjs'
+import { until, World } from '../support/world.mjs'
+
+let world, page
+before(async () => {
+  world = await World.start({ hosts: 1 })
+  page = await world.visitor({ bypassCSP: true })
+})
+after(() => world?.end())
+afterEach(() => world.checkComplaints())
+
+test('requests, users and grants are limited by the form', async () => {
+  await world.cli('user', 'create', 'ana')
+  await page.getByRole('link', { name: 'Quotas' }).click()
+  await page.getByRole('button', { name: 'Set a quota' }).first().click()
+  const dialog = page.getByRole('dialog')
+  await dialog.getByLabel('For').selectOption('system')
+  for (const label of ['users', 'grants', 'requests a second']) await dialog.getByLabel(label).fill('50')
+  await dialog.getByRole('button', { name: 'Set', exact: true }).click()
+  for (const text of ['users 1 of 50', 'grants 0 of 50', '50 requests a second']) await page.getByText(text).waitFor()
+  assert.deepEqual(await auditLooks(page, 'quotas'), [])
+})
+
+test('a page that has asked too often asks again by itself', async () => {
+  world.expected = [/status of 429/]
+  await world.api(page, 'POST', '/v1/quotas', { meta: { name: 'project.default' }, spec: { requests: 1 } })
+  // The page's first question is repeated until the server refuses it.
+  const exhaust = async (route) => {
+    let response
+    await until('the rate is used up', async () => (response = await route.fetch()).status() === 429)
+    await route.fulfill({ response })
+  }
+  await page.route(/\/v1\/projects\/default\/networks/, exhaust, { times: 1 })
+  await Promise.all([page.waitForResponse((response) => response.status() === 429), page.getByRole('link', { name: 'Networks' }).click()])
+  await page.locator('tr[data-name]').first().waitFor()
+})

@@ -1,0 +1,11 @@
+//! Membership, workers and high availability.
+
+pub mod disk_failure;
+pub mod failover;
+pub mod fencing;
+pub mod membership;
+pub mod partitions;
+pub mod power_cuts;
+pub mod stolen_worker;
+pub mod three_machines;
+pub mod workers;

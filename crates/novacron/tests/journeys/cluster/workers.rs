@@ -1,0 +1,184 @@
+//! A node without a copy of the state runs guests, passes on what it is asked, goes on with another voter when its
+//! own is lost, and holds no key of the cluster until it is to vote.
+
+use std::fs;
+use std::process::Output;
+
+use serde_json::Value;
+
+use crate::cluster::membership::{server, three, token};
+use crate::support::cluster::{Watch, curl};
+use crate::support::daemon::{Daemon, PATIENCE, alive, eventually, pid_of, state_of};
+
+/// The CLI on the worker's machine, as a user whom the cluster knows.
+fn signed(worker: &Daemon, token: &str, args: &[&str]) -> Output {
+    worker.command().env("NOVACRON_TOKEN", token).args(args).output().unwrap()
+}
+
+fn until_vm(seen_by: &Daemon, state: &str) -> Value {
+    seen_by.vm_until("web", state, |vm| state_of(vm) == state)
+}
+
+/// The voter that feeds the worker, as that has logged last.
+fn fed_by(worker: &Daemon) -> usize {
+    let log = worker.log();
+    let line = log.lines().rfind(|line| line.contains("this node follows the state there"));
+    let (_, member) = line.and_then(|line| line.split_once("member ")).unwrap();
+    member.split(' ').next().unwrap().parse::<usize>().unwrap() - 1
+}
+
+#[test]
+fn a_worker_runs_guests_without_a_copy_of_the_state_and_outlives_its_voter() {
+    let (dir, mut voters) = three();
+    let joining = token(&voters[0], &["--role", "worker"]);
+    let mut worker = server(dir.path(), "w", &["--join", &joining]);
+    worker.up();
+    let status = voters[0].until(&["cluster", "status"], "the worker there", |status| {
+        status["members"][3]["reachable"] == true
+    });
+    assert_eq!((&status["voters"], &status["members"][3]["voter"]), (&3.into(), &false.into()));
+    for key in ["data.key", "tls/ca.key", "store"] {
+        assert!(!worker.data().join(key).exists(), "{key} lies on a worker");
+    }
+
+    voters[0].run(&["node", "set", "w", "--zone", "far"]);
+    let user = voters[0].run(&["token", "create", "ana"]).trim().to_owned();
+    let denied = worker.cli(&["vm", "create", "web", "--memory", "64MiB"]);
+    let said = String::from_utf8_lossy(&denied.stderr).into_owned();
+    assert!(!denied.status.success() && said.contains("NOVACRON_TOKEN"), "{said}");
+    let create = ["vm", "create", "web", "--cpus", "1", "--memory", "64MiB", "--zone", "far"];
+    // A voter opens the password for the worker.
+    let created = signed(&worker, &user, &[&create[..], &["--password", "hunter2"]].concat());
+    assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
+    assert!(!signed(&worker, "novacron_wrong", &["vm", "list"]).status.success());
+    voters[0].run(&["start", "web"]);
+    let web = until_vm(&voters[0], "running");
+    assert_eq!(web["status"]["placement"]["node"], "w");
+
+    let fed = fed_by(&worker);
+    voters[fed].kill();
+    let other = &voters[(fed + 1) % 3];
+    eventually("another voter", || fed_by(&worker) != fed);
+    other.succeeds(PATIENCE, &["stop", "web", "--force", "--timeout", "1s"]);
+    until_vm(other, "stopped");
+    assert!(!alive(pid_of(&web)));
+    other.run(&["start", "web"]);
+    let again = until_vm(other, "running");
+    worker.stop();
+    worker.up();
+    let adopted = until_vm(other, "running");
+    assert!(alive(pid_of(&again)) && pid_of(&adopted) == pid_of(&again), "{adopted:#}");
+    // As the machine does when it goes down: it needs no token for its own node.
+    worker.run(&["node", "stop-guests", "--force", "--timeout", "1s", "--yes"]);
+    assert!(!alive(pid_of(&again)));
+    other.run(&["cluster", "remove", "w", "--force", "--yes"]);
+    assert!(worker.ended().contains("was removed"), "{}", worker.log());
+}
+
+#[test]
+fn a_watch_through_a_worker_is_taken_up_where_it_ended_with_its_voter() {
+    let (dir, mut voters) = three();
+    let joining = token(&voters[0], &["--role", "worker"]);
+    let bearer =
+        format!("authorization: Bearer {}", voters[0].run(&["token", "create", "ana"]).trim());
+    voters[0].run(&["project", "create", "brief"]);
+    let mut worker = server(dir.path(), "w", &["--join", &joining]);
+    worker.up();
+    let watch = |since: &str| {
+        let headers = ["-H", &bearer, "-H", &format!("last-event-id:{since}")];
+        Watch::of(dir.path(), curl(&worker, "/v1/projects?watch=true").args(headers))
+    };
+    let first = watch("");
+    eventually("the list", || first.heard().contains("synced"));
+    let fed = fed_by(&worker);
+    voters[fed].kill();
+    let heard = first.ended();
+    voters[(fed + 1) % 3].succeeds(PATIENCE, &["project", "delete", "brief", "--yes"]);
+
+    let second = watch(heard.lines().rev().find_map(|line| line.strip_prefix("id:")).unwrap());
+    eventually("what has gone meanwhile", || second.heard().contains("event: gone"));
+    let heard = second.heard();
+    assert!(heard.contains("brief") && !heard.contains("event: reset"), "{heard}");
+}
+
+fn votes(status: &Value, name: &str) -> bool {
+    let mut members = status["members"].as_array().unwrap().iter();
+    members.any(|member| member["name"] == name && member["voter"] == true)
+}
+
+#[test]
+fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_has_missed_that() {
+    let (dir, [mut a, mut b, mut c]) = three();
+    let mut worker = server(dir.path(), "w", &["--join", &token(&a, &["--role", "worker"])]);
+    worker.up();
+    a.run(&["node", "set", "w", "--zone", "far"]);
+    a.run(&["vm", "create", "web", "--memory", "64MiB", "--zone", "far", "--password", "hunter2"]);
+    a.run(&["start", "web"]);
+    let web = until_vm(&a, "running");
+    a.run(&["cluster", "promote", "c"]);
+    c.stop();
+
+    a.succeeds(PATIENCE, &["cluster", "promote", "w"]);
+    a.until(&["cluster", "status"], "its vote", |status| {
+        votes(status, "w") && status["voters"] == 3
+    });
+    worker.succeeds(PATIENCE, &["project", "create", "own"]);
+    assert_eq!(pid_of(&until_vm(&worker, "running")), pid_of(&web));
+
+    // Of the two that are left, one knows the other as a worker, and lacks too much to lead.
+    a.kill();
+    b.kill();
+    c.up();
+    c.run(&["project", "show", "own"]);
+    worker.succeeds(PATIENCE, &["stop", "web", "--force", "--timeout", "1s"]);
+    assert!(!alive(pid_of(&web)));
+    // It opens the password by itself.
+    worker.run(&["start", "web"]);
+}
+
+#[test]
+fn a_promoted_worker_that_nobody_can_call_works_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut voter = server(dir.path(), "a", &[]);
+    voter.up();
+    let joining = token(&voter, &["--role", "worker"]);
+    let mut worker = server(dir.path(), "w", &["--join", &joining, "--advertise", "127.0.0.1:1"]);
+    worker.up();
+    voter.run(&["cluster", "promote", "w"]);
+    eventually("the reason", || worker.log().contains("cannot be called"));
+    assert!(!worker.data().join("data.key").exists());
+    voter.run(&["node", "set", "w", "--zone", "far"]);
+    voter.run(&["vm", "create", "web", "--memory", "64MiB", "--zone", "far"]);
+    voter.run(&["start", "web"]);
+}
+
+#[test]
+fn the_eighth_node_takes_the_place_of_a_removed_voter() {
+    let (dir, [a, mut b, _c]) = three();
+    let [_d, _e, _f, _g, mut eighth] = ["d", "e", "f", "g", "h"].map(|name| {
+        let mut node = server(dir.path(), name, &["--join", &token(&a, &[])]);
+        node.up();
+        node
+    });
+    a.until(&["cluster", "status"], "seven voters", |status| status["voters"] == 7);
+    let key = eighth.data().join("data.key");
+    assert!(!key.exists());
+    // Its membership cannot be written: it dies with the keys, and as a worker.
+    let [membership, aside] =
+        ["member.json", "aside"].map(|it| eighth.data().join("cluster").join(it));
+    fs::rename(&membership, &aside).unwrap();
+    fs::create_dir(&membership).unwrap();
+    b.kill();
+    a.succeeds(PATIENCE, &["cluster", "remove", "b", "--yes"]);
+    eventually("the keys", || key.exists());
+    eighth.kill();
+    fs::remove_dir(&membership).unwrap();
+    fs::rename(&aside, &membership).unwrap();
+
+    eighth.up();
+    a.until(&["cluster", "status"], "seven again", |status| {
+        votes(status, "h") && status["voters"] == 7
+    });
+    a.run(&["cluster", "key", "rotate", "--yes"]);
+    assert_eq!(fs::read(key).unwrap(), fs::read(a.data().join("data.key")).unwrap());
+}

@@ -1,0 +1,9 @@
+//! VM lifecycle, virtual hardware and guest access.
+
+pub mod debian;
+pub mod firmware;
+pub mod first_vm;
+pub mod first_week;
+pub mod hardware;
+pub mod presets;
+pub mod qemu_crash;

@@ -1,0 +1,84 @@
+//! The history as an auditor and an operator meet it: in PostgreSQL, tampered with, between schemas.
+
+use std::io::Write;
+use std::process::Stdio;
+
+use novacron_lab::Postgres;
+
+use crate::cluster::membership::three;
+use crate::support::daemon::{Daemon, PATIENCE, eventually, host};
+
+#[test]
+fn postgres_gets_everything_although_it_and_the_leader_are_lost() {
+    let (postgres, (dir, mut nodes)) = (Postgres::start().unwrap(), three());
+    let (settings, url) = (dir.path().join("settings.toml"), postgres.url());
+    std::fs::write(&settings, format!("[history]\nurl = {url:?}")).unwrap();
+    for node in &mut nodes {
+        node.stop();
+        node.say(&["--config", settings.to_str().unwrap()]);
+        node.up();
+    }
+    let made = "SELECT name FROM history WHERE action = 'project.create' ORDER BY sequence";
+    nodes[0].succeeds(PATIENCE, &["project", "create", "one"]);
+    eventually("the first", || postgres.sql(made).is_ok_and(|names| names == "one"));
+
+    postgres.kill().unwrap();
+    nodes[0].run(&["project", "create", "two"]);
+    let warnings = ["history", "events", "--all", "--action", "history.behind"];
+    nodes[0].until(&warnings, "a warning", |found| found[0].is_object());
+    let status = nodes[0].until(&["cluster", "status"], "a leader", |it| it["leader"].is_string());
+    let leader = ["a", "b", "c"].iter().position(|name| status["leader"] == *name).unwrap();
+    nodes[leader].kill();
+    postgres.run().unwrap();
+    eventually("both", || postgres.sql(made).is_ok_and(|names| names == "one\ntwo"));
+
+    let other = &nodes[(leader + 1) % 3];
+    let proof = other.run(&["audit", "verify"]);
+    let verify = ["db", "verify", "--url", &url, "--head", proof.lines().last().unwrap()];
+    other.succeeds(PATIENCE, &verify);
+    postgres
+        .sql("UPDATE entries SET entry = replace(entry, 'root', 'eve') WHERE name = 'one'")
+        .unwrap();
+    assert!(other.refused(1, &verify).contains("not as it was written"));
+}
+
+#[test]
+fn a_migration_that_is_killed_in_its_midst_has_not_happened() {
+    let (postgres, dir) = (Postgres::start().unwrap(), tempfile::tempdir().unwrap());
+    let (cli, url) = (Daemon::visit(dir.path()), postgres.url());
+    let somebody = |state: &str| {
+        let asked = format!("SELECT count(*) FROM pg_stat_activity WHERE {state}");
+        eventually(state, || postgres.sql(&asked).unwrap() == "1");
+    };
+    // The second step wants this name, and waits for who holds it.
+    let mut holder = postgres.command("psql").arg("-Xq").stdin(Stdio::piped()).spawn().unwrap();
+    writeln!(holder.stdin.as_ref().unwrap(), "BEGIN; CREATE TABLE history ();").unwrap();
+    somebody("state = 'idle in transaction' AND query LIKE 'CREATE%'");
+    let mut migration = cli.command().args(["db", "migrate", "--url", &url]).spawn().unwrap();
+    somebody("wait_event_type = 'Lock'");
+    migration.kill().unwrap();
+    migration.wait().unwrap();
+    holder.wait().unwrap();
+    assert_eq!(cli.json(&["db", "status", "--url", &url])[0]["schema"]["version"], 0);
+    assert_eq!(cli.json(&["db", "migrate", "--url", &url])[0]["schema"]["version"], 2);
+}
+
+#[test]
+fn the_database_is_looked_after_while_the_server_refuses_to_start() {
+    let mut daemon = Daemon::start();
+    daemon.run(&["project", "create", "team"]);
+    let export = daemon.data().join("audit.jsonl");
+    daemon.run(&["audit", "export", export.to_str().unwrap()]);
+    daemon.stop();
+    assert!(daemon.run(&["audit", "verify", export.to_str().unwrap()]).contains("written"));
+    assert!(daemon.run(&["db", "revert", "--to", "1"]).contains("schema 1 of 2"));
+    assert!(daemon.run(&["db", "migrate"]).contains("schema 2 of 2"));
+
+    let file = daemon.data().join("history/history.sqlite");
+    let run = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
+    let newer = "INSERT INTO _sqlx_migrations VALUES (99, 'later', '2030-01-01', TRUE, x'00', 1)";
+    host("python3", &["-c", run, file.to_str().unwrap(), newer]);
+    daemon.spawn();
+    assert!(daemon.ended().contains("db revert --to 2"));
+    assert!(daemon.run(&["db", "verify"]).contains("schema 99 of 2"));
+}

@@ -1,0 +1,5 @@
+//! Live migration, also with local disks and with crashes at each step.
+
+pub mod crashes;
+pub mod live;
+pub mod local_disks;

@@ -1,0 +1,4 @@
+//! Bridges and port forwards.
+
+pub mod bridges;
+pub mod ports;

@@ -1,0 +1,10 @@
+//! One daemon: its settings, logs and state, and its recovery from crashes.
+
+pub mod clock;
+pub mod crash_steps;
+pub mod daemon_crash;
+pub mod damaged_store;
+pub mod disk_full;
+pub mod node_logs;
+pub mod settings;
+pub mod state;

@@ -1,0 +1,11 @@
+//! Images, volumes, snapshots, clones and exports, also with crashes and full disks.
+
+pub mod clones;
+pub mod exports;
+pub mod https;
+pub mod images;
+pub mod killed_in_steps;
+pub mod local_import;
+pub mod no_space;
+pub mod snapshots;
+pub mod volumes;

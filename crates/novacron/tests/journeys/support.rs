@@ -1,0 +1,6 @@
+//! Fixtures that journeys of several areas share.
+
+pub mod cluster;
+pub mod daemon;
+pub mod halting_tool;
+pub mod qmp;
