@@ -1,15 +1,12 @@
-//! What somebody may do: the one place where roles become rights.
+//! Role-based access control: computes a user's permissions from roles and grants.
 //!
-//! ```text
-//!  policy.cedar ──Cedar, when this crate is built──▶ Permissions of a role, by reach
-//!  grants, custom roles ──a snapshot of the store──▶ Rights of a user, by place
-//! ```
-//!
-//! A place is the whole system, an organization or a project. Whatever holds in a place holds in all that lies
-//! in it. This crate decides; who asks, and what is said to somebody who may not, is the API's.
+//! A grant gives a role at a scope: the whole system, an organization or a project. It also applies
+//! to everything inside that scope. This crate only decides; the API authenticates the caller and
+//! reports refusals.
 
 mod permissions;
 mod rights;
+mod roles;
 
 pub use permissions::{Permission, Permissions, Reach};
 pub use rights::{Place, Rights, permissions_of};

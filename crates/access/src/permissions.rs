@@ -1,15 +1,28 @@
-//! Sets of permissions: one bit for each.
+//! Sets of permissions, with one bit for each.
 
-use std::fmt;
 use std::ops::{BitAnd, BitOr, BitOrAssign};
+use std::sync::LazyLock;
+use std::{array, fmt};
 
-use novacron_model::permission::{self, REACHES, ROLES};
+use novacron_model::permission::{self, ALL, ROLES};
 
-/// What Cedar has answered: for each role, and for each reach.
-const ANSWERS: [[u128; REACHES.len()]; ROLES.len()] =
-    include!(concat!(env!("OUT_DIR"), "/answers.rs"));
+use crate::roles;
 
-/// How far a grant reaches, in the order of [`REACHES`].
+const WORD_BITS: usize = u64::BITS as usize;
+const WORDS: usize = permission::COUNT.div_ceil(WORD_BITS);
+
+/// The permissions of each built-in role at each scope.
+static BUILT_IN: LazyLock<[[Permissions; 3]; ROLES.len()]> = LazyLock::new(|| {
+    ROLES.map(|role| {
+        [Reach::System, Reach::Organization, Reach::Project].map(|reach| {
+            Permissions::from_flags(ALL.iter().flat_map(|kind| {
+                kind.verbs.iter().map(move |verb| roles::allows(role, reach, kind, verb))
+            }))
+        })
+    })
+});
+
+/// The scope of a grant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Reach {
     System,
@@ -22,14 +35,15 @@ pub enum Reach {
 pub struct Permission {
     kind: &'static str,
     verb: &'static str,
-    bit: u128,
+    /// Its position in [`permission::each`].
+    index: usize,
 }
 
 impl Permission {
-    /// `None`: nobody but who may do everything may do this.
+    /// Returns `None` for an unknown permission, which only an unrestricted caller has.
     pub fn find(kind: &str, verb: &str) -> Option<Self> {
         let found = permission::each().enumerate().find(|(_, each)| *each == (kind, verb));
-        found.map(|(number, (kind, verb))| Self { kind, verb, bit: 1 << number })
+        found.map(|(index, (kind, verb))| Self { kind, verb, index })
     }
 }
 
@@ -40,34 +54,42 @@ impl fmt::Display for Permission {
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Permissions(u128);
+pub struct Permissions([u64; WORDS]);
 
 impl Permissions {
-    pub const ALL: Self = Self(u128::MAX);
+    pub const ALL: Self = Self([u64::MAX; WORDS]);
 
-    /// Of a role that is always there.
+    /// The permissions of a built-in role.
     pub fn of_role(role: &str, reach: Reach) -> Option<Self> {
-        let number = ROLES.iter().position(|each| *each == role)?;
-        Some(Self(ANSWERS[number][reach as usize]))
+        let index = ROLES.iter().position(|each| *each == role)?;
+        Some(BUILT_IN[index][reach as usize])
     }
 
-    /// Of a role that lists them, as far as an admin of such a place could give them.
+    /// The permissions that a custom role lists, limited to those of `admin` at the same scope.
     pub fn listed(texts: &[String], reach: Reach) -> Self {
         let listed = |(kind, verb)| texts.iter().any(|text| permission::means(text, kind, verb));
-        let each = permission::each().enumerate().filter(|(_, each)| listed(*each));
-        let bits = each.fold(0, |bits, (number, _)| bits | 1 << number);
-        Self(bits) & Self::of_role(ROLES[0], reach).unwrap_or_default()
+        Self::from_flags(permission::each().map(listed))
+            & Self::of_role(ROLES[0], reach).unwrap_or_default()
+    }
+
+    /// Takes one flag per permission, in the order of [`permission::each`].
+    fn from_flags(flags: impl Iterator<Item = bool>) -> Self {
+        let mut words = [0; WORDS];
+        for (index, flag) in flags.enumerate() {
+            words[index / WORD_BITS] |= u64::from(flag) << (index % WORD_BITS);
+        }
+        Self(words)
     }
 
     pub fn has(self, permission: Permission) -> bool {
-        self.0 & permission.bit != 0
+        self.0[permission.index / WORD_BITS] & (1 << (permission.index % WORD_BITS)) != 0
     }
 
     pub fn is_none(self) -> bool {
-        self.0 == 0
+        self == Self::default()
     }
 
-    /// Whether all of `other` is in it.
+    /// Whether this set contains all of `other`.
     pub fn covers(self, other: Self) -> bool {
         self & other == other
     }
@@ -77,7 +99,7 @@ impl BitAnd for Permissions {
     type Output = Self;
 
     fn bitand(self, other: Self) -> Self {
-        Self(self.0 & other.0)
+        Self(array::from_fn(|word| self.0[word] & other.0[word]))
     }
 }
 
@@ -85,13 +107,13 @@ impl BitOr for Permissions {
     type Output = Self;
 
     fn bitor(self, other: Self) -> Self {
-        Self(self.0 | other.0)
+        Self(array::from_fn(|word| self.0[word] | other.0[word]))
     }
 }
 
 impl BitOrAssign for Permissions {
     fn bitor_assign(&mut self, other: Self) {
-        self.0 |= other.0;
+        *self = *self | other;
     }
 }
 
@@ -160,7 +182,12 @@ mod tests {
     }
 
     #[test]
-    fn there_is_a_bit_for_each_permission() {
-        assert!(permission::each().count() <= 128);
+    fn no_two_permissions_share_a_bit() {
+        for (kind, verb) in permission::each() {
+            let only = Permissions::listed(&[format!("{kind}:{verb}")], Reach::System);
+            let held =
+                permission::each().filter(|(k, v)| only.has(Permission::find(k, v).unwrap()));
+            assert_eq!(held.collect::<Vec<_>>(), [(kind, verb)]);
+        }
     }
 }

@@ -1,50 +1,52 @@
-//! What can be permitted: verbs on kinds. The build of `novacron-access` reads this file, too, so it uses no other.
+//! The RBAC permissions that exist: verbs on resource kinds.
 
-/// A kind and what may be done with it.
+/// A resource kind and its verbs.
 pub struct Permitted {
     pub kind: &'static str,
-    /// What policies call it together with its likes.
-    pub area: &'static str,
+    pub area: Area,
     pub verbs: &'static [&'static str],
 }
 
-/// What lies in projects.
-const WORK: &str = "work";
-/// Who is there, and where.
-const TENANCY: &str = "tenancy";
-/// What all tenants stand on.
-const MACHINES: &str = "machines";
+/// A group of kinds that the built-in roles treat alike.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Area {
+    /// Resources inside projects.
+    Workloads,
+    /// Organizations, projects, users and their access.
+    Tenancy,
+    /// Nodes, pools and other resources that all tenants share.
+    Infrastructure,
+}
 
-const KEPT: &[&str] = &["read", "create", "update", "delete"];
+const CRUD: &[&str] = &["read", "create", "update", "delete"];
 
-/// Everything that there is to be permitted. New kinds and verbs come in at any place: nothing that is stored
-/// counts them.
+/// All permissions. Their order is not stored anywhere, so entries can be inserted freely.
 pub const ALL: [Permitted; 23] = [
-    permitted("vm", WORK, VM),
-    permitted("volume", WORK, &["read", "create", "update", "delete", "export"]),
-    // `fetch`: have a node get it from a URL.
-    permitted("image", WORK, &["read", "create", "update", "delete", "fetch"]),
-    // `bridge`: on a bridge of the nodes.
-    permitted("network", WORK, &["read", "create", "update", "delete", "bridge"]),
-    permitted("snapshot", WORK, KEPT),
-    permitted("group", WORK, KEPT),
-    permitted("task", WORK, &["read", "delete", "cancel"]),
-    permitted("event", WORK, &["read"]),
-    permitted("history", TENANCY, &["read"]),
-    permitted("organization", TENANCY, KEPT),
-    permitted("project", TENANCY, KEPT),
-    permitted("user", TENANCY, USER),
-    permitted("role", TENANCY, KEPT),
-    permitted("grant", TENANCY, &["read", "create", "delete"]),
-    permitted("token", TENANCY, KEPT),
-    permitted("provider", TENANCY, KEPT),
-    permitted("node", MACHINES, NODE),
-    permitted("member", MACHINES, &["read", "update", "delete", "promote", "demote"]),
-    permitted("join-token", MACHINES, &["read", "create", "delete"]),
-    permitted("pool", MACHINES, KEPT),
-    permitted("quota", MACHINES, KEPT),
-    permitted("cluster", MACHINES, &["read", "balance", "activate"]),
-    permitted("system", MACHINES, &["backup", "rotate-key", "metrics"]),
+    permitted("vm", Area::Workloads, VM),
+    permitted("volume", Area::Workloads, &["read", "create", "update", "delete", "export"]),
+    // `fetch`: make a node download it from a URL.
+    permitted("image", Area::Workloads, &["read", "create", "update", "delete", "fetch"]),
+    // `bridge`: attach it to a host bridge.
+    permitted("network", Area::Workloads, &["read", "create", "update", "delete", "bridge"]),
+    permitted("snapshot", Area::Workloads, CRUD),
+    permitted("group", Area::Workloads, CRUD),
+    permitted("task", Area::Workloads, &["read", "delete", "cancel"]),
+    permitted("event", Area::Workloads, &["read"]),
+    permitted("history", Area::Tenancy, &["read"]),
+    permitted("organization", Area::Tenancy, CRUD),
+    permitted("project", Area::Tenancy, CRUD),
+    permitted("user", Area::Tenancy, USER),
+    permitted("role", Area::Tenancy, CRUD),
+    permitted("grant", Area::Tenancy, &["read", "create", "delete"]),
+    permitted("token", Area::Tenancy, CRUD),
+    permitted("provider", Area::Tenancy, CRUD),
+    permitted("node", Area::Infrastructure, NODE),
+    permitted("member", Area::Infrastructure, &["read", "update", "delete", "promote", "demote"]),
+    permitted("join-token", Area::Infrastructure, &["read", "create", "delete"]),
+    permitted("pool", Area::Infrastructure, CRUD),
+    permitted("quota", Area::Infrastructure, CRUD),
+    permitted("cluster", Area::Infrastructure, &["read", "balance", "activate"]),
+    permitted("system", Area::Infrastructure, &["backup", "rotate-key", "metrics"]),
 ];
 
 const VM: &[&str] = &[
@@ -56,17 +58,20 @@ const USER: &[&str] = &["read", "create", "update", "delete", "reset-password", 
 const NODE: &[&str] =
     &["read", "update", "stop-guests", "start-guests", "drain", "restore", "fence"];
 
-/// Roles that are always there, and are what `policy.cedar` says.
+/// The built-in roles, from most to least privileged.
 pub const ROLES: [&str; 4] = ["admin", "operator", "member", "viewer"];
 
-/// How far a grant can reach: the whole system, an organization, a project.
-pub const REACHES: [&str; 3] = ["system", "organization", "project"];
+/// The number of permissions.
+pub const COUNT: usize = {
+    let (mut count, mut index) = (0, 0);
+    while index < ALL.len() {
+        count += ALL[index].verbs.len();
+        index += 1;
+    }
+    count
+};
 
-const fn permitted(
-    kind: &'static str,
-    area: &'static str,
-    verbs: &'static [&'static str],
-) -> Permitted {
+const fn permitted(kind: &'static str, area: Area, verbs: &'static [&'static str]) -> Permitted {
     Permitted { kind, area, verbs }
 }
 
@@ -75,7 +80,7 @@ pub fn each() -> impl Iterator<Item = (&'static str, &'static str)> {
     ALL.iter().flat_map(|each| each.verbs.iter().map(|verb| (each.kind, *verb)))
 }
 
-/// Whether a text such as `vm:start`, `vm:*` or `*:read` means a permission.
+/// Whether a text such as `vm:start`, `vm:*` or `*:read` matches a permission.
 pub fn means(text: &str, kind: &str, verb: &str) -> bool {
     let is = |part: &str, word: &str| part == "*" || part == word;
     text.split_once(':').is_some_and(|(of, what)| is(of, kind) && is(what, verb))
