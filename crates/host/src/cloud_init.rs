@@ -1,17 +1,17 @@
-//! The `cidata` disk from which cloud-init's NoCloud data source reads.
+//! Builds the `cidata` disk that cloud-init's NoCloud data source reads.
 //!
-//! | file | holds |
+//! | file | content |
 //! |---|---|
-//! | `meta-data` | instance id, host name and ssh keys, over them what the user gives |
-//! | `user-data` | what the user gives, untouched |
-//! | `vendor-data` | the password, where there is one |
-//! | `network-config` | what the user gives; without it cloud-init asks DHCP |
+//! | `meta-data` | instance id, host name and SSH keys; the user's meta-data overrides them |
+//! | `user-data` | the user's text, unchanged |
+//! | `vendor-data` | the password, if one is set |
+//! | `network-config` | the user's text; without it cloud-init uses DHCP |
 //!
-//! cloud-init itself merges vendor data below user data, so the user's words win wherever they
-//! speak and our words count wherever they are silent, whatever form the user data has.
+//! cloud-init merges user data over vendor data, so the user's settings take precedence whatever the
+//! format of the user data.
 //!
-//! The instance id is the VM's uid: a guest is told once, at its first boot, and a change of the
-//! settings does not make it run its scripts and make its host keys again.
+//! The instance id is the VM's uid. cloud-init therefore runs its first-boot steps only once, and a
+//! change of the settings does not rerun scripts or regenerate host keys.
 
 pub mod iso;
 
@@ -111,12 +111,9 @@ fn yaml(value: &Value) -> Result<String> {
 }
 
 fn mapping(field: &str, text: &str) -> Result<Map<String, Value>> {
-    match serde_norway::from_str(text) {
-        Ok(Value::Object(map)) => Ok(map),
-        Ok(Value::Null) => Ok(Map::new()),
-        Ok(_) => Err(invalid(field, "it has to be a YAML mapping")),
-        Err(error) => Err(invalid(field, &format!("it is not YAML: {error}"))),
-    }
+    // Admission checks this too, but an older version may have stored the VM.
+    novacron_model::yaml::parse_mapping(text)
+        .map_err(|error| invalid(field, &format!("spec.cloud_init.{field} {error}")))
 }
 
 fn check_hostname(name: &str) -> Result<()> {

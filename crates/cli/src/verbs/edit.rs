@@ -15,7 +15,7 @@ use crate::output;
 use crate::session::Session;
 use crate::verbs::set::tell_pending;
 
-/// Opens the editor; what changed is sent as a merge patch, refused when somebody else was faster.
+/// Opens the editor; what changed is sent as a merge patch, refused if the object changed meanwhile.
 pub async fn edit(session: &Session, noun: &Noun, name: &str) -> Result<()> {
     let path = noun.path(&session.project, name);
     let answer = session.client.call(Call::get(&path)).await?;
@@ -67,7 +67,7 @@ impl Draft {
         let mut file =
             std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         let head = format!(
-            "# {}. Save and leave to apply; leave unchanged to give up.\n",
+            "# {}. Save and exit to apply; exit without changes to cancel.\n",
             noun.called(name)
         );
         file.write_all(head.as_bytes())?;
@@ -77,8 +77,8 @@ impl Draft {
 
     fn read(&self) -> Result<Value> {
         let text = std::fs::read_to_string(&self.path)?;
-        serde_norway::from_str(&text).map_err(|error| {
-            Failure::usage(format!("this is not YAML: {error}"))
+        novacron_model::yaml::parse(&text).map_err(|error| {
+            Failure::usage(format!("the edited text {error}"))
                 .hint(format!("your text is kept in {}", self.path.display()))
         })
     }

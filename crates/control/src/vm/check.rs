@@ -1,7 +1,8 @@
-//! Checks of a VM's spec that look at no other object but nodes; secrets are sealed here.
+//! Validates a VM's spec against itself and the nodes, and encrypts its secrets.
 
 use novacron_model::meta::check_labels;
 use novacron_model::vm::{CloudInit, VmSpec};
+use novacron_model::yaml::{self, YamlError};
 use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, key};
 use novacron_store::{Snapshot, object};
 
@@ -96,7 +97,7 @@ fn largest(
     (of(capacity) < asked).then(|| (node.name().to_owned(), of(capacity)))
 }
 
-/// Checks what the guest is to be told and seals the password; `{set: true}` keeps the old one.
+/// Validates the cloud-init settings and encrypts the password; `{set: true}` keeps the old one.
 pub(super) fn cloud_init(
     request: &Request<'_>,
     new: &mut CloudInit,
@@ -104,23 +105,42 @@ pub(super) fn cloud_init(
 ) -> Result<()> {
     hostname(new.hostname.as_deref())?;
     ssh_keys(&new.ssh_keys)?;
-    let texts = [
-        ("spec.cloud_init.user_data", &new.user_data),
-        ("spec.cloud_init.meta_data", &new.meta_data),
-        ("spec.cloud_init.network_config", &new.network_config),
-    ];
-    for (field, text) in texts {
-        if text.as_ref().is_some_and(|text| text.len() > TEXT_BYTES_MAX) {
-            let message = format!("{field} is longer than {TEXT_BYTES_MAX} bytes");
-            return Err(Error::invalid(field, message));
-        }
-    }
+    let old_text =
+        |field: fn(&CloudInit) -> &Option<String>| old.and_then(|it| field(it).as_deref());
+    let mapping = |text: &str| yaml::parse_mapping(text).map(drop);
+    document("user_data", new.user_data.as_deref(), old_text(|it| &it.user_data), user_data)?;
+    document("meta_data", new.meta_data.as_deref(), old_text(|it| &it.meta_data), mapping)?;
+    let old_network = old_text(|it| &it.network_config);
+    document("network_config", new.network_config.as_deref(), old_network, mapping)?;
     new.password = request.secret(
         "spec.cloud_init.password",
         new.password.take(),
         old.and_then(|old| old.password.clone()),
     )?;
     Ok(())
+}
+
+/// Checks a cloud-init document. An unchanged one passes, so that a VM that an older version stored
+/// with an invalid document can still be updated.
+fn document(
+    name: &str,
+    new: Option<&str>,
+    old: Option<&str>,
+    check: fn(&str) -> Result<(), YamlError>,
+) -> Result<()> {
+    let Some(text) = new.filter(|_| new != old) else { return Ok(()) };
+    let field = format!("spec.cloud_init.{name}");
+    if text.len() > TEXT_BYTES_MAX {
+        let message = format!("{field} is longer than {TEXT_BYTES_MAX} bytes");
+        return Err(Error::invalid(field, message));
+    }
+    check(text).map_err(|error| Error::invalid(field.as_str(), format!("{field} {error}")))
+}
+
+/// User data is YAML only if it has the `#cloud-config` header; it may also be a script or MIME.
+fn user_data(text: &str) -> Result<(), YamlError> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if text.trim_start().starts_with("#cloud-config") { yaml::check(text) } else { Ok(()) }
 }
 
 fn hostname(name: Option<&str>) -> Result<()> {

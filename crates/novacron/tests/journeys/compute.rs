@@ -1,9 +1,11 @@
 //! VM lifecycle, virtual hardware and guest access.
 
 pub mod debian;
+pub mod files;
 pub mod firmware;
 pub mod first_vm;
 pub mod first_week;
 pub mod hardware;
 pub mod presets;
 pub mod qemu_crash;
+pub mod yaml_limits;
