@@ -1,4 +1,4 @@
-//! The way into guests: serial lines, screens, logs, commands, files.
+//! Access to guests: serial console, screen, logs, commands and files.
 
 use std::io::Cursor;
 use std::path::{Path, PathBuf};
@@ -10,12 +10,13 @@ use futures::StreamExt;
 use novacron_host::Handle;
 use novacron_host::hypervisor::{Agent as GuestAgentPower, Exec, Serial};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
-use novacron_model::{Error, Object, Result, Vm};
+use novacron_model::{Error, FileMode, Object, Result, Vm};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
 use tokio_util::io::{ReaderStream, StreamReader};
 use uuid::Uuid;
 
 use crate::AgentHandle;
+use crate::file_mode::GuestFile;
 use crate::pool::ByteStream;
 use crate::vm::handle_of;
 
@@ -124,14 +125,29 @@ impl AgentHandle {
         })
     }
 
-    /// Writes a file in the guest, whole.
-    pub async fn push(&self, vm: &Object<Vm>, path: &str, content: ByteStream) -> Result<()> {
-        let handle = running(vm)?;
+    /// Writes a file in the guest, and returns its resulting mode if the guest can report it.
+    pub async fn push(
+        &self,
+        vm: &Object<Vm>,
+        path: &str,
+        mode: Option<FileMode>,
+        content: ByteStream,
+    ) -> Result<Option<FileMode>> {
+        let (handle, agent) = (&running(vm)?, self.agent_power()?);
+        let file = GuestFile { agent, handle, path };
         let mut from = StreamReader::new(content.map(|chunk| chunk.map_err(std::io::Error::other)));
-        self.agent_power()?.push(&handle, Path::new(path), &mut from).await.map(drop)
+        file.restrict(mode).await?;
+        agent.push(handle, Path::new(path), &mut from).await?;
+        file.apply(mode).await
     }
 
-    /// A file of the guest. What fails before the first byte is an error here.
+    /// The mode of a file in the guest, if the guest can report it.
+    pub async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>> {
+        let (handle, agent) = (&running(vm)?, self.agent_power()?);
+        GuestFile { agent, handle, path }.apply(None).await
+    }
+
+    /// Streams a file of the guest. A failure before the first byte is returned as an error.
     pub async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream> {
         let handle = running(vm)?;
         self.agent_power()?;

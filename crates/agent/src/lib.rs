@@ -21,6 +21,7 @@ pub mod config;
 mod copy;
 mod export;
 mod figures;
+mod file_mode;
 mod hold;
 mod host_report;
 mod image;

@@ -11,7 +11,7 @@ use novacron_model::image::Uploaded;
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
 use novacron_model::volume::DiskFormat;
-use novacron_model::{Image, Name, Node, Object, Result, Time, Vm, Volume};
+use novacron_model::{FileMode, Image, Name, Node, Object, Result, Time, Vm, Volume};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::watch;
 use uuid::Uuid;
@@ -52,8 +52,17 @@ pub trait Gateway: Send + Sync + 'static {
 
     async fn exec(&self, vm: &Object<Vm>, exec: ExecRequest) -> Result<ExecResult>;
 
-    /// Writes a file in the guest, whole.
-    async fn push(&self, vm: &Object<Vm>, path: &str, content: ByteStream) -> Result<()>;
+    /// Writes a file in the guest, and returns its resulting mode if the guest can report it.
+    async fn push(
+        &self,
+        vm: &Object<Vm>,
+        path: &str,
+        mode: Option<FileMode>,
+        content: ByteStream,
+    ) -> Result<Option<FileMode>>;
+
+    /// The mode of a file in the guest, if the guest can report it.
+    async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>>;
 
     async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream>;
 

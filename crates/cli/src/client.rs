@@ -148,6 +148,11 @@ impl Client {
         Ok(self.exchange(call).await?.0.into_body())
     }
 
+    /// Like [`Client::stream`], for callers that also need the response headers.
+    pub async fn send(&self, call: Call) -> Result<Response<Incoming>> {
+        Ok(self.exchange(call).await?.0)
+    }
+
     async fn exchange(&self, call: Call) -> Result<(Response<Incoming>, SendRequest<Body>)> {
         let request = self.request(call).await?;
         let mut sender = self.sender().await?;

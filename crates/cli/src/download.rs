@@ -1,9 +1,12 @@
-//! Saving what the server streams. A file has its name only once it is whole; what is given up
-//! leaves nothing.
+//! Saves a streamed response to a file. The file gets its name only when it is complete, and an
+//! interrupted download leaves nothing behind.
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use hyper::body::{Body, Incoming};
+use novacron_model::FileMode;
 use tokio::io::AsyncWriteExt;
 
 use crate::client::Call;
@@ -14,31 +17,43 @@ use crate::session::Session;
 use crate::signals::Signals;
 use crate::task::Progress;
 
-/// Saves what stands at a path of the API; `-` is stdout. With a title its progress is shown.
+/// Downloads a path of the API; `-` is stdout. With a title, progress is shown.
 pub async fn save(
     session: &Session,
     path: String,
     target: &Path,
     title: Option<String>,
 ) -> Result<()> {
+    until_signal(async {
+        let mut progress = title.map(Progress::new);
+        if let Some(progress) = &mut progress {
+            progress.at("preparing", 0, 0);
+        }
+        let content = session.client.stream(Call::get(path)).await?;
+        store(content, target, None, progress).await
+    })
+    .await
+}
+
+/// Saves a response body with the given mode. Until it is complete, only its owner can read it.
+pub async fn save_with_mode(content: Incoming, target: &Path, mode: FileMode) -> Result<()> {
+    until_signal(store(content, target, Some(mode), None)).await
+}
+
+async fn until_signal(download: impl Future<Output = Result<()>>) -> Result<()> {
     let mut signals = Signals::watch()?;
     tokio::select! {
-        saved = fetch(session, path, target, title) => saved,
+        saved = download => saved,
         number = signals.next() => Err(Failure::signalled(number)),
     }
 }
 
-async fn fetch(
-    session: &Session,
-    path: String,
+async fn store(
+    mut content: Incoming,
     target: &Path,
-    title: Option<String>,
+    mode: Option<FileMode>,
+    progress: Option<Progress>,
 ) -> Result<()> {
-    let mut progress = title.map(Progress::new);
-    if let Some(progress) = &mut progress {
-        progress.at("preparing", 0, 0);
-    }
-    let mut content = session.client.stream(Call::get(path)).await?;
     if target == Path::new("-") {
         while let Some(bytes) = next(&mut content).await? {
             output::bytes(&bytes)?;
@@ -46,16 +61,25 @@ async fn fetch(
         return Ok(());
     }
     let part = Part(part(target));
-    write(&mut content, &part.0, progress).await?;
+    write(&mut content, &part.0, mode, progress).await?;
     Ok(tokio::fs::rename(&part.0, target).await?)
 }
 
-async fn write(content: &mut Incoming, path: &Path, mut progress: Option<Progress>) -> Result<()> {
+async fn write(
+    content: &mut Incoming,
+    path: &Path,
+    mode: Option<FileMode>,
+    mut progress: Option<Progress>,
+) -> Result<()> {
     let unwritable = |error: std::io::Error| {
         Failure::failed(format!("{} cannot be written: {error}", path.display()))
     };
     let total = content.size_hint().exact().unwrap_or(0);
-    let mut file = tokio::fs::File::create(path).await.map_err(unwritable)?;
+    // A leftover of a killed process with the same pid would keep its own mode.
+    let _ = tokio::fs::remove_file(path).await;
+    let mut options = tokio::fs::OpenOptions::new();
+    options.write(true).create_new(true).mode(if mode.is_some() { 0o600 } else { 0o666 });
+    let mut file = options.open(path).await.map_err(unwritable)?;
     let mut done = 0;
     while let Some(bytes) = next(content).await? {
         file.write_all(&bytes).await.map_err(unwritable)?;
@@ -65,10 +89,15 @@ async fn write(content: &mut Incoming, path: &Path, mut progress: Option<Progres
         }
     }
     file.flush().await.map_err(unwritable)?;
+    if let Some(mode) = mode
+        && let Err(error) = file.set_permissions(Permissions::from_mode(mode.bits())).await
+    {
+        output::note(format!("warning: cannot set mode {mode} on the local file: {error}"));
+    }
     file.sync_all().await.map_err(unwritable)
 }
 
-/// A file that goes unless it was given its name.
+/// A temporary file that is removed unless it has been renamed.
 struct Part(PathBuf);
 
 impl Drop for Part {

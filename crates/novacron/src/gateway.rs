@@ -16,7 +16,8 @@ use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
 use novacron_model::volume::DiskFormat;
 use novacron_model::{
-    Error, Image, Kind, Name, Node, Object, Project, ProjectName, Result, Time, Vm, Volume, key,
+    Error, FileMode, Image, Kind, Name, Node, Object, Project, ProjectName, Result, Time, Vm,
+    Volume, key,
 };
 use novacron_store::{Selection, Store, object};
 use tokio::sync::watch;
@@ -145,8 +146,18 @@ impl Gateway for LocalGateway {
         self.of_vm(vm)?.exec(vm, exec).await
     }
 
-    async fn push(&self, vm: &Object<Vm>, path: &str, content: ByteStream) -> Result<()> {
-        self.of_vm(vm)?.push(vm, path, content).await
+    async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>> {
+        self.of_vm(vm)?.file_mode(vm, path).await
+    }
+
+    async fn push(
+        &self,
+        vm: &Object<Vm>,
+        path: &str,
+        mode: Option<FileMode>,
+        content: ByteStream,
+    ) -> Result<Option<FileMode>> {
+        self.of_vm(vm)?.push(vm, path, mode, content).await
     }
 
     async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream> {

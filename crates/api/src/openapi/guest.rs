@@ -43,18 +43,28 @@ fn path_parameter(operation: Operation) -> Operation {
     }))
 }
 
+const MODE_HEADER: [(&str, &str); 1] = [(
+    "NovaCron-File-Mode",
+    "The file's permission bits in octal. Absent if the guest cannot report them.",
+)];
+
 fn pull() -> Operation {
-    path_parameter(guest("pull_file", "Reads a file of the guest.")).answer(
+    let content = [("application/octet-stream", Value::Null)];
+    path_parameter(guest("pull_file", "Reads a file from the guest.")).answer_with(
         200,
         "The file.",
-        &[("application/octet-stream", Value::Null)],
+        &content,
+        &MODE_HEADER,
     )
 }
 
 fn push() -> Operation {
-    path_parameter(guest("push_file", "Writes a file in the guest, whole."))
+    let mode = "Permission bits in octal, such as `640`. Without this header a new file gets 644 \
+                and an existing file keeps its mode.";
+    path_parameter(guest("push_file", "Creates or replaces a file in the guest."))
+        .header(MODE_HEADER[0].0, &json!({ "type": "string", "pattern": "^0?[0-7]{3}$" }), mode)
         .body(false, &[("application/octet-stream", Value::Null)])
-        .answer(204, "Written.", &[])
+        .answer_with(204, "The file was written.", &[], &MODE_HEADER)
 }
 
 fn vm_logs() -> Operation {

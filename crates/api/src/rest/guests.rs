@@ -1,11 +1,12 @@
-//! Exec and files of a guest, through the gateway.
+//! Runs commands in a guest and transfers its files, through the gateway.
 
 use axum::Json;
 use axum::body::Body;
-use axum::http::{StatusCode, header};
+use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use novacron_model::file_mode::FILE_MODE_HEADER;
 use novacron_model::request::{ExecRequest, ExecResult, is_guest_path};
-use novacron_model::{Object, Vm};
+use novacron_model::{FileMode, Object, Vm};
 use novacron_store::object;
 use serde_json::Value;
 
@@ -38,17 +39,25 @@ pub async fn pull(call: Call) -> Answer<Response> {
     let params = call.params(&["path"])?;
     let path = guest_path(&params)?;
     let vm = vm(&call.api, call.target())?;
+    let mode = call.api.gateway.file_mode(&vm, path).await?;
     let content = call.api.gateway.pull(&vm, path).await?;
     let media = [(header::CONTENT_TYPE, "application/octet-stream")];
-    Ok((media, outward(&call, content)).into_response())
+    Ok((media, mode_header(mode), outward(&call, content)).into_response())
 }
 
-pub async fn push(call: Call, body: Body) -> Answer<Response> {
+pub async fn push(call: Call, headers: HeaderMap, body: Body) -> Answer<Response> {
     let params = call.params(&["path"])?;
     let path = guest_path(&params)?;
+    let requested = headers.get(FILE_MODE_HEADER).map(|value| value.to_str().unwrap_or_default());
+    let requested = requested.map(str::parse).transpose();
+    let requested = requested.map_err(|message| bad(FILE_MODE_HEADER, message))?;
     let vm = vm(&call.api, call.target())?;
-    call.api.gateway.push(&vm, path, inward(body)).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    let mode = call.api.gateway.push(&vm, path, requested, inward(body)).await?;
+    Ok((StatusCode::NO_CONTENT, mode_header(mode), ()).into_response())
+}
+
+fn mode_header(mode: Option<FileMode>) -> Option<[(&'static str, String); 1]> {
+    mode.map(|mode| [(FILE_MODE_HEADER, mode.to_string())])
 }
 
 /// The VM that a request names.

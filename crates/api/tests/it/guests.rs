@@ -45,6 +45,17 @@ async fn files_go_in_and_out_whole() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_header_carries_the_mode_of_a_file() {
+    let server = with_vm().await;
+    let path = format!("{VMS}/web/files?path=/etc/x");
+    let push = |mode| server.request(Method::PUT, &path).header("novacron-file-mode", mode).send();
+    assert_eq!(push("0750").await.unwrap().headers()["novacron-file-mode"], "750");
+    assert_eq!(push("4755").await.unwrap().status(), StatusCode::BAD_REQUEST);
+    let pulled = server.request(Method::GET, &path).send().await.unwrap();
+    assert_eq!(pulled.headers()["novacron-file-mode"], "600");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn logs_show_their_end() {
     let server = with_vm().await;
     let get = async |query: &str| {

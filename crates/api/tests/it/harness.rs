@@ -18,7 +18,9 @@ use novacron_model::node::NodeSpec;
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
 use novacron_model::volume::DiskFormat;
-use novacron_model::{DataKey, Error, Image, Keyring, Name, Object, Result, Time, Vm, Volume};
+use novacron_model::{
+    DataKey, Error, FileMode, Image, Keyring, Name, Object, Result, Time, Vm, Volume,
+};
 use novacron_store::{MemStore, Store};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde_json::{Value, json};
@@ -352,9 +354,19 @@ impl Gateway for Node {
         Ok(ExecResult { exit_code: 3, stdout, stderr: String::new(), truncated: false })
     }
 
-    async fn push(&self, _vm: &Object<Vm>, _path: &str, content: ByteStream) -> Result<()> {
+    async fn push(
+        &self,
+        _vm: &Object<Vm>,
+        _path: &str,
+        mode: Option<FileMode>,
+        content: ByteStream,
+    ) -> Result<Option<FileMode>> {
         *self.uploaded.lock().unwrap() = collect(content).await?;
-        Ok(())
+        Ok(mode)
+    }
+
+    async fn file_mode(&self, _vm: &Object<Vm>, _path: &str) -> Result<Option<FileMode>> {
+        Ok(Some(FileMode::PRIVATE))
     }
 
     async fn pull(&self, _vm: &Object<Vm>, path: &str) -> Result<ByteStream> {

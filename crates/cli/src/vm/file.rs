@@ -1,36 +1,42 @@
-//! `file push` and `file pull`: whole files into and out of a guest.
+//! `file push` and `file pull`: copy files into and out of a guest.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use http::Method;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
+use http::{HeaderMap, HeaderName, Method};
+use novacron_model::FileMode;
+use novacron_model::file_mode::FILE_MODE_HEADER;
 use novacron_model::request::is_guest_path;
 
 use super::NOUN;
 use crate::client::Call;
 use crate::client::body::{self, open};
 use crate::client::path::query;
-use crate::download;
 use crate::failure::Result;
 use crate::session::Session;
+use crate::{download, output};
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum FileCommand {
-    /// Copy a file of this machine into the guest
+    /// Copy a local file into the guest, keeping its mode
     Push {
-        /// File here, or - for stdin
+        /// Local file, or - for stdin
         source: PathBuf,
-        /// Where in the guest
+        /// Destination in the guest
         #[arg(value_name = "VM:PATH", value_parser = guest_path)]
         target: GuestPath,
+        /// Permission bits in octal [default: those of the local file; 644 for a new file from stdin]
+        #[arg(long)]
+        mode: Option<FileMode>,
     },
-    /// Copy a file of the guest to this machine
+    /// Copy a file from the guest, keeping its mode
     Pull {
-        /// Which file in the guest
+        /// File in the guest
         #[arg(value_name = "VM:PATH", value_parser = guest_path)]
         source: GuestPath,
-        /// File or directory here, or - for stdout
+        /// Local file or directory, or - for stdout
         #[arg(default_value = ".")]
         target: PathBuf,
     },
@@ -40,6 +46,13 @@ pub enum FileCommand {
 pub struct GuestPath {
     vm: String,
     path: String,
+}
+
+impl GuestPath {
+    /// Windows files have no Unix mode.
+    fn has_mode(&self) -> bool {
+        self.path.starts_with('/')
+    }
 }
 
 fn guest_path(text: &str) -> Result<GuestPath, String> {
@@ -54,28 +67,60 @@ fn guest_path(text: &str) -> Result<GuestPath, String> {
 
 pub async fn run(session: &Session, command: FileCommand) -> Result<()> {
     match command {
-        FileCommand::Push { source, target } => push(session, &source, &target).await,
+        FileCommand::Push { source, target, mode } => push(session, &source, &target, mode).await,
         FileCommand::Pull { source, target } => pull(session, &source, &target).await,
     }
 }
 
-async fn push(session: &Session, source: &Path, target: &GuestPath) -> Result<()> {
+async fn push(
+    session: &Session,
+    source: &Path,
+    target: &GuestPath,
+    mut mode: Option<FileMode>,
+) -> Result<()> {
     let mut call = Call::new(Method::PUT, address(session, target))
         .header(CONTENT_TYPE, "application/octet-stream");
     if source == Path::new("-") {
         call = call.body(body::reading(tokio::io::stdin()));
     } else {
         let (file, length) = open(source).await?;
+        mode = mode.or(Some(FileMode::from_bits(file.metadata().await?.mode())));
         call = call.header(CONTENT_LENGTH, length.to_string()).body(body::reading(file));
     }
-    session.client.call(call).await?;
+    if let Some(mode) = mode {
+        call = call.header(HeaderName::from_static(FILE_MODE_HEADER), mode.to_string());
+    }
+    let path = &target.path;
+    match (reported_mode(session.client.send(call).await?.headers()), mode) {
+        (None, _) if target.has_mode() => output::note(format!(
+            "warning: the guest agent could not run chmod; if {path} is a new file, it has mode 666"
+        )),
+        (Some(actual), Some(wanted)) if actual != wanted => {
+            output::note(format!("warning: {path} has mode {actual} instead of {wanted}"));
+        }
+        _ => {}
+    }
     Ok(())
 }
 
 async fn pull(session: &Session, source: &GuestPath, target: &Path) -> Result<()> {
     let to_stdout = target == Path::new("-");
     let target = if to_stdout { target.to_owned() } else { destination(source, target) };
-    download::save(session, address(session, source), &target, None).await
+    let response = session.client.send(Call::get(address(session, source))).await?;
+    let mode = reported_mode(response.headers());
+    download::save_with_mode(response.into_body(), &target, mode.unwrap_or(FileMode::PRIVATE))
+        .await?;
+    if mode.is_none() && source.has_mode() && !to_stdout {
+        let (target, mode) = (target.display(), FileMode::PRIVATE);
+        output::note(format!(
+            "warning: the guest agent could not run stat; {target} has mode {mode}"
+        ));
+    }
+    Ok(())
+}
+
+fn reported_mode(headers: &HeaderMap) -> Option<FileMode> {
+    headers.get(FILE_MODE_HEADER)?.to_str().ok()?.parse().ok()
 }
 
 fn destination(source: &GuestPath, target: &Path) -> PathBuf {

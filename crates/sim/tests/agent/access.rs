@@ -45,7 +45,7 @@ async fn commands_and_files_go_through_the_guest_agent() {
     assert_eq!((result.exit_code, result.stdout), (0, STANDARD.encode("hello\n")));
 
     let content = futures::stream::iter(["one ", "two"].map(|s| Ok(bytes::Bytes::from(s)))).boxed();
-    agent.push(&web, "/etc/motd", content).await.unwrap();
+    agent.push(&web, "/etc/motd", None, content).await.unwrap();
     assert_eq!(text(agent.pull(&web, "/etc/motd").await.unwrap()).await, "one two");
     let missing = agent.pull(&web, "/nowhere").await.err().unwrap();
     assert!(missing.message.contains("/nowhere"), "{missing}");

@@ -89,7 +89,7 @@ impl Worlds {
         }
         let mark = stream::iter([Ok(Bytes::from_static(b"alive"))]).boxed();
         let agent = self.agents[0].clone().unwrap();
-        agent.push(&self.vm(), MARK, mark).await.unwrap();
+        agent.push(&self.vm(), MARK, None, mark).await.unwrap();
     }
 
     /// Whether the guest is the one that was launched, and not another one from the same disk.
