@@ -1,22 +1,26 @@
-//! Join tokens: issued with the hash of a secret that is never seen here, used up by
-//! [`crate::member::join`], expired.
+//! Issues and expires join tokens; [`crate::member::join`] consumes them. Only the hash of a
+//! token's secret reaches this crate.
 
 use novacron_model::join_token::{JOIN_HASH_INDEX, JoinTokenSpec, JoinTokenStatus};
 use novacron_model::request::Draft;
 use novacron_model::{Error, JoinToken, Object, Result, Seconds, Time};
+use novacron_store::version::REUSABLE_JOIN_TOKENS;
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use crate::admission::{Admitted, Request, Resource};
+use crate::member::version;
 use crate::plan::Plan;
 use crate::token::check_description;
 
-/// Status section with the token's one use.
+/// Status sections with a token's first use and its later uses.
 pub(crate) const USED: &str = "used";
+pub(crate) const REUSED: &str = "reused";
 
+const MAX_USES: u32 = 1000;
 const LIFETIME: Seconds = Seconds(60 * 60);
 const LIFETIME_MIN: Seconds = Seconds(60);
 const LIFETIME_MAX: Seconds = Seconds(7 * 24 * 60 * 60);
-/// What clocks may differ by, and what a request may take, before a minute is called too short.
+/// Tolerance for clock skew and request latency.
 const SLACK: Seconds = Seconds(10);
 
 /// Creates a join token whose secret has this hex SHA-256.
@@ -27,6 +31,7 @@ pub fn issue(
 ) -> Result<Admitted> {
     let expires = check_expiry(request.now, draft.spec.expires)?;
     check_description(&draft.spec.description)?;
+    check_uses(request.at, draft.spec.uses)?;
     let mut txn = Txn::new();
     let hash = (JOIN_HASH_INDEX.to_owned(), secret_hash.to_owned());
     txn.preconditions.push(Precondition::NoIndex(hash.0.clone(), hash.1.clone()));
@@ -43,8 +48,8 @@ pub fn find(at: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<JoinTo
     found.into_iter().next().filter(|token| token.spec.expires.is_some_and(|until| until > now))
 }
 
-/// Removes a join token when its time is up. A used one stays until then: who has joined with it
-/// may ask again.
+/// Removes a join token when it expires. A used token stays until then, because a node may retry
+/// its join.
 pub(crate) fn plan(at: &Snapshot, token: &Object<JoinToken>, now: Time) -> Plan {
     if let Some(expires) = token.spec.expires.filter(|expires| *expires > now) {
         return Plan::wake(expires);
@@ -52,6 +57,18 @@ pub(crate) fn plan(at: &Snapshot, token: &Object<JoinToken>, now: Time) -> Plan 
     let mut txn = Txn::new().freeing();
     object::remove(&mut txn, at, None, token);
     Plan::commit(txn)
+}
+
+fn check_uses(state: &Snapshot, uses: Option<u32>) -> Result<()> {
+    match uses {
+        None | Some(1) => Ok(()),
+        Some(2..=MAX_USES) => {
+            version::require(state, REUSABLE_JOIN_TOKENS, "a join token with several uses")
+        }
+        Some(_) => {
+            Err(Error::invalid("spec.uses", format!("a join token has from 1 to {MAX_USES} uses")))
+        }
+    }
 }
 
 fn check_expiry(now: Time, asked: Option<Time>) -> Result<Time> {

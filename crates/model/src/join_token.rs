@@ -1,5 +1,5 @@
-//! Join tokens: let one new node into the cluster. The secret itself is never stored; its SHA-256
-//! is the index row [`JOIN_HASH_INDEX`] of the token's record.
+//! Join tokens admit new nodes to the cluster. The secret is never stored; its SHA-256 is the index
+//! row [`JOIN_HASH_INDEX`] of the token's record.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -25,36 +25,50 @@ impl Kind for JoinToken {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JoinTokenSpec {
-    /// What the new member's role will be.
+    /// The role of the nodes that join.
     #[serde(default)]
     pub role: MemberRole,
     #[serde(default)]
     pub description: String,
-    /// An hour after its creation unless said; from a minute to seven days.
+    /// Expiry time, from one minute to seven days after creation. Default: one hour.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<Time>,
-    /// It may lead to a loopback address, which only processes of the same machine reach.
+    /// Allows a loopback address in the token, for clusters on one machine.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub loopback: bool,
+    /// How many nodes can join with it. Default: 1.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 1000)]
+    pub uses: Option<u32>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JoinTokenStatus {
-    /// Writer: admission of the join.
+    /// The first use. Writer: admission of the join.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub used: Option<JoinUse>,
+    /// The uses after the first, oldest first. Writer: admission of the join.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reused: Vec<JoinUse>,
 }
 
-/// The one use of a join token.
+impl JoinTokenStatus {
+    /// All uses, oldest first.
+    pub fn uses(&self) -> impl Iterator<Item = &JoinUse> {
+        self.used.iter().chain(&self.reused)
+    }
+}
+
+/// One use of a join token.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct JoinUse {
     pub member: Name,
-    /// Hex SHA-256 of the new member's public key: who asks again with it gets the same answer.
+    /// Hex SHA-256 of the new member's public key: a retry with the same key gets the same response.
     pub key: String,
     pub at: Time,
 }
 
-/// A new join token with what `novacron server --join` takes, which is shown this once.
+/// A new join token with the secret for `novacron server --join`, which is shown only once.
 #[derive(Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NewJoinToken {
     pub meta: Meta,

@@ -1,21 +1,23 @@
-//! The version of what members write and say to each other. Each program knows those up to one, and a state has one
-//! that is *active*: nothing that came with a later one is written. When it may rise is for others to say.
+//! The cluster version: which records and messages members may write. Each binary supports versions
+//! up to [`KNOWN`], and nothing newer than the state's *active* version is written.
 
 use crate::state::State;
 
-/// Of states and members that name none.
+/// The version of states and members that record none.
 pub const FIRST: u32 = 1;
-/// The newest that this program knows. What each has brought stands in `docs/cluster.md`.
-pub const KNOWN: u32 = 3;
-/// With which came identity providers, further data keys, and quotas of users and grants.
+/// The newest version that this binary supports. `docs/cluster.md` lists what each one added.
+pub const KNOWN: u32 = 4;
+/// Added identity providers, data key rotation, and quotas of users and grants.
 pub const SHARING: u32 = 3;
-/// With which a member that has no copy of the state takes one when it is told to.
+/// Added the promotion of a worker to a replica.
 pub const RECRUITS: u32 = 3;
+/// Added join tokens with several uses.
+pub const REUSABLE_JOIN_TOKENS: u32 = 4;
 
-/// The record that holds the active one.
+/// Key of the record that holds the active version.
 pub const ACTIVE: &str = "version/active";
 
-/// What cannot be read is newer than all that is known.
+/// The active version. An unreadable record counts as newer than any known version.
 pub fn active(state: &State) -> u32 {
     let record = state.records().get(ACTIVE);
     record.map_or(FIRST, |record| record.value.get().parse().unwrap_or(u32::MAX))

@@ -1,8 +1,9 @@
-//! `novacron cluster token …`: what lets nodes join.
+//! `novacron cluster token …`: manage join tokens.
 
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
+use novacron_model::join_token::JoinTokenStatus;
 use novacron_model::{JoinToken, Seconds};
 use serde_json::{Value, json};
 
@@ -19,6 +20,7 @@ pub const NOUN: Noun = Noun::of::<JoinToken>(&[
     Column::new("Name", |token, _| text(token, "/meta/name")),
     Column::new("Role", |token, _| text(token, "/spec/role")),
     Column::new("Used by", |token, _| text(token, "/status/used/member")),
+    Column::new("Uses", |token, _| uses(token)),
     Column::new("Description", |token, _| text(token, "/spec/description")),
     Column::new("Expires", |token, _| text(token, "/spec/expires")),
     Column::new("By", |token, _| text(token, "/meta/owner")),
@@ -27,16 +29,16 @@ pub const NOUN: Noun = Noun::of::<JoinToken>(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum TokenCommand {
-    /// Print what lets one node join: `novacron server --join TOKEN` on the new machine
+    /// Create a token for `novacron server --join TOKEN` on a new node
     Create(CreateArgs),
-    /// List what may be joined with, or was
+    /// List join tokens
     List(ListArgs),
-    /// Let nobody join with them any more
+    /// Delete join tokens
     Delete {
         /// One or more names
         #[arg(required = true, value_name = "TOKEN")]
         names: Vec<String>,
-        /// Do not ask
+        /// Do not ask for confirmation
         #[arg(short, long)]
         yes: bool,
     },
@@ -47,13 +49,16 @@ pub struct CreateArgs {
     /// How long it is valid, from 1m to 7d [default: 1h]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     ttl: Option<Seconds>,
-    /// What the new node is to be; one that votes when it is needed unless said
+    /// Role of the new nodes [default: a node votes when its vote is needed]
     #[arg(long, value_parser = ["voter", "worker", "witness"])]
     role: Option<String>,
-    /// Also if only processes of this machine can reach the address in it
+    /// How many nodes can join with it, from 1 to 1000 [default: 1]
+    #[arg(long, value_name = "N")]
+    uses: Option<u32>,
+    /// Allow a loopback address in the token, for a cluster on one machine
     #[arg(long)]
     loopback: bool,
-    /// What it is for
+    /// Purpose of the token
     #[arg(long, value_name = "TEXT")]
     description: Option<String>,
 }
@@ -73,6 +78,7 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
 async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     let mut spec = json!({});
     put(&mut spec, "role", args.role);
+    put(&mut spec, "uses", args.uses);
     put(&mut spec, "description", args.description);
     put(&mut spec, "expires", args.ttl.map(|life| now().plus(life).to_string()));
     put(&mut spec, "loopback", args.loopback.then_some(true));
@@ -84,7 +90,14 @@ async fn create(session: &Session, args: CreateArgs) -> Result<()> {
     output::value(session.format, &answer.value, || text(&answer.value, "/secret"))
 }
 
-/// Nobody types it but to delete it, so that it need not mean anything.
+/// Formats "2/5": nodes that have joined, and nodes that may.
+fn uses(token: &Value) -> String {
+    let status: JoinTokenStatus =
+        serde_json::from_value(token["status"].clone()).unwrap_or_default();
+    format!("{}/{}", status.uses().count(), token["spec"]["uses"].as_u64().unwrap_or(1))
+}
+
+/// A random name: it is only needed to delete the token.
 fn fresh_name() -> String {
     let random = uuid::Uuid::new_v4().simple().to_string();
     format!("join-{}", &random[..8])
@@ -93,5 +106,9 @@ fn fresh_name() -> String {
 fn guidance(token: &Value) -> String {
     let until = text(token, "/spec/expires");
     let until = if until == NONE { String::new() } else { format!(" until {until}") };
-    format!("good for one node{until}; on its machine: novacron server --join, followed by")
+    let nodes = match token["spec"]["uses"].as_u64() {
+        None | Some(1) => "one node".to_owned(),
+        Some(uses) => format!("{uses} nodes"),
+    };
+    format!("valid for {nodes}{until}; on each new node, run `novacron server --join` with:")
 }

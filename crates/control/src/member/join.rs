@@ -1,4 +1,4 @@
-//! A node joins: one transaction makes it a member and uses its token up.
+//! Admits a node: one transaction creates its member and records the use of its join token.
 
 use novacron_model::join_token::JoinUse;
 use novacron_model::member::{MemberRole, MemberSpec, MemberStatus, check_address};
@@ -7,14 +7,14 @@ use novacron_model::{Code, Error, JoinToken, Member, Name, Node, Object, Result,
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use super::roll;
-use crate::admission::{Request, named, unchanged};
+use crate::admission::{Request, named, unchanged, unchanged_record};
 use crate::index::{self, row};
-use crate::join_token::{self, USED};
+use crate::join_token::{self, REUSED, USED};
 
-/// Members that have a copy of the state, unless more are asked for: as many as may vote.
+/// The default number of replicas, which is the maximum number of voters.
 const COPIES: usize = 7;
 
-/// What a node that wants to join says of itself.
+/// A join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Joining {
     pub name: Name,
@@ -22,31 +22,32 @@ pub struct Joining {
     pub address: String,
     /// Hex SHA-256 of its public key.
     pub key: String,
-    /// It can do without a copy of the state.
+    /// The node can run without a replica.
     pub remote: bool,
 }
 
-/// What it is told.
+/// The response to a join request.
 #[derive(Debug, Clone)]
 pub struct Joined {
-    /// Empty when it has joined before and asks again.
+    /// Empty when the node retries a join that succeeded.
     pub txn: Txn,
     /// Its id in Raft.
     pub number: u64,
     pub role: MemberRole,
-    /// It gets a copy of the state.
+    /// The node gets a replica of the state.
     pub replica: bool,
 }
 
-/// Lets a node in by a token whose secret has this hex SHA-256. Who asks again, with the same key
-/// and name, gets the same answer: the first may have been lost on the way.
+/// Admits a node with a token whose secret has this hex SHA-256. A retry with the same key and name
+/// gets the same response, because the first one may have been lost.
 pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> Result<Joined> {
     let token = join_token::find(request.at, request.now, token_hash).ok_or_else(|| {
         refused("the join token is not known: it has expired, was deleted or is of another cluster")
     })?;
-    if let Some(earlier) = &token.status.used {
-        return again(request.at, earlier, joining);
+    if token.status.uses().any(|used| used.key == joining.key && used.member == joining.name) {
+        return repeat_response(request.at, joining);
     }
+    check_uses_left(&token)?;
     check(request.at, joining)?;
     let mut txn = Txn::new();
     free_name(&mut txn, &joining.name);
@@ -60,16 +61,16 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
     Ok(Joined { txn, number, role, replica })
 }
 
-/// Where there are enough copies, a node does without until its vote is needed.
+/// If there are enough replicas, a node gets none until its vote is needed.
 fn gets_copy(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool> {
     let enough = || {
         let members = object::list::<Member>(at, None);
-        // Who has a copy and may not vote takes no lost voter's place.
+        // A replica that may not vote cannot replace a lost voter.
         let fit = members.iter().filter(|it| it.spec.replica && it.spec.role.may_vote());
         fit.count() >= COPIES
     };
     match role {
-        // With a copy come the cluster's keys, which are not the joiner's to choose.
+        // A replica includes the cluster's keys, so the joining node must not be able to demand one.
         MemberRole::Worker if !joining.remote => {
             let message = "a worker gets no copy of the state, and this node's version needs one";
             Err(Error::conflict(message).hint("install the cluster's version there"))
@@ -85,10 +86,19 @@ fn refused(message: impl Into<String>) -> Error {
         .hint("`novacron cluster token create` on a member makes a new one")
 }
 
-fn again(at: &Snapshot, earlier: &JoinUse, joining: &Joining) -> Result<Joined> {
-    if earlier.key != joining.key || earlier.member != joining.name {
-        return Err(refused(format!("the join token is used up: \"{}\" joined", earlier.member)));
+fn check_uses_left(token: &Object<JoinToken>) -> Result<()> {
+    let count = token.status.uses().count();
+    if count < token.spec.uses.unwrap_or(1) as usize {
+        return Ok(());
     }
+    let joined = match &token.status.used {
+        Some(first) if count == 1 => format!("\"{}\"", first.member),
+        _ => format!("{count} nodes"),
+    };
+    Err(refused(format!("the join token is used up: {joined} joined")))
+}
+
+fn repeat_response(at: &Snapshot, joining: &Joining) -> Result<Joined> {
     let member = object::get::<Member>(at, None, joining.name.as_str())?;
     let member = member.ok_or_else(|| {
         refused(format!("member \"{}\" joined with this token and was removed", joining.name))
@@ -126,7 +136,7 @@ fn check(at: &Snapshot, joining: &Joining) -> Result<()> {
     Ok(())
 }
 
-/// Nothing may come to be called like it, or to lie on it, meanwhile.
+/// Requires that no node takes the name, and nothing is placed on it, before the commit.
 fn free_name(txn: &mut Txn, name: &Name) {
     let node = key::object::<Node>(None, name.as_str());
     txn.preconditions.push(Precondition::Absent(Key::from(node)));
@@ -156,8 +166,13 @@ fn use_up(
 ) -> Result<()> {
     let family = key::object::<JoinToken>(None, token.name());
     unchanged(txn, None, token);
-    txn.preconditions.push(Precondition::Absent(Key::from(key::section(&family, USED))));
     let (member, key) = (joining.name.clone(), joining.key.clone());
     let used = JoinUse { member, key, at: request.now };
-    object::put_section(txn, request.at, &family, USED, &used, Vec::new())
+    if token.status.used.is_none() {
+        unchanged_record(txn, request.at, &key::section(&family, USED));
+        return object::put_section(txn, request.at, &family, USED, &used, Vec::new());
+    }
+    unchanged_record(txn, request.at, &key::section(&family, REUSED));
+    let reused = [token.status.reused.as_slice(), &[used]].concat();
+    object::put_section(txn, request.at, &family, REUSED, &reused, Vec::new())
 }

@@ -126,6 +126,22 @@ fn a_node_tells_its_address_when_it_starts() {
 }
 
 #[test]
+fn a_join_token_admits_as_many_nodes_as_it_has_uses() {
+    let mut world = alone();
+    let with_uses = |uses| JoinTokenSpec { uses: Some(uses), ..JoinTokenSpec::default() };
+    for uses in [0, 1001] {
+        assert!(says(invite(&mut world, "aa", with_uses(uses))).contains("from 1 to 1000 uses"));
+    }
+    invite(&mut world, "aa", with_uses(3)).unwrap();
+    let joined = ["n2", "n3", "n4"].map(|name| join(&mut world, "aa", name).unwrap());
+    assert_eq!(join(&mut world, "aa", "n3").unwrap(), joined[1], "a retry uses nothing up");
+    assert!(says(join(&mut world, "aa", "n5")).contains("used up: 3 nodes joined"));
+    let token = world.get::<JoinToken>("join-aa");
+    let members: Vec<&str> = token.status.uses().map(|used| used.member.as_str()).collect();
+    assert_eq!(members, ["n2", "n3", "n4"]);
+}
+
+#[test]
 fn a_join_token_is_good_for_one_node() {
     let mut world = alone();
     let spec = JoinTokenSpec { role: MemberRole::Witness, ..JoinTokenSpec::default() };
