@@ -1,73 +1,85 @@
-# The commands of the house. `make help` lists them.
+# `make help` lists the targets. docs/testing.md describes the builds and tests.
 
 SHELL := /bin/bash
 .DEFAULT_GOAL := help
 
-# Builds, tools and guests live outside the checkout, so that a fresh clone starts warm.
+# Builds, tools and guests are cached outside the checkout, so that a fresh clone reuses them.
 export NOVACRON_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/novacron
 export CARGO_TARGET_DIR ?= $(NOVACRON_CACHE)/target
 export PATH := $(NOVACRON_CACHE)/tools/bin:$(PATH)
 
-CONSOLE_SOURCES := $(shell find console -path console/node_modules -prune -o -path console/dist -prune -o -type f -print)
+CARGO := setup/build-cache cargo
+XTASK := $(CARGO_TARGET_DIR)/debug/xtask
+RELEASE_BINARY := $(CARGO_TARGET_DIR)/release/novacron
 
-.PHONY: help install uninstall demo demo-stop demo-clean setup console own-builds build test nightly check fix bench docs
+.PHONY: help demo demo-stop demo-clean setup console build release package install uninstall \
+	test nightly check audit fix docs bench
 
-help: ## list the commands
+help: ## list the targets
 	@grep -hE '^[a-z-]+:.*##' Makefile | sed -E 's/^([a-z-]+):.*## /\1\t/' | expand -t 14
 
-demo: ## a running node with a first VM in .demo/
+demo: ## start a node with a first VM in .demo/
 	@setup/demo
 
-demo-stop: ## end the demo's node and guests
+demo-stop: ## stop the demo's node and guests
 	@setup/demo-stop
 
-demo-clean: ## remove everything that the demo made
+demo-clean: ## remove everything that the demo created
 	@setup/demo-clean
 
-setup: ## install what tests and checks need (Debian packages, cargo tools)
-	@setup/install demo test
+setup: ## install the Debian packages and tools that the tests need
+	@setup/install build demo test
 	@setup/install-node
 	@setup/tools
 
-console/dist/index.html: $(CONSOLE_SOURCES)
+console: ## build the web console (the binary's build also does this)
 	@setup/console
 
-console: console/dist/index.html ## build the web console
-
-own-builds:
-	@setup/own-builds
-
-build: own-builds console ## build the binary with the console embedded
-	cargo build --locked --package novacron
+# `--workspace` and `--examples` select the same dependency features as the tests, so that nothing is
+# compiled twice.
+build: ## build the debug binary
+	$(CARGO) build --locked --workspace --bins --examples
 	@echo "$(CARGO_TARGET_DIR)/debug/novacron"
 
-install: ## NovaCron on this machine, or a newer version (sudo make install; PREFIX, DESTDIR)
+release: ## build the optimized binary
+	$(CARGO) build --locked --release --package novacron
+	@echo "$(RELEASE_BINARY)"
+
+package: release ## build the Debian package and the tarball in dist/
+	@BINARY="$(RELEASE_BINARY)" setup/package
+
+install: ## install or upgrade NovaCron on this machine (sudo make install; PREFIX, DESTDIR)
 	@setup/install-system
 
-uninstall: ## take it off again; data stays, PURGE=1 deletes it
+uninstall: ## uninstall it; data is kept unless PURGE=1
 	@setup/uninstall-system
 
-test: setup check console ## everything that decides whether a change may land
+test: ## run the checks and tests that every change must pass
 	@setup/test
 
-nightly: setup own-builds console ## the long versions of the tests
-	@setup/test --nightly
+nightly: ## run all tests at full length (AREA=NAME for one area)
+	@setup/nightly $(AREA)
 
-check: own-builds ## format, lints, rules of the house, licences; writes nothing, needs no network
+check: build ## check formatting, lints, architecture rules and generated docs
 	cargo fmt --all --check
-	cargo clippy --workspace --all-targets --all-features --locked --offline --quiet
-	cargo xtask tidy
-	cargo xtask docs --check
-	cargo deny --offline --log-level error check licenses bans sources
+	$(CARGO) clippy --workspace --all-targets --all-features --locked --quiet
+	$(XTASK) tidy
+	$(XTASK) docs --check
 
-fix: own-builds ## mend what can be mended by a program
+audit: ## check the licences, sources and advisories of dependencies (CHECKS selects some)
+	@setup/tools cargo-deny
+	cargo deny --log-level error check $(CHECKS)
+
+fix: ## apply formatting and lint fixes, and regenerate the references
 	cargo fmt --all
-	cargo clippy --workspace --all-targets --all-features --fix --allow-dirty --allow-staged --quiet
-	cargo xtask docs
+	$(CARGO) clippy --workspace --all-targets --all-features --fix --allow-dirty --allow-staged --quiet
+	@$(MAKE) --no-print-directory docs
 
-docs: own-builds ## write the references that are generated from code
-	cargo xtask docs
+docs: build ## regenerate docs/reference/ and the console's API types
+	$(XTASK) docs
+	@setup/console --dependencies
+	cd console && npm run --silent types
 
-bench: setup build ## measure against the yardsticks; writes docs/benchmarks.md
+bench: setup build release ## run the benchmarks on the release binary; writes docs/benchmarks.md
 	@setup/install bench
-	cargo xtask bench
+	$(CARGO) run --quiet --locked --release --package xtask -- bench

@@ -1,8 +1,8 @@
-//! References that are generated from code: written by `cargo xtask docs`, compared by `--check`.
+//! References that are generated from code: written by `make docs`, compared by `make check`.
 
 use std::fmt::Write;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail};
@@ -19,12 +19,13 @@ pub struct Args {
 
 pub fn run(args: &Args) -> Result<()> {
     let root = root();
-    let built = build(&root)?;
-    let openapi = printed(&built.join("examples/openapi"), &[])?;
+    // `make build` puts both programs into the same directory.
+    let novacron = std::env::current_exe()?.with_file_name("novacron");
+    let openapi = printed(&novacron, &["reference", "--openapi"])?;
     let references = [
         ("docs/reference/openapi.json", openapi.clone()),
         ("docs/reference/api.md", api_table(&openapi)?),
-        ("docs/reference/cli.md", printed(&built.join("novacron"), &["reference"])?),
+        ("docs/reference/cli.md", printed(&novacron, &["reference"])?),
         ("docs/reference/settings.md", settings(&root)?),
     ];
     let mut stale = Vec::new();
@@ -47,25 +48,9 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// Builds what prints the references, and tells where. The example brings the features of the tests into
-/// play, so that nothing is built twice.
-fn build(root: &Path) -> Result<PathBuf> {
-    let status = Command::new(env!("CARGO"))
-        .args(["build", "--quiet", "--offline", "--locked", "--all-features"])
-        .args(["--bin", "novacron", "--example", "openapi"])
-        .current_dir(root)
-        .status()?;
-    if !status.success() {
-        bail!("what prints the references cannot be built");
-    }
-    // This very program lies there, too.
-    let own = std::env::current_exe()?;
-    Ok(own.parent().context("it has no folder")?.to_owned())
-}
-
 /// What a program prints.
 fn printed(program: &Path, args: &[&str]) -> Result<String> {
-    let output = Command::new(program).args(args).output()?;
+    let output = Command::new(program).args(args).output().context("run `make build` first")?;
     if !output.status.success() {
         let said = String::from_utf8_lossy(&output.stderr);
         bail!("{} {args:?}: {said}", program.display());

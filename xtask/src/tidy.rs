@@ -8,7 +8,7 @@ mod functions;
 mod sources;
 mod words;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Result, bail};
 
@@ -29,10 +29,11 @@ pub fn run() -> Result<()> {
     bail!("{} breaches of the rules", breaches.len())
 }
 
-/// The workspace's root.
+/// The root of the checkout that contains the current directory.
 pub fn root() -> PathBuf {
-    let manifest = Path::new(env!("CARGO_MANIFEST_DIR"));
-    manifest.parent().unwrap_or(manifest).to_path_buf()
+    let current = std::env::current_dir().unwrap_or_default();
+    let root = current.ancestors().find(|dir| dir.join("Cargo.lock").exists());
+    root.unwrap_or(&current).to_path_buf()
 }
 
 /// The value at `percent` of an ordered list.

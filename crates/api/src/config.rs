@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use novacron_model::{Bytes, Error, Result};
 
 use crate::cluster::{Alone, Cluster};
+use crate::console::ConsoleFiles;
 use crate::gateway::ByteStream;
 use crate::history::History;
 use crate::keys::Keys;
@@ -52,6 +53,8 @@ pub struct ApiConfig {
     pub rates: Rates,
     /// VMs that `/metrics` shows at most.
     pub metrics_vms: usize,
+    /// The files of the web console; none by default.
+    pub console: ConsoleFiles,
     /// Raised by the caller once the store is ready; until then everything answers 503.
     pub readiness: Readiness,
 }
@@ -93,6 +96,7 @@ impl ApiConfig {
             history: None,
             rates: Rates::default(),
             metrics_vms: 1000,
+            console: &[],
             readiness: Readiness::default(),
         }
     }

@@ -1,30 +1,32 @@
-//! The web console: static files embedded from `console/dist`, `index.html` for every view's URL.
+//! Serves the web console's static files, and `index.html` for the URL of every view.
+
+use std::sync::Arc;
 
 use axum::body::Body;
+use axum::extract::State;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use novacron_model::{Code, Error};
-use rust_embed::RustEmbed;
 
 use crate::problem::Refusal;
+use crate::state::Api;
 
-#[derive(RustEmbed)]
-#[folder = "../../console/dist"]
-#[allow_missing = true]
-struct Files;
+/// The built console: each file's path below the site root, and its content.
+pub type ConsoleFiles = &'static [(&'static str, &'static [u8])];
 
 const INDEX: &str = "index.html";
-/// Vite puts what has a hash in its name here.
+/// The folder of the files whose names contain a content hash.
 const HASHED: &str = "assets/";
-/// Encodings of files that lie beside their plain form, best first.
+/// Encodings of the precompressed files, best first.
 const ENCODINGS: [(&str, &str); 2] = [("br", ".br"), ("gzip", ".gz")];
 
 const NOT_BUILT: &str = "The web console is not part of this build.\n\n\
-    Build it with `make build`, console and all.\n\
+    Build NovaCron without NOVACRON_SKIP_CONSOLE to include it.\n\
     The API is at /v1, its description at /v1/openapi.json.\n";
 
-/// Whatever no route took.
-pub async fn serve(request: Request<Body>) -> Response {
+/// Handles every request that matches no API route.
+pub async fn serve(State(api): State<Arc<Api>>, request: Request<Body>) -> Response {
+    let files = api.config.console;
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         let error = Error::new(Code::Invalid, "this path does not take that method");
         let mut response = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, error).into_response();
@@ -34,12 +36,12 @@ pub async fn serve(request: Request<Body>) -> Response {
     }
     let path = request.uri().path().trim_start_matches('/');
     let path = if path.is_empty() { INDEX } else { path };
-    if let Some(response) = file(path, request.headers()) {
+    if let Some(response) = file(files, path, request.headers()) {
         return response;
     }
     let navigation = request.headers().get(header::ACCEPT).and_then(|value| value.to_str().ok());
     if path == INDEX || navigation.is_some_and(|accept| accept.contains("text/html")) {
-        return file(INDEX, request.headers()).unwrap_or_else(|| {
+        return file(files, INDEX, request.headers()).unwrap_or_else(|| {
             ([(header::CONTENT_TYPE, "text/plain; charset=utf-8")], NOT_BUILT).into_response()
         });
     }
@@ -47,8 +49,9 @@ pub async fn serve(request: Request<Body>) -> Response {
     Refusal::from(error.hint("the API is at /v1")).into_response()
 }
 
-fn file(path: &str, headers: &HeaderMap) -> Option<Response> {
-    let plain = Files::get(path)?;
+fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response> {
+    let find = |path: &str| files.iter().find(|(name, _)| *name == path).map(|(_, data)| *data);
+    let plain = find(path)?;
     let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|value| value.to_str().ok());
     let takes = |name: &str| {
         let mut names = accepted.unwrap_or_default().split(',');
@@ -57,10 +60,10 @@ fn file(path: &str, headers: &HeaderMap) -> Option<Response> {
     let encoded = ENCODINGS
         .into_iter()
         .filter(|(name, _)| takes(name))
-        .find_map(|(name, end)| Some((name, Files::get(&format!("{path}{end}"))?)));
+        .find_map(|(name, end)| Some((name, find(&format!("{path}{end}"))?)));
     let cache =
         if path.starts_with(HASHED) { "public, max-age=31536000, immutable" } else { "no-cache" };
-    let etag = format!("\"{}\"", crate::edge::sha256_hex(&plain.data)[..32].to_owned());
+    let etag = format!("\"{}\"", crate::edge::sha256_hex(plain)[..32].to_owned());
     let media = mime_guess::from_path(path).first_or_octet_stream();
     let mut builder = Response::builder()
         .header(header::CONTENT_TYPE, media.essence_str())
@@ -71,11 +74,11 @@ fn file(path: &str, headers: &HeaderMap) -> Option<Response> {
         return builder.status(StatusCode::NOT_MODIFIED).body(Body::empty()).ok();
     }
     let data = match encoded {
-        None => plain.data,
+        None => plain,
         Some((name, file)) => {
             builder = builder.header(header::CONTENT_ENCODING, name);
-            file.data
+            file
         }
     };
-    builder.body(Body::from(data.into_owned())).ok()
+    builder.body(Body::from(data)).ok()
 }

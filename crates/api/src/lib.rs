@@ -1,4 +1,4 @@
-//! REST, GraphQL, authentication, streams and the embedded console.
+//! REST, GraphQL, authentication, streams and the console's static files.
 //!
 //! Everything here translates: a request becomes a call of `control`'s admission and a commit, an
 //! object of the store becomes JSON. What must reach into a node (serial lines, files, uploads)
@@ -39,6 +39,7 @@ pub mod watch;
 
 pub use cluster::{Cluster, Invite};
 pub use config::{ApiConfig, Readiness, TlsFiles};
+pub use console::ConsoleFiles;
 pub use edge::sha256_hex;
 pub use gateway::Gateway;
 pub use history::{History, Streams};

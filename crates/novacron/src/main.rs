@@ -1,7 +1,7 @@
 //! NovaCron: control plane, node agent, command line and web console in one binary.
 //!
-//! This crate is wiring. `server` opens the data directory and the store, then starts the control
-//! loop, the agents and the API; everything else on the command line speaks to a running server.
+//! This crate only connects the others. `server` opens the data directory and the store, then starts the control
+//! loop, the agents and the API; most other commands are clients of a running server.
 
 mod allocator;
 mod cidata;
@@ -33,6 +33,9 @@ use rustls::crypto::aws_lc_rs;
 
 use config::Config;
 
+/// The web console, which `build.rs` builds and lists.
+static CONSOLE: novacron_api::ConsoleFiles = include!(concat!(env!("OUT_DIR"), "/console.rs"));
+
 #[derive(Parser)]
 #[command(name = "novacron", version, about = novacron_cli::ABOUT, disable_help_subcommand = true)]
 struct Program {
@@ -49,29 +52,36 @@ enum Command {
     /// Show settings
     #[command(subcommand)]
     Config(ConfigCommand),
-    /// The databases that the history lies in
+    /// Manage the history database and its schema
     #[command(subcommand)]
     Db(db::Command),
-    /// Check what this machine offers, and say what to type where something is missing
+    /// Check this host's requirements and suggest fixes
     Doctor(doctor::Args),
-    /// End guests with the lease of their node
+    /// Run the fencing watchdog, which kills guests when their node's lease expires
     #[command(hide = true)]
     Keeper(keeper::Args),
-    /// Be many simulated workers of a cluster
+    /// Join a cluster with many simulated workers
     #[command(hide = true)]
     Fleet(fleet::Args),
-    /// Print the command line as Markdown, for the documentation
+    /// Print the CLI reference as Markdown, for the documentation
     #[command(hide = true)]
-    Reference,
+    Reference {
+        /// Print the OpenAPI document instead
+        #[arg(long)]
+        openapi: bool,
+    },
+    /// Write the man pages into a directory, for packages
+    #[command(hide = true)]
+    ManPages { directory: PathBuf },
     #[command(flatten)]
     Client(Box<novacron_cli::Command>),
 }
 
 #[derive(Subcommand)]
 enum ConfigCommand {
-    /// Print the settings of a file over the defaults, or the documented defaults
+    /// Print the effective settings of a file, or the documented defaults
     Show {
-        /// Print every key with its default and what it means
+        /// Print every setting with its default and description
         #[arg(long)]
         defaults: bool,
         /// Settings file (TOML)
@@ -113,13 +123,18 @@ fn main() -> ExitCode {
         Command::Server(args) => runtime.block_on(server::run(&args, &program.globals)),
         Command::Db(command) => runtime.block_on(db::run(command, &program.globals)),
         Command::Fleet(args) => runtime.block_on(fleet::run(&args)),
-        // Has gone its own way before there was a runtime.
+        // Handled above, before the runtime was started.
         Command::Keeper(_) => Ok(()),
         Command::Doctor(args) => return runtime.block_on(doctor::run(&args, &program.globals)),
-        Command::Reference => {
+        Command::Reference { openapi: true } => {
+            println!("{}", novacron_api::openapi());
+            Ok(())
+        }
+        Command::Reference { openapi: false } => {
             print!("{}", novacron_cli::reference(&Program::command()));
             Ok(())
         }
+        Command::ManPages { directory } => write_man_pages(&directory),
         Command::Config(ConfigCommand::Show { defaults, config }) => {
             show(defaults, config.as_deref(), program.globals.output)
         }
@@ -132,6 +147,11 @@ fn main() -> ExitCode {
             if usage { ExitCode::from(2) } else { ExitCode::FAILURE }
         }
     }
+}
+
+fn write_man_pages(directory: &Path) -> anyhow::Result<()> {
+    std::fs::create_dir_all(directory)?;
+    Ok(clap_mangen::generate_to(Program::command(), directory)?)
 }
 
 fn show(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::Result<()> {

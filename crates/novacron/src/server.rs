@@ -293,6 +293,7 @@ fn api_config(
         group: config.api.group.clone(),
         tls: tls.map(|(cert, key)| TlsFiles { cert, key }),
         rates: config.rates,
+        console: crate::CONSOLE,
         metrics_vms: config.figures.metrics_vms,
         ..ApiConfig::new(data.path(), node, keys)
     }

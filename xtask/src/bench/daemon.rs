@@ -37,11 +37,12 @@ impl Daemon {
             .args(["server", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(self.dir.path())
             .args(self.args)
+            .current_dir(root())
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn()
-            .context("run `make build` first")?;
+            .context("run `make release` first")?;
         self.process = Some(process);
         while !self.ready() {
             if began.elapsed() > PATIENCE {
@@ -95,5 +96,5 @@ impl Drop for Daemon {
 pub fn binary() -> PathBuf {
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from);
-    target.join("debug/novacron")
+    target.join("release/novacron")
 }

@@ -10,7 +10,7 @@ use crate::tidy::root;
 /// Builds and runs one; gives the last line that it has printed.
 pub fn run(name: &str, args: &[&str]) -> Result<Value> {
     let cargo = Command::new(env!("CARGO"))
-        .args(["run", "--quiet", "--all-features", "--example", name, "--"])
+        .args(["run", "--quiet", "--release", "--features", "bench", "--example", name, "--"])
         .args(args)
         .current_dir(root())
         .output()?;

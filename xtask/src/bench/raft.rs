@@ -71,10 +71,10 @@ pub fn measure(report: &mut Report) -> Result<()> {
     report.calibrate()
 }
 
-/// Builds the example that is one member as a process, with the dependencies that tests have, too.
+/// Builds the example that runs one Raft member as a process.
 fn build() -> Result<PathBuf> {
     let cargo = Command::new(env!("CARGO"))
-        .args(["build", "--quiet", "--workspace", "--all-features", "--example", "member"])
+        .args(["build", "--quiet", "--release", "--features", "bench", "--example", "member"])
         .current_dir(root())
         .output()?;
     if !cargo.status.success() {

@@ -12,7 +12,7 @@ use super::example;
 use super::http::Client;
 use super::report::{Report, median, percentile};
 
-const SETTINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/bench/unlimited.toml");
+const SETTINGS: &str = "xtask/src/bench/unlimited.toml";
 const PASSWORD: &str = "correct horse battery staple";
 const VMS: &str = "/v1/projects/default/vms";
 const ROUNDS: usize = 9;

@@ -14,6 +14,10 @@ const FILE_MAX: usize = 800;
 /// Names that say nothing about what a file owns.
 const EMPTY_NAMES: [&str; 5] = ["utils", "util", "common", "helpers", "misc"];
 
+/// Code that compiles in the checkout's path. Checkouts share their builds (`setup/build-cache`), so
+/// read `CARGO_MANIFEST_DIR` at run time instead.
+const CHECKOUT_PATHS: [&str; 2] = ["env!(\"CARGO_MANIFEST_DIR", "include_str!(\"../../../"];
+
 /// One Rust file of the product, without its test module.
 pub struct Source {
     pub path: PathBuf,
@@ -75,6 +79,11 @@ pub fn breaches(sources: &[Source]) -> Vec<String> {
         }
         if !source.text.starts_with("//!") {
             found.push(format!("{path}: must open with `//!`: what it owns, what it leaves"));
+        }
+        if let Some(text) = CHECKOUT_PATHS.iter().find(|text| source.text.contains(**text))
+            && !source.path.starts_with("xtask/src/tidy")
+        {
+            found.push(format!("{path}: `{text}` ties a cached build to one checkout"));
         }
         if !source.test && source.product > FILE_MAX {
             found.push(format!("{path}: {} lines; {FILE_MAX} are the limit", source.product));

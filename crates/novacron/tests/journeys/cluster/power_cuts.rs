@@ -76,9 +76,6 @@ fn acknowledged(daemon: &Daemon, name: &str) -> Vec<String> {
 
 #[test]
 fn what_was_acknowledged_is_there_when_the_power_is_back() {
-    if std::env::var_os("NOVACRON_NIGHTLY").is_none() {
-        return;
-    }
     let (daemon, dir) = (Daemon::start(), tempfile::tempdir().unwrap());
     daemon.import_micro();
     pack(dir.path());

@@ -24,9 +24,6 @@ fn room(daemon: &Daemon) -> u64 {
 
 #[test]
 fn a_server_on_the_lan_has_its_address_its_snapshots_and_room_over_all_that_happens() {
-    if std::env::var_os("NOVACRON_NIGHTLY").is_none() {
-        return;
-    }
     let lan = Lan::new();
     let mut daemon = lan.daemon();
     daemon.run(&["image", "import", guest("debian").to_str().unwrap(), "--name", "debian"]);

@@ -1,7 +1,5 @@
 //! Daemons and QEMUs die and lines break at the steps of a migration, between nodes in networks of their own.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use rustix::process::Signal;
 use serde_json::Value;
 
@@ -110,13 +108,9 @@ fn rests(node: &Daemon) -> Value {
 
 #[test]
 fn a_guest_counts_in_one_place_whichever_daemon_is_killed_at_which_step() {
-    // Another three each day, all at night.
-    let today = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() / 86400;
-    let today = usize::try_from(today).unwrap();
-    let days = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { MOMENTS.len() } else { 1 };
     let mut ground = counting("640MiB");
-    for (day, part) in (today..today + days).flat_map(|day| [0, 1, 2].map(|part| (day, part))) {
-        let (mode, step) = MOMENTS[(day + part) % MOMENTS.len()];
+    for (round, part) in (0..MOMENTS.len()).flat_map(|it| [0, 1, 2].map(|part| (it, part))) {
+        let (mode, step) = MOMENTS[(round + part) % MOMENTS.len()];
         let what = format!("{mode}, the {} killed at {step}", PARTS[part]);
         let going = Move::begin(&ground, mode);
         let fetches = (mode, step) == ("post-copy", "resume");

@@ -135,14 +135,8 @@ const MOMENTS: [(usize, u64); 8] =
 
 #[test]
 fn a_disk_lies_in_one_place_whichever_daemon_dies_on_its_way() {
-    let all = std::env::var_os("NOVACRON_NIGHTLY").is_some();
-    // Another two each day.
-    let day = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap().as_secs()
-        / 86400;
-    let first = usize::try_from(day % 4).unwrap() * 2;
-    let moments = if all { &MOMENTS[..] } else { &MOMENTS[first..first + 2] };
     let (dir, mut nodes) = writing();
-    for (who, after) in moments {
+    for (who, after) in &MOMENTS {
         let from = node_of(&nodes[2]);
         let (source, to) = if from == "a" { (0, "b") } else { (1, "a") };
         let dies = (source + who) % 2;

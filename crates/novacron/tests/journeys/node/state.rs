@@ -256,7 +256,7 @@ fn a_full_disk_leaves_no_half_of_a_backup() {
 /// A store that the version before wrote, as it lay on disk.
 fn store_of_format_1(data: &Path) {
     fs::create_dir_all(data).unwrap();
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/store-format-1.tar.gz");
+    let archive = Path::new("tests/data/store-format-1.tar.gz");
     host("tar", &["-xzf", archive.to_str().unwrap(), "-C", data.to_str().unwrap()]);
 }
 

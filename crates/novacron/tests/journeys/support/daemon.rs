@@ -319,6 +319,11 @@ pub fn signal(pid: u32, signal: rustix::process::Signal) {
     let _gone_already = rustix::process::kill_process(pid, signal);
 }
 
+/// The root of the checkout under test.
+pub fn checkout() -> PathBuf {
+    Path::new(&std::env::var_os("CARGO_MANIFEST_DIR").unwrap()).join("../..")
+}
+
 pub fn novacron() -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_novacron"));
     command.env_remove("NOVACRON_DATA_DIR").env_remove("NOVACRON_SOCKET");
