@@ -1,5 +1,5 @@
-//! The audit: who did what, from where, and what it changed. A stream in the store, each entry part of the
-//! transaction that it tells of.
+//! The audit log: who did what, from where, and what changed. It is a stream in the store; each
+//! entry is part of the transaction that it records.
 
 use std::net::IpAddr;
 
@@ -15,7 +15,7 @@ use crate::user::UserRef;
 /// Name of the store's stream.
 pub const STREAM: &str = "audit";
 
-/// How many entries the stream keeps; the history has the others.
+/// Number of entries kept in the stream; older ones are in the history database.
 pub const KEEP: u64 = 10_000;
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
@@ -26,33 +26,34 @@ pub struct AuditEntry {
     pub time: Time,
     /// `root`, `ana`, `token ci`, as in events.
     pub actor: String,
-    /// Whose rights it has; absent for somebody on a machine of the cluster, and what was let in by such.
+    /// The user whose permissions applied. Absent for a local caller on a cluster node, and for
+    /// credentials that such a caller issued.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<UserRef>,
-    /// Where the request came from; absent: from a machine of the cluster itself, over the daemon's socket.
+    /// Source address of the request. Absent for local requests over the daemon's unix socket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<String>)]
     pub address: Option<IpAddr>,
-    /// The node that took the request.
+    /// The node that received the request.
     pub node: String,
     /// Kind and verb: `vm.create`, `vm.stop`.
     pub action: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<ObjectRef>,
     pub result: AuditResult,
-    /// How many such requests this entry stands for: those that are denied are counted.
+    /// Number of identical requests in this entry; denied requests are aggregated.
     #[serde(default = "once", skip_serializing_if = "is_once")]
     pub count: u64,
-    /// What differs in spec, labels and annotations; secrets are shown as set.
+    /// Changes to the spec, labels and annotations. Secrets are masked.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<AuditChange>,
-    /// Other objects that were made, changed or deleted with it: `volume/web-root`.
+    /// Other objects that the request created, changed or deleted: `volume/web-root`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub also: Vec<String>,
-    /// The task that carries it out.
+    /// The task that executes the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<Uuid>,
-    /// Id of the request, as its answer (`Novacron-Trace`) and the log have it.
+    /// Request id, as in the `Novacron-Trace` response header and in the log.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trace: Option<String>,
 }
@@ -60,7 +61,7 @@ pub struct AuditEntry {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AuditResult {
-    /// It is committed. How its task ends, the task tells.
+    /// The request was committed. Its task reports the final result.
     Done,
     Denied,
 }
@@ -69,10 +70,10 @@ pub enum AuditResult {
 pub struct AuditChange {
     /// `spec.memory`, `meta.labels.tier`
     pub field: String,
-    /// Absent: it was not there.
+    /// The old value; absent if the field was added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Value>,
-    /// Absent: it is gone.
+    /// The new value; absent if the field was removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<Value>,
 }

@@ -1,4 +1,4 @@
-//! Balance: how far nodes differ in what they have promised, and which VMs would have to move.
+//! Load balancing: how unevenly nodes are allocated, and which VMs to migrate.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,36 +8,36 @@ use crate::error::Error;
 use crate::meta::ObjectRef;
 use crate::name::Name;
 
-/// Moves that bring nodes closer together. How full a node is, is the larger of the shares of its CPUs
-/// and of its memory that are promised; the imbalance is by how much nodes differ from their mean, on
-/// average. All in thousandths.
+/// A plan of migrations that evens out node load. A node's load is the larger of its allocated CPU
+/// and memory fractions; the imbalance is the mean absolute deviation of the loads. All values are
+/// in thousandths.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Balance {
-    /// In a sentence.
+    /// One-sentence summary.
     pub summary: String,
     /// The imbalance when this was proposed.
     pub before: u32,
-    /// The imbalance after all moves, as it was to be expected.
+    /// The predicted imbalance after all moves.
     pub predicted: u32,
-    /// The imbalance when the last move was over.
+    /// The measured imbalance after the last move.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<u32>,
-    /// In the order in which they are made.
+    /// The moves, in execution order.
     pub moves: Vec<Move>,
 }
 
-/// A VM that goes to another node for the sake of balance.
+/// One migration of a balancing plan.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Move {
     pub vm: ObjectRef,
     pub from: Name,
     pub to: Name,
-    /// The imbalance after it.
+    /// The predicted imbalance after this move.
     pub predicted: u32,
-    /// The migration, once it has begun.
+    /// The migration task, once it has started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<Uuid>,
-    /// Why it was not even begun.
+    /// Why the migration was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<Error>,
 }

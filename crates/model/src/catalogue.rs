@@ -17,23 +17,23 @@ pub struct CatalogueEntry {
     /// Free text such as `Debian 12`.
     #[serde(default)]
     pub os: String,
-    /// Where the image lies.
+    /// URL of the image.
     pub url: String,
-    /// Where its publisher's checksums lie: lines as `sha256sum` and `sha512sum` write them.
+    /// URL of the publisher's checksum file, in `sha256sum` or `sha512sum` format.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sums: Option<String>,
-    /// Its checksum, for an image that never changes.
+    /// Fixed checksum, for an image that never changes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sha256: Option<String>,
 }
 
-/// What `GET /v1/catalogue` answers.
+/// Response of `GET /v1/catalogue`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Catalogue {
     pub items: Vec<CatalogueEntry>,
 }
 
-/// Whether a name is one of an entry: `distribution/release`.
+/// Whether `name` has the form of a catalogue entry: `distribution/release`.
 pub fn is_entry(name: &str) -> bool {
     let part = |part: &str| {
         part.starts_with(|c: char| c.is_ascii_lowercase() || c.is_ascii_digit())
@@ -42,15 +42,15 @@ pub fn is_entry(name: &str) -> bool {
     name.len() <= 63 && name.split_once('/').is_some_and(|(left, right)| part(left) && part(right))
 }
 
-/// The name of the image that an entry becomes: `ubuntu/24.04` is `ubuntu-24-04`.
+/// The image name for a catalogue entry: `ubuntu/24.04` becomes `ubuntu-24-04`.
 pub fn image_name(entry: &str) -> String {
     let label = |c: char| if c.is_ascii_alphanumeric() { c } else { '-' };
     let name: String = entry.chars().map(label).collect();
     name.trim_matches('-').to_owned()
 }
 
-/// What a request names an image by: an image's name, or an entry of the catalogue such as
-/// `debian/12`, which is imported as `debian-12` unless that is there. Stored is always a name.
+/// An image reference in a request: an image name, or a catalogue entry such as `debian/12`, which
+/// is imported as `debian-12` unless that image exists. Stored objects always hold the image name.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, ToSchema)]
 #[serde(transparent)]
 #[schema(
@@ -70,7 +70,7 @@ impl ImageName {
         &self.0
     }
 
-    /// The entry of the catalogue that is meant, if one is.
+    /// The catalogue entry, if this refers to one.
     pub fn entry(&self) -> Option<&str> {
         is_entry(&self.0).then_some(&*self.0)
     }

@@ -1,8 +1,8 @@
-//! Hash chains: an entry's hash stands for it and for all entries before it, so that none can be taken away,
-//! altered or moved without showing.
+//! Hash chains: an entry's hash covers the entry and all earlier ones, so removing, altering or
+//! reordering entries is detectable.
 //!
-//! `hash = SHA-256(hash of the entry before ‖ the entry's JSON as it was written)`; before the first entry
-//! stand 32 zeros.
+//! `hash = SHA-256(previous hash ‖ the entry's JSON as written)`; the first entry's previous hash
+//! is 32 zero bytes.
 
 use std::fmt;
 use std::str::FromStr;
@@ -15,13 +15,13 @@ use utoipa::ToSchema;
 
 use crate::error::{Error, Result};
 
-/// SHA-256 over an entry and its whole past; hex on the wire.
+/// SHA-256 over an entry and all earlier entries, in hex.
 #[derive(Clone, Copy, Default, PartialEq, Eq, ToSchema)]
 #[schema(value_type = String, example = "e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855")]
 pub struct Hash(pub [u8; 32]);
 
 impl Hash {
-    /// That of the next entry.
+    /// The hash of the next entry.
     pub fn then(self, entry: &str) -> Self {
         let mut hasher = Sha256::new();
         hasher.update(self.0);
@@ -80,19 +80,19 @@ impl<'de> Deserialize<'de> for Hash {
     }
 }
 
-/// An entry with what proves its place.
+/// A chain entry with the hashes that prove its position.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Line {
     pub sequence: u64,
-    /// Hash of the entry before; absent where that is not known any more.
+    /// Hash of the previous entry; absent if it is no longer known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub former: Option<Hash>,
     pub hash: Hash,
-    /// The hash is over this very text.
+    /// The exact text that was hashed.
     pub entry: Arc<RawValue>,
 }
 
-/// An entry by its place: whoever has noted it can tell later whether all up to there is as it was.
+/// A checkpoint of the chain. Record it to verify later that no entry up to it has changed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Head {
     pub sequence: u64,
@@ -112,7 +112,7 @@ impl FromStr for Head {
     fn from_str(text: &str) -> Result<Self> {
         let (sequence, hash) = text.split_once(':').unwrap_or((text, ""));
         let sequence = sequence.parse().map_err(|_| {
-            Error::new(crate::Code::Invalid, "that is not the head of a chain")
+            Error::new(crate::Code::Invalid, "not a valid chain head")
                 .hint("write SEQUENCE:HASH, as `novacron audit verify` prints it")
         })?;
         Ok(Self { sequence, hash: hash.parse()? })
@@ -122,17 +122,17 @@ impl FromStr for Head {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Flaw {
-    /// These entries are not there.
+    /// The entries are missing.
     Missing,
-    /// Its text is not what its hash stands for.
+    /// The entry's text does not match its hash.
     Altered,
-    /// These do not follow each other: one of them was put in the place of another.
+    /// The entries do not link to each other: one of them was substituted.
     Unlinked,
-    /// It is another than the one that was noted, or that the cluster's state knows.
+    /// The entry differs from the recorded checkpoint or from the cluster state.
     Replaced,
 }
 
-/// What is wrong with some entries that follow each other.
+/// A defect in a range of consecutive entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Fault {
     pub flaw: Flaw,
@@ -155,28 +155,28 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What came of looking at a chain from its oldest to its newest entry.
+/// The result of verifying a chain from its oldest to its newest entry.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Verification {
-    /// How many entries were looked at.
+    /// Number of entries checked.
     pub entries: u64,
-    /// The oldest of them.
+    /// Sequence number of the oldest entry checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first: Option<u64>,
-    /// The newest. Its hash stands for all: note it elsewhere, and compare.
+    /// The newest entry. Its hash covers the whole chain: record it elsewhere and compare later.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub head: Option<Head>,
-    /// At most 100; none: all is as it was written.
+    /// At most 100 faults; empty if the chain is intact.
     pub faults: Vec<Fault>,
 }
 
 const FAULTS_MAX: usize = 100;
 
-/// Follows a chain, oldest line first.
+/// Verifies a chain, oldest entry first.
 #[derive(Debug, Default)]
 pub struct Inspection {
     seen: Verification,
-    /// What must be found on the way.
+    /// Checkpoints that the chain must contain.
     expected: Vec<Head>,
 }
 
@@ -185,7 +185,8 @@ impl Inspection {
         Self { expected, ..Self::default() }
     }
 
-    /// Nothing has become too old yet to be kept, so what stands before this line, the first, is missing.
+    /// Reports all entries before `first` as missing. Call it when retention cannot have removed
+    /// any yet.
     pub fn begins_late(&mut self, first: &Line) {
         if first.sequence > 1 {
             self.note(Flaw::Missing, 1, first.sequence - 1);
@@ -295,7 +296,7 @@ mod tests {
         lines[0].entry = other();
         lines[5].entry = other();
         assert_eq!(found(&lines), ["entry 1 was altered", "entry 6 was altered"]);
-        // With a hash that fits: then it is the next one that tells.
+        // If the forged entry has a matching hash, the next entry reveals it.
         lines = chain(9);
         lines[5].entry = other();
         lines[5].hash = lines[4].hash.then(lines[5].entry.get());

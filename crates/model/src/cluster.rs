@@ -1,4 +1,4 @@
-//! The cluster as one look at it: who is there, who leads, and what may be lost.
+//! Cluster status: members, leader, quorum and failure tolerance.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,40 +6,40 @@ use uuid::Uuid;
 
 use crate::member::MemberRole;
 
-/// `GET /v1/cluster`, as the node that answers sees it.
+/// Response of `GET /v1/cluster`: the cluster as the responding node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
-    /// Never changes; absent as long as the cluster has none.
+    /// Immutable cluster id; absent until one is assigned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<Uuid>,
-    /// The node that leads; absent while there is none or it is not known.
+    /// The leader node; absent if there is none or it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// Raised with every election.
+    /// The Raft term; increases with every election.
     pub term: u64,
-    /// In the order of their numbers.
+    /// Sorted by member number.
     pub members: Vec<MemberView>,
-    /// How many vote.
+    /// Number of voters.
     pub voters: u64,
-    /// How many more voters may be lost before the cluster stops.
+    /// Number of further voter failures that the cluster tolerates without losing quorum.
     pub tolerates: u64,
-    /// What may be lost and what to do about it, in a sentence.
+    /// One sentence on quorum health and the recommended action.
     pub summary: String,
-    /// Absent: not known here.
+    /// Absent if this node does not know it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<ClusterVersion>,
 }
 
-/// The version of what members write and say to each other.
+/// The cluster version: the format of stored data and of messages between members.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ClusterVersion {
-    /// In use: a program that does not know it takes no part.
+    /// The version in use. A binary that does not support it cannot participate.
     pub active: u32,
-    /// The newest that any member knows.
+    /// The newest version that any member supports.
     pub newest: u32,
-    /// Members that have to be upgraded before that can be activated.
+    /// Members that must be upgraded before `newest` can be activated.
     pub behind: Vec<String>,
-    /// All of this in a sentence.
+    /// One-sentence summary.
     pub summary: String,
 }
 
@@ -64,22 +64,22 @@ pub struct MemberView {
     #[serde(default)]
     pub address: String,
     pub role: MemberRole,
-    /// It votes now.
+    /// Whether the member currently votes.
     pub voter: bool,
     pub leader: bool,
-    /// Absent: not known here.
+    /// Absent if this node does not know.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reachable: Option<bool>,
-    /// Entries of the log that it has yet to receive; known to the leader.
+    /// Number of log entries that the member has yet to receive. Only the leader knows it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lag: Option<u64>,
-    /// Since the cluster was recovered it has not come back, and so no VM starts.
+    /// The member has not rejoined since the cluster was recovered, which blocks all VM starts.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub awaited: bool,
 }
 
 impl ClusterView {
-    /// What follows from its members is derived.
+    /// Builds the view, deriving leader, quorum and summary from the members.
     pub fn of(id: Option<Uuid>, term: u64, mut members: Vec<MemberView>) -> Self {
         members.sort_by_key(|member| member.number);
         let quorum = Quorum::of(&members);
@@ -96,7 +96,7 @@ impl ClusterView {
     }
 }
 
-/// Says first what keeps VMs from starting.
+/// Prefixes the summary with the members that block VM starts after a recovery.
 fn after_recovery(members: &[MemberView], summary: String) -> String {
     let awaited = members.iter().filter(|member| member.awaited);
     let awaited: Vec<&str> = awaited.map(|member| member.name.as_str()).collect();
@@ -109,7 +109,7 @@ fn after_recovery(members: &[MemberView], summary: String) -> String {
     }
 }
 
-/// Who votes, and who of them is there.
+/// The voters, and those of them that are unreachable.
 struct Quorum<'a> {
     voters: Vec<&'a str>,
     lost: Vec<&'a str>,
@@ -133,13 +133,13 @@ impl<'a> Quorum<'a> {
         self.voters.len() / 2 + 1
     }
 
-    /// How many more may be lost; `None`: too many are.
+    /// Number of further failures tolerated; `None` if quorum is lost.
     fn spare(&self) -> Option<usize> {
         self.there().checked_sub(self.needed())
     }
 }
 
-/// What may be lost and what to do about it.
+/// Describes quorum health and the recommended action.
 pub fn summary(members: &[MemberView]) -> String {
     let quorum = Quorum::of(members);
     let Some(spare) = quorum.spare() else { return stopped(&quorum) };
@@ -148,13 +148,17 @@ pub fn summary(members: &[MemberView]) -> String {
     }
     let said = match (quorum.lost.as_slice(), spare) {
         ([], 0) => fragile(&quorum.voters, members.len()),
-        ([], spare) => format!("any {} of {} voters may be lost", word(spare), quorum.voters.len()),
+        ([], spare) => format!(
+            "quorum is healthy: tolerates the failure of {} of {} voters",
+            word(spare),
+            quorum.voters.len()
+        ),
         (lost, 0) => format!(
             "{} cannot be reached; losing another voter stops the cluster",
             nodes(lost, "and")
         ),
         (lost, spare) => format!(
-            "{} cannot be reached; any {} of the other {} voters may still be lost",
+            "{} cannot be reached; quorum tolerates the failure of {} of the other {} voters",
             nodes(lost, "and"),
             word(spare),
             quorum.there(),
@@ -164,15 +168,15 @@ pub fn summary(members: &[MemberView]) -> String {
     let away: Vec<&str> = away.map(|member| member.name.as_str()).collect();
     match away.as_slice() {
         [] => said,
-        away => format!("{said}; {}, without a vote, cannot be reached", nodes(away, "and")),
+        away => format!("{said}; non-voting {} cannot be reached", nodes(away, "and")),
     }
 }
 
-/// Too few voters are there.
+/// The summary when quorum is lost.
 fn stopped(quorum: &Quorum<'_>) -> String {
     let (there, all, needed) = (quorum.there(), quorum.voters.len(), quorum.needed());
     if all == 0 {
-        return "no node votes here: nothing can be changed".into();
+        return "no quorum: the cluster has no voters, so nothing can be changed".into();
     }
     let back = match needed - there {
         1 => format!("{} is back", nodes(&quorum.lost, "or")),
@@ -184,12 +188,12 @@ fn stopped(quorum: &Quorum<'_>) -> String {
     )
 }
 
-/// Every voter is needed.
+/// The summary when no voter failure is tolerated.
 fn fragile(voters: &[&str], members: usize) -> String {
     let cure = match (voters.len(), members) {
         (_, ..=2) => "add a third node or a witness",
-        (1, _) => "let two more nodes vote",
-        _ => "let a third node vote",
+        (1, _) => "promote two more nodes to voters",
+        _ => "promote a third node to voter",
     };
     format!("losing {} stops the cluster; {cure}", nodes(voters, "or"))
 }
@@ -220,7 +224,7 @@ fn word(number: usize) -> String {
 mod tests {
     use super::*;
 
-    /// `A` votes, `a` does not, `!` behind it: cannot be reached.
+    /// `A` is a voter, `a` a non-voter; a trailing `!` marks it unreachable.
     fn members(text: &str) -> Vec<MemberView> {
         let mut members: Vec<MemberView> = Vec::new();
         for letter in text.chars() {
@@ -242,12 +246,12 @@ mod tests {
             ("A", "one node; add two more (or one and a witness) to survive the loss of one"),
             ("AB", r#"losing node "a" or "b" stops the cluster; add a third node or a witness"#),
             ("Ab", r#"losing node "a" stops the cluster; add a third node or a witness"#),
-            ("Abc", r#"losing node "a" stops the cluster; let two more nodes vote"#),
-            ("ABc", r#"losing node "a" or "b" stops the cluster; let a third node vote"#),
-            ("ABC", "any one of 3 voters may be lost"),
-            ("ABCD", "any one of 4 voters may be lost"),
-            ("ABCDEf", "any two of 5 voters may be lost"),
-            ("ABCDEFG", "any three of 7 voters may be lost"),
+            ("Abc", r#"losing node "a" stops the cluster; promote two more nodes to voters"#),
+            ("ABc", r#"losing node "a" or "b" stops the cluster; promote a third node to voter"#),
+            ("ABC", "quorum is healthy: tolerates the failure of one of 3 voters"),
+            ("ABCD", "quorum is healthy: tolerates the failure of one of 4 voters"),
+            ("ABCDEf", "quorum is healthy: tolerates the failure of two of 5 voters"),
+            ("ABCDEFG", "quorum is healthy: tolerates the failure of three of 7 voters"),
             ("ABC!", r#"node "c" cannot be reached; losing another voter stops the cluster"#),
             (
                 "ABCD!E!",
@@ -255,11 +259,11 @@ mod tests {
             ),
             (
                 "ABCDE!",
-                r#"node "e" cannot be reached; any one of the other 4 voters may still be lost"#,
+                r#"node "e" cannot be reached; quorum tolerates the failure of one of the other 4 voters"#,
             ),
             (
                 "ABCd!",
-                r#"any one of 3 voters may be lost; node "d", without a vote, cannot be reached"#,
+                r#"quorum is healthy: tolerates the failure of one of 3 voters; non-voting node "d" cannot be reached"#,
             ),
             (
                 "AB!",
@@ -273,7 +277,7 @@ mod tests {
                 "A!B!C!",
                 r#"only 0 of 3 voters can be reached and 2 are needed: nothing can be changed until two of nodes "a", "b" and "c" are back"#,
             ),
-            ("", "no node votes here: nothing can be changed"),
+            ("", "no quorum: the cluster has no voters, so nothing can be changed"),
         ] {
             assert_eq!(summary(&members(cluster)), said, "{cluster}");
         }

@@ -9,10 +9,10 @@ use utoipa::ToSchema;
 
 use crate::error::{Code, Error, Result};
 
-/// The largest number of a CPU that is taken for one; Linux is built for 8,192 at most.
+/// The highest valid CPU number; Linux supports at most 8,192 CPUs.
 const NUMBER_MAX: u32 = 8191;
 
-/// CPUs by their numbers, written as the kernel does: `0-3,8`.
+/// A set of CPU numbers in the kernel's list format: `0-3,8`.
 #[derive(
     Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, ToSchema,
 )]
@@ -41,7 +41,7 @@ impl CpuSet {
         self.0.contains(&cpu)
     }
 
-    /// In the order of their numbers.
+    /// Iterates in ascending order.
     pub fn iter(&self) -> impl Iterator<Item = u32> + '_ {
         self.0.iter().copied()
     }
@@ -98,7 +98,7 @@ impl FromStr for CpuSet {
 
     fn from_str(text: &str) -> Result<Self> {
         let bad = || {
-            Error::new(Code::Invalid, format!("\"{text}\" names no CPUs"))
+            Error::new(Code::Invalid, format!("\"{text}\" is not a CPU list"))
                 .hint("write numbers and ranges, such as 0-3,8")
         };
         let number = |text: &str| {

@@ -1,6 +1,6 @@
-//! The one error of NovaCron, free of any transport.
+//! NovaCron's single error type, independent of any transport.
 //!
-//! An error says what was wrong, with what, and what to do. `api` turns it into an RFC 9457
+//! An error says what is wrong, with which object, and what to do. `api` turns it into an RFC 9457
 //! problem, `cli` into an exit code.
 
 use serde::{Deserialize, Serialize};
@@ -8,48 +8,48 @@ use utoipa::ToSchema;
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
-/// What kind of failure this is; stable, meant for programs.
+/// The error category; stable and machine-readable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Code {
-    /// The input is wrong; `field` names where.
+    /// The input is invalid; `field` names the field.
     Invalid,
     /// No session or token, or one that is not valid.
     Unauthenticated,
-    /// Known, but not allowed.
+    /// The caller is authenticated but lacks permission.
     Denied,
     NotFound,
-    /// The state of the world forbids it now (in use, running, name taken).
+    /// The current state does not allow the request (in use, running, name taken).
     Conflict,
     /// `If-Match` or a precondition did not hold: read again, then retry.
     PreconditionFailed,
-    /// Asked too often; wait.
+    /// Rate limit exceeded; retry later.
     TooMany,
     /// A quota or a capacity is used up.
     Exhausted,
     TooLarge,
-    /// This node or driver has no such power.
+    /// This node or driver lacks the capability.
     Unsupported,
     Timeout,
     /// The disk under the store or a pool is full.
     StorageFull,
-    /// For now: starting, stopping, guest agent away, node unreachable.
+    /// Temporarily unavailable: starting, stopping, guest agent not responding, node unreachable.
     Unavailable,
-    /// A fault of NovaCron itself; the details are in the log.
+    /// An internal error in NovaCron; the log has the details.
     Internal,
 }
 
-/// What went wrong, with what, and what to do.
+/// An error with its category, the offending field and a hint.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema, thiserror::Error)]
 #[error("{message}")]
 pub struct Error {
     pub code: Code,
-    /// One sentence without a full stop, naming the thing at fault.
+    /// One sentence without a full stop that names the affected object.
     pub message: String,
-    /// JSON path of the input at fault (`spec.memory`), where there is one.
+    /// JSON path of the offending input (`spec.memory`), if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// What to do about it.
+    /// How to fix the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
@@ -85,13 +85,13 @@ impl Error {
         Self::new(Code::Internal, message)
     }
 
-    /// Names the input at fault.
+    /// Sets the offending field.
     pub fn at(mut self, field: impl Into<String>) -> Self {
         self.field = Some(field.into());
         self
     }
 
-    /// Says what to do.
+    /// Sets the hint.
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self

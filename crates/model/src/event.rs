@@ -1,4 +1,4 @@
-//! Events: what happened, as a stream in the store.
+//! Events: a stream in the store that records what happened.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -23,7 +23,7 @@ pub struct Event {
     pub kind: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub object: Option<ObjectRef>,
-    /// One sentence for people.
+    /// One human-readable sentence.
     pub text: String,
     /// Who caused it: a user, a token, `scheduler`, `node n1`.
     pub actor: String,

@@ -1,5 +1,5 @@
-//! Figures: what VMs and nodes have used during the last hour. Whoever measures keeps them in
-//! memory; they never enter the store. What is not known is absent, never zero.
+//! Metrics: resource usage of VMs and nodes during the last hour. The measuring node keeps them in
+//! memory; they never enter the store. An unknown value is absent, never zero.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use utoipa::ToSchema;
 use crate::name::Name;
 use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
-/// The seconds that one point stands for.
+/// Seconds covered by one data point.
 pub const STEP: u64 = 15;
-/// The points that are kept: an hour's.
+/// Number of data points kept: one hour.
 pub const POINTS: usize = 240;
-/// The points of a trend: a quarter of an hour's.
+/// Number of data points in a trend: 15 minutes.
 pub const TREND: usize = 60;
 
-/// What was used at a moment, or on average since.
+/// A metrics sample: current usage, or the mean over one step.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Figure {
-    /// In a list of points: when the step began that this is the mean of.
+    /// Time of the sample. In a series, the start of the averaged step.
     pub time: Time,
-    /// Thousandths of a CPU that were busy.
+    /// CPU usage in thousandths of a CPU.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<MilliCpu>,
-    /// Memory of the host in use: a VM's process, or all of a node.
+    /// Host memory in use by the VM's process, or by the whole node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub memory: Option<Bytes>,
     /// Bytes per second.
@@ -47,51 +47,49 @@ pub struct Figure {
     pub network_sent: Option<Bytes>,
 }
 
-/// The last hour of one VM or node.
+/// Metrics of one VM or node for the last hour.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Figures {
-    /// How far points lie apart; where nothing was measured there is none.
+    /// Interval between points. Steps without a measurement have no point.
     pub step: Seconds,
-    /// Of the VM or the node.
+    /// Number of CPUs of the VM or node.
     pub cpus: u32,
-    /// What `memory` is out of.
+    /// Total memory, the upper bound of `memory`.
     pub memory_max: Bytes,
-    /// The newest measurement; absent unless it runs.
+    /// The latest sample; absent unless the VM or node is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<Figure>,
     /// Oldest first. The last one may still change.
     pub points: Vec<Figure>,
 }
 
-/// One VM or node in a list of many.
+/// Summary metrics of one VM or node in a list.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FigureSummary {
     pub name: Name,
     pub cpus: u32,
     pub memory_max: Bytes,
-    /// The newest measurement; absent unless it runs.
+    /// The latest sample; absent unless the VM or node is running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub now: Option<Figure>,
-    /// `cpu` of the last quarter of an hour, a number for each step, oldest first; empty if none is
-    /// known.
+    /// CPU usage over the last 15 minutes, one value per step, oldest first; empty if unknown.
     pub trend: Vec<Option<u32>>,
 }
 
-/// The newest figures of many VMs, or of all nodes.
+/// The latest metrics of several VMs, or of all nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FigureList {
-    /// How far the numbers of a trend lie apart.
+    /// Interval between the values of a trend.
     pub step: Seconds,
     pub items: Vec<FigureSummary>,
 }
 
-/// What one machine or guest has used since it began, as it is counted; never falls until it begins
-/// anew.
+/// Cumulative counters of a host or guest. They only increase until it restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Totals {
     /// CPU time, of all CPUs together.
     pub cpu: Option<Duration>,
-    /// In use now.
+    /// Memory currently in use.
     pub memory: Option<Bytes>,
     pub disk: Option<DiskTotals>,
     pub network: Option<NetworkTotals>,
@@ -109,27 +107,27 @@ pub struct DiskTotals {
     pub writes: u64,
 }
 
-/// In bytes, seen from where they are counted: what a guest has received was sent to it.
+/// Byte counters from the measured side's view: a guest's `received` is traffic sent to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct NetworkTotals {
     pub received: u64,
     pub sent: u64,
 }
 
-/// What whoever measures knows lately of one VM or node.
+/// The latest metrics of one VM or node, as held by the measuring node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Reading {
-    /// Absent unless it runs.
+    /// Absent unless the VM or node is running.
     pub now: Option<Figure>,
     pub totals: Totals,
     /// See [`FigureSummary`].
     pub trend: Vec<Option<u32>>,
 }
 
-/// What whoever measures knows of the last hour of one VM or node.
+/// The last hour of metrics of one VM or node, as held by the measuring node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Hour {
-    /// Absent unless it runs.
+    /// Absent unless the VM or node is running.
     pub now: Option<Figure>,
     /// Oldest first.
     pub points: Vec<Figure>,

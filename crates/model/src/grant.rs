@@ -8,10 +8,10 @@ use crate::name::Name;
 use crate::project::ProjectName;
 use crate::user::UserRef;
 
-/// Index under which a user's grants are found by the user's uid.
+/// Index of grants by the uid of their user.
 pub const GRANTEE_INDEX: &str = "grantee";
-/// Index under which the grants on an organization or a project are found by its uid. One that has another
-/// uid by now is another one, and the grant is worth nothing.
+/// Index of grants by the uid of their organization or project. A grant does not apply to a later
+/// object of the same name, which has another uid.
 pub const PLACE_INDEX: &str = "granted-on";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,7 +21,7 @@ impl Kind for Grant {
     const KIND: &'static str = "grant";
     const PLURAL: &'static str = "grants";
     const SCOPE: Scope = Scope::Cluster;
-    // Names that people choose would tell one tenant of another's.
+    // User-chosen names would leak one tenant's grants to another.
     const NAMES: NameRule = NameRule::Uid;
     type Spec = GrantSpec;
     type Status = GrantStatus;
@@ -31,7 +31,8 @@ impl Kind for Grant {
 pub struct GrantSpec {
     pub role: Name,
     pub user: UserRef,
-    /// Where the role counts. With neither this nor a project: on the whole system.
+    /// The organization in which the role applies. Without this or a project, it applies
+    /// system-wide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub organization: Option<Name>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

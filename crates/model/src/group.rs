@@ -1,4 +1,4 @@
-//! Placement groups: VMs that are to run apart from each other, or together.
+//! Placement groups: affinity and anti-affinity rules for VMs.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,14 +16,14 @@ impl Kind for Group {
     type Status = GroupStatus;
 }
 
-/// Looked at when a VM of the group is given a node: one that has a node stays there.
+/// The rule of a placement group. It applies when a VM is scheduled; a placed VM is not moved.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupSpec {
     pub policy: GroupPolicy,
-    /// What counts as one place.
+    /// The topology domain that the rule applies to.
     #[serde(default)]
     pub over: GroupPlace,
-    /// Break the rule rather than let a VM wait.
+    /// Soft rule: violate it rather than leave a VM pending.
     #[serde(default)]
     pub preferred: bool,
 }
@@ -31,9 +31,9 @@ pub struct GroupSpec {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum GroupPolicy {
-    /// All in one place.
+    /// All VMs run in the same node or zone.
     Affinity,
-    /// No two in one place.
+    /// No two VMs run in the same node or zone.
     AntiAffinity,
 }
 
@@ -48,10 +48,10 @@ pub enum GroupPlace {
 /// Derived when read.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupStatus {
-    /// How many VMs name the group.
+    /// Number of VMs in the group.
     #[serde(default)]
     pub vms: u64,
-    /// Where its rule does not hold now.
+    /// Describes a current violation of the rule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

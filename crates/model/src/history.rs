@@ -1,4 +1,4 @@
-//! History: what streams of the store have told, kept for longer than the store does, and found again.
+//! History: searchable long-term storage for the entries of the store's streams.
 
 use crate::audit::{self, AuditEntry, AuditResult};
 use crate::event::{self, Event, Level};
@@ -13,16 +13,16 @@ use crate::usage::{self, MeterEntry};
 pub enum Stream {
     Audit,
     Events,
-    /// Tasks that have ended, each as it was then.
+    /// Finished tasks, in their final state.
     Tasks,
-    /// What each project has used, hour by hour.
+    /// Hourly resource usage of each project.
     Metering,
 }
 
 impl Stream {
     pub const ALL: [Self; 4] = [Self::Audit, Self::Events, Self::Tasks, Self::Metering];
 
-    /// Its name in the store, and in paths.
+    /// The stream's name in the store and in URL paths.
     pub fn name(self) -> &'static str {
         match self {
             Self::Audit => audit::STREAM,
@@ -33,20 +33,20 @@ impl Stream {
     }
 }
 
-/// What an entry is found by, whatever stream it is of.
+/// The searchable attributes of an entry, common to all streams.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Facts {
     pub time: Time,
     /// Denied requests and cancelled tasks are warnings.
     pub level: Level,
     pub actor: String,
-    /// `vm.create` of a request and of its task, `vm.created` of an event.
+    /// `vm.create` for a request and its task, `vm.created` for an event.
     pub action: String,
     pub object: Option<ObjectRef>,
 }
 
 impl Facts {
-    /// Of an entry that this version cannot read nothing is known.
+    /// Extracts the attributes; they are empty for an entry that this version cannot parse.
     pub fn of(stream: Stream, entry: &str) -> Self {
         let facts = match stream {
             Stream::Audit => serde_json::from_str(entry).map(of_audit),
@@ -102,7 +102,7 @@ fn of_meter(MeterEntry { time, project, uid, .. }: MeterEntry) -> Facts {
     Facts { time, level: Level::Info, actor, action, object }
 }
 
-/// Which entries are meant; what is not said does not matter.
+/// Selects entries; an absent field matches everything.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Filter {
     /// About objects of this project.
@@ -113,9 +113,9 @@ pub struct Filter {
     pub action: Option<String>,
     /// This level or above.
     pub level: Option<Level>,
-    /// From this moment on.
+    /// Start time, inclusive.
     pub since: Option<Time>,
-    /// Before this moment.
+    /// End time, exclusive.
     pub until: Option<Time>,
 }
 

@@ -1,4 +1,4 @@
-//! Images: what volumes and VMs start from. An image never changes once it is ready.
+//! Images: the initial content of volumes and VMs. An image is immutable once it is ready.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -52,18 +52,18 @@ pub struct ImageSpec {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImageSource {
-    /// The node fetches it: `http` or `https`.
+    /// The node downloads it over `http` or `https`.
     Url(String),
-    /// An entry of the catalogue, such as `debian/12`: the node fetches it, and its publisher's
+    /// A catalogue entry such as `debian/12`. The node downloads the image and its publisher's
     /// checksum.
     Catalogue(String),
-    /// A client sends it: `PUT …/images/{name}/content`.
+    /// A client uploads it: `PUT …/images/{name}/content`.
     Upload {},
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImageStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: ImageState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -74,13 +74,13 @@ pub struct ImageStatus {
     /// Which node imports and holds it. Writer: the image controller, once.
     #[serde(default)]
     pub location: Option<Location>,
-    /// On other nodes, which fetch it when a VM or a volume there needs it. A section for each; writer:
-    /// that node's agent. An image on a shared pool needs none.
+    /// Copies on other nodes, which fetch the image when a VM or volume there needs it. One section
+    /// per node; writer: that node's agent. An image in a shared pool needs no copies.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub copies: Vec<ImageCopy>,
 }
 
-/// Names of the sections that nodes write which have a copy: `copies/NODE`.
+/// Prefix of the per-node sections for copies: `copies/NODE`.
 pub const COPIES: &str = "copies";
 
 impl ImageStatus {
@@ -96,10 +96,10 @@ impl ImageStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImageCopy {
     pub node: Name,
-    /// When all of them were there; until then they are on their way.
+    /// When the copy completed; absent while it is in progress.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<Time>,
-    /// Why they have not come. It is tried again as long as somebody there needs them.
+    /// Why the copy failed. It is retried as long as the node needs the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
 }
@@ -114,39 +114,37 @@ pub enum ImageState {
     Deleting,
 }
 
-/// How far an upload has come.
+/// Progress of an upload.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Uploaded {
-    /// Bytes that have arrived: the next part begins here.
+    /// Bytes received, which is the offset of the next part.
     pub offset: Bytes,
-    /// All of them have, and the import goes on.
+    /// The upload is complete and the import continues.
     pub complete: bool,
 }
 
-/// What the import found; complete when `ready` is set.
+/// The result of the import; complete when `ready` is set.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImageContent {
     pub kind: ImageKind,
-    /// What the source was; absent on an image of an older version.
+    /// Format of the source; absent for images imported by an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub format: Option<ImageFormat>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ready: Option<Time>,
-    /// SHA-256 of the source as it arrived. It may follow a moment after `ready`: absent until it is
-    /// known.
+    /// SHA-256 of the source as received. It may be set shortly after `ready`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub sha256: String,
-    /// Bytes of the source as it arrived.
+    /// Size of the source as received, in bytes.
     #[serde(default)]
     pub size: Bytes,
-    /// Size of the disk that a guest sees, of several the first; zero for a bundle without disk and
-    /// for an ISO.
+    /// Guest-visible size of the (first) disk; zero for an ISO and for a bundle without a disk.
     #[serde(default)]
     pub virtual_size: Bytes,
-    /// Room that its files take in the pool; absent on an image of an older version.
+    /// Space used in the pool; absent for images imported by an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<Bytes>,
-    /// Of a whole VM.
+    /// The VM definition, for an image of a whole VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<ImageMachine>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -156,16 +154,16 @@ pub struct ImageContent {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImageKind {
-    /// A disk that its firmware boots.
+    /// A disk image, booted by the firmware.
     Disk,
-    /// A kernel with initrd, command line and, where it has one, a disk: booted directly. Or a whole
-    /// VM, which then has a `machine`.
+    /// A kernel for direct boot, with initrd, command line and an optional disk; or a whole VM, in
+    /// which case `machine` is set.
     Bundle,
-    /// A CD or DVD (ISO 9660), kept as it came; no volume starts from it.
+    /// A CD or DVD image (ISO 9660), stored unchanged. Volumes cannot be created from it.
     Iso,
 }
 
-/// What a source can be, by its first bytes.
+/// Format of the source, detected from its first bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum ImageFormat {
@@ -174,6 +172,6 @@ pub enum ImageFormat {
     Vmdk,
     Vhdx,
     Iso,
-    /// A tar archive with a manifest of ours.
+    /// A tar archive with a NovaCron manifest.
     Bundle,
 }

@@ -1,13 +1,13 @@
-//! What a new node needs to join, as one string to be carried from one machine to the other:
-//! where the cluster is, how to know its CA, and the secret of a join token.
+//! The join token string that an operator copies to a new node. It encodes a member's address, the
+//! CA fingerprint and the token's secret.
 //!
 //! ```text
 //!  novacron-join- base64url( version 1 | CA's SHA-256, 32 bytes | length of the secret, 1 byte |
 //!                            secret | address | first 4 bytes of the SHA-256 over all before )
 //! ```
 //!
-//! The checksum is against slips of the hand, so that a string that was cut or mistyped is told
-//! from one that the cluster does not know.
+//! The checksum distinguishes a truncated or mistyped string from a token that the cluster does not
+//! know.
 
 use std::fmt;
 use std::str::FromStr;
@@ -34,7 +34,7 @@ pub struct Invitation {
 }
 
 impl Invitation {
-    /// Takes a fingerprint in either case, with or without colons.
+    /// Accepts a fingerprint in upper or lower case, with or without colons.
     pub fn new(address: &str, fingerprint: &str, secret: &str) -> Result<Self> {
         check_address("address", address)?;
         let fingerprint = fingerprint.replace(':', "").to_ascii_lowercase();
@@ -80,7 +80,7 @@ impl FromStr for Invitation {
                 .hint("`novacron cluster token create` on a member prints one")
         })?;
         let damaged = || {
-            Error::new(Code::Invalid, "the join token is cut or mistyped")
+            Error::new(Code::Invalid, "the join token is truncated or mistyped")
                 .hint("copy the whole line that `novacron cluster token create` has printed")
         };
         let bytes = URL_SAFE_NO_PAD.decode(body).map_err(|_| damaged())?;
@@ -91,7 +91,7 @@ impl FromStr for Invitation {
         }
         let (version, content) = content.split_first().ok_or_else(damaged)?;
         if *version != VERSION {
-            let message = format!("the join token has form {version}, which is not known here");
+            let message = format!("the join token has unsupported format version {version}");
             return Err(Error::unsupported(message)
                 .hint("run the version of NovaCron that the cluster runs"));
         }
@@ -146,7 +146,7 @@ mod tests {
         let text = invitation().to_string();
         for cut in PREFIX.len()..text.len() {
             let error = text[..cut].parse::<Invitation>().unwrap_err();
-            assert_eq!(error.message, "the join token is cut or mistyped", "{cut}");
+            assert_eq!(error.message, "the join token is truncated or mistyped", "{cut}");
         }
         for at in PREFIX.len()..text.len() {
             let mut wrong = text.clone();

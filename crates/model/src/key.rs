@@ -1,38 +1,36 @@
-//! How objects are named in the store: `kind/scope/name`, sections behind `#`.
+//! Store keys: `kind/scope/name`, with status sections after `#`.
 //!
-//! `#` sorts below every character of a name, so an object's records stand together in key order:
+//! `#` sorts before every character of a name, so an object's records are adjacent in key order:
 //! `vm/P/web`, `vm/P/web#orders`, `vm/P/web#runtime`, then `vm/P/web-2`.
 
 use uuid::Uuid;
 
 use crate::meta::{Kind, Scope};
 
-/// The scope part of the key of objects that belong to the whole cluster.
+/// The scope part of the key of cluster-scoped objects.
 pub const CLUSTER: &str = "-";
 
-/// The index under which an agent finds what lies on its node: (`node`, the node's name), carried
-/// by `vm#placement`, `volume#location` and `image#location`.
+/// Index of objects by node: (`node`, node name). Set on `vm#placement`, `volume#location` and
+/// `image#location`.
 pub const NODE_INDEX: &str = "node";
 
-/// The index under which an image finds what starts from it or has it in a drive: (`image`, its uid),
-/// carried by the specs of VMs and volumes.
+/// Index of the objects that are created from an image or have it in a drive: (`image`, image uid).
+/// Set on the specs of VMs and volumes.
 pub const IMAGE_INDEX: &str = "image";
 
-/// The index under which a node finds images that it has copies of: (`copy`, the node's name), carried by
-/// `image#copies/NODE`.
+/// Index of image copies by node: (`copy`, node name). Set on `image#copies/NODE`.
 pub const COPY_INDEX: &str = "copy";
 
-/// The index under which a volume or a snapshot finds what is being copied from it: (`copies`, its
-/// uid), carried by `volume#copying`.
+/// Index of the volumes being copied from a volume or snapshot: (`copies`, source uid). Set on
+/// `volume#copying`.
 pub const COPIES_INDEX: &str = "copies";
 
-/// The index under which a family finds what waits for it to change: (`waits-on`, the family's key),
-/// carried by `task#open`, `vm#releasing`, `volume#copying` and
-/// `snapshot#taken_for`.
+/// Index of the records that wait for an object to change: (`waits-on`, object key). Set on
+/// `task#open`, `vm#releasing`, `volume#copying` and `snapshot#taken_for`.
 pub const WAITS_ON: &str = "waits-on";
 
-/// The section that an agent puts, empty, once nothing of a deleted object is left on its node;
-/// whoever sees it may remove the object.
+/// An empty section that an agent writes once it has cleaned up a deleted object on its node. The
+/// object may then be removed.
 pub const CLEANED: &str = "cleaned";
 
 /// Key of an object's spec record. `project` is the project's uid; it must be given for kinds of
@@ -69,7 +67,7 @@ pub fn display_kind(kind: &str) -> &str {
     }
 }
 
-/// The index under which labels are found: (`label:KEY`, value).
+/// Index of objects by label: (`label:KEY`, value).
 pub fn label_index(key: &str) -> String {
     format!("label:{key}")
 }

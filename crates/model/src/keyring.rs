@@ -1,5 +1,4 @@
-//! The data keys that a node has: the one that seals now, and those that did before. Which one that is, the store
-//! says by its id.
+//! A node's data keys: the active key and earlier ones. The store holds the id of the active key.
 
 use std::sync::{Arc, PoisonError, RwLock};
 
@@ -21,7 +20,7 @@ impl From<DataKey> for Keyring {
 }
 
 impl Keyring {
-    /// Reads keys that stand one behind the other; `None`: these are not one or more of 32 bytes.
+    /// Parses concatenated 32-byte keys; `None` if the input is empty or has a partial key.
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         let (keys @ [_, ..], []) = bytes.as_chunks() else { return None };
         Some(Self(Arc::new(RwLock::new(keys.iter().copied().map(DataKey::new).collect()))))
@@ -43,10 +42,11 @@ impl Keyring {
         })
     }
 
-    /// The plain text of a secret, under whichever key it was sealed.
+    /// Decrypts a secret with whichever key sealed it.
     pub fn open(&self, secret: &Secret) -> Result<String> {
         let opened = self.with(|keys| keys.iter().rev().find_map(|key| key.open(secret).ok()));
-        opened.ok_or_else(|| Error::internal("no data key of this node opens a sealed secret"))
+        opened
+            .ok_or_else(|| Error::internal("no data key on this node can decrypt a sealed secret"))
     }
 
     fn with<T>(&self, look: impl FnOnce(&[DataKey]) -> T) -> T {
@@ -54,17 +54,18 @@ impl Keyring {
     }
 }
 
-/// What may be told of the data key.
+/// Non-secret information about the data key.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct KeyStatus {
-    /// Names the key, and tells nothing of it.
+    /// Identifies the key without revealing it.
     pub id: String,
-    /// Absent: it is the cluster's first.
+    /// When the key became active; absent for the cluster's first key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<Time>,
-    /// How many secrets the state holds.
+    /// Number of secrets in the cluster state.
     pub secrets: u64,
-    /// How many of them are sealed under a former key, because a rotation was cut short. The next one takes them along.
+    /// Number of secrets still encrypted with an earlier key because a rotation was interrupted.
+    /// The next rotation re-encrypts them.
     pub stale: u64,
 }
 

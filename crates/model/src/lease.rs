@@ -1,46 +1,46 @@
-//! The lease: a node's right to run guests that are started elsewhere once the node is lost. Pure
-//! arithmetic of both sides, and the times that they must agree on.
+//! Node leases. A node needs a lease to run guests that are restarted elsewhere when it is lost.
+//! This module has the pure arithmetic and the timing constants that node and leader share.
 //!
 //! ```text
-//!  node:    asks ────────── last call: guests are ended ── LEASE later they are gone
-//!  leader:         answers ──────────────────────────────── outlasted(LEASE) later it is lost
+//! node:    requests ────── fence deadline: guests are killed ── gone after LEASE
+//! leader:       grants ──────────────────────────────────────── lost after outlasted(LEASE)
 //! ```
 //!
-//! The node counts from when it asked, the leader from when it answered, which is later. Clocks that
-//! differ by 1 % are allowed for.
+//! The node counts from its request, the leader from its response, which is later. The timing
+//! tolerates 1 % clock drift.
 
 use std::time::Duration;
 
 use crate::units::Seconds;
 
-/// How long a node may go on without a further answer.
+/// How long a lease is valid without renewal.
 pub const LEASE: Duration = Duration::from_secs(5);
-/// How often it asks for one.
+/// How often a node renews its lease.
 pub const RENEWAL: Duration = Duration::from_millis(500);
-/// Silent for this long it is suspect: nothing more is given to it.
+/// A node that is silent for this long is suspect and receives no new VMs.
 pub const SUSPICION: Duration = Duration::from_secs(2);
 
-/// What is left of a lease for guests to be gone when they are ended with it.
+/// The kill margin: guests are killed this long before the lease expires, so that they exit in
+/// time.
 pub const FAREWELL: Duration = Duration::from_millis(700);
-/// How long guests keep their rights while their node's daemon is started anew, and how long the
-/// others wait for it.
+/// Grace period for a daemon restart: guests keep running, and the cluster waits for the node.
 pub const ABSENCE: Seconds = Seconds(120);
 
-/// What a node holds. Times are since its machine's boot, and go on while that sleeps.
+/// A node's lease. Times count from host boot and include suspend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Lease {
-    /// Raised whenever the node was lost: what was begun under another one must not go on.
+    /// Incremented each time the node is lost. Work started under another number must stop.
     pub number: u64,
     pub until: Duration,
 }
 
 impl Lease {
-    /// The lease that was asked for at this time.
+    /// The lease that results from a request sent at time `at`.
     pub fn asked_for(number: u64, at: Duration) -> Self {
         Self { number, until: at + LEASE }
     }
 
-    /// Guests that run under it are ended from here on.
+    /// The fence deadline: guests that run under this lease are killed from this time on.
     pub fn last_call(&self) -> Duration {
         self.until.saturating_sub(FAREWELL)
     }
@@ -51,7 +51,7 @@ impl Lease {
     }
 }
 
-/// When a right that lasts so long by one clock has ended for sure by another one.
+/// How long to wait until a period measured on another clock has certainly expired.
 pub fn outlasted(right: Duration) -> Duration {
     right + right * 3 / 100
 }

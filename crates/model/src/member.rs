@@ -1,4 +1,4 @@
-//! Members: the nodes that make up the cluster, and how each takes part in its decisions.
+//! Members: the nodes of the cluster and their roles in Raft.
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
@@ -9,7 +9,7 @@ use crate::error::{Error, Result};
 use crate::meta::{Kind, Scope};
 use crate::units::Time;
 
-/// A member is called as its node is.
+/// A cluster member; it has the same name as its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Member;
 
@@ -23,24 +23,25 @@ impl Kind for Member {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberSpec {
-    /// The node's id in Raft. Fixed, and never given to another.
+    /// The node's Raft id; immutable and never reused.
     pub number: u64,
-    /// Where the other nodes reach it, `HOST:PORT`; may be empty as long as it is alone.
+    /// `HOST:PORT` at which other nodes reach it; may be empty in a single-node cluster.
     #[serde(default)]
     pub address: String,
     #[serde(default)]
     pub role: MemberRole,
-    /// It has a copy of the state, and the cluster's keys. Who has none is given them when it is to vote.
+    /// The member has a replica of the state and the cluster's keys. A member without them receives
+    /// them before it becomes a voter.
     #[serde(default = "has_copy")]
     pub replica: bool,
 }
 
-/// Of members that joined an earlier version.
+/// The default for members that joined under an earlier version.
 fn has_copy() -> bool {
     true
 }
 
-/// How a member takes part. Voters decide together; more than half of them must be there.
+/// The role of a member. A majority of the voters must be reachable for quorum.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberRole {
@@ -60,38 +61,38 @@ impl MemberRole {
         self != Self::Worker
     }
 
-    /// Votes whatever the others do.
+    /// Whether the role always votes, regardless of other members.
     pub fn must_vote(self) -> bool {
         matches!(self, Self::Voter | Self::Witness)
     }
 }
 
-/// What is live stands in [`crate::cluster::ClusterView`].
+/// Stored status of a member; live status is in [`crate::cluster::ClusterView`].
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MemberStatus {
-    /// Since the cluster was recovered it has not come back. Writer: the recovery; the member's agent
-    /// takes it away.
+    /// The member has not rejoined since the cluster was recovered. Writer: the recovery; the
+    /// member's agent removes it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub awaited: Option<Awaited>,
-    /// The newest version of the cluster that its program knows; absent: the first. Writer: the member when it
-    /// starts, a worker through its voter.
+    /// The newest cluster version that its binary supports; absent means the first version. Writer:
+    /// the member at startup; a worker writes it through its voter.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<u32>,
 }
 
-/// As long as a member is awaited, no VM of the cluster starts.
+/// Marks a member that has not rejoined after a recovery. No VM starts while any member is awaited.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Awaited {
     /// When the cluster was recovered.
     pub since: Time,
 }
 
-/// Checks `HOST:PORT`: a name, an IPv4 address or an IPv6 address in brackets. An address that
-/// stands for all of a machine's leads nobody there and is refused.
+/// Validates `HOST:PORT`, where the host is a name, an IPv4 address or a bracketed IPv6 address.
+/// Wildcard addresses are rejected because peers cannot connect to them.
 pub fn check_address(field: &str, text: &str) -> Result<()> {
     let wrong = |why: &str| {
         let shown: String = text.chars().filter(|c| !c.is_control()).take(64).collect();
-        Error::invalid(field, format!("\"{shown}\" is not an address of a node: {why}"))
+        Error::invalid(field, format!("\"{shown}\" is not a valid node address: {why}"))
             .hint("write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601")
     };
     let (host, port) = text.rsplit_once(':').ok_or_else(|| wrong("the port is missing"))?;
@@ -110,7 +111,7 @@ pub fn check_address(field: &str, text: &str) -> Result<()> {
         return Err(wrong("not a name and not an IP address"));
     };
     if unspecified {
-        return Err(wrong("it stands for every address of a machine"));
+        return Err(wrong("it is a wildcard address"));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! What every object has: identity, revision, generation, labels.
+//! Metadata common to all objects: identity, revision, generation, labels.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -14,14 +14,14 @@ use crate::project::ProjectName;
 use crate::quota::Holder;
 use crate::units::Time;
 
-/// Where a kind's objects live.
+/// Whether a kind is cluster-scoped or project-scoped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Scope {
     Cluster,
     Project,
 }
 
-/// What an object of a kind may be called.
+/// The naming rule of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum NameRule {
     /// One DNS label.
@@ -30,11 +30,12 @@ pub enum NameRule {
     Owned,
     /// Chosen by the server: the object's uid.
     Uid,
-    /// `LABEL`, or `USER.LABEL` of what a user has made: what others have is no business of his.
+    /// `LABEL`, or `USER.LABEL` for an object that a user created, so that names do not leak
+    /// between users.
     Kept,
-    /// `LABEL` in the first organization, `ORGANIZATION:LABEL` in others.
+    /// `LABEL` in the default organization, `ORGANIZATION:LABEL` in others.
     Project,
-    /// Whom it is for: `system`, or one that has a name, such as `project.team`.
+    /// The subject of a quota: `system`, or a kind and name such as `project.team`.
     Holder,
 }
 
@@ -46,9 +47,9 @@ pub trait Kind: Clone + Debug + PartialEq + Send + Sync + 'static {
     const PLURAL: &'static str;
     const SCOPE: Scope;
     const NAMES: NameRule = NameRule::Label;
-    /// Wanted; written by users, or by a controller in their place.
+    /// Desired state; written by users, or by a controller on their behalf.
     type Spec: Serialize + DeserializeOwned + Clone + Debug + PartialEq + Send + Sync + ToSchema;
-    /// What is: a JSON object with one key per section, each section with exactly one writer.
+    /// Observed state: a JSON object with one key per section. Each section has exactly one writer.
     type Status: Serialize
         + DeserializeOwned
         + Clone
@@ -93,7 +94,7 @@ impl<K: Kind> Object<K> {
 pub struct Meta {
     /// Unique in its scope; never changes.
     pub name: String,
-    /// The project's name; absent for kinds of the whole cluster.
+    /// The project's name; absent for cluster-scoped kinds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<ProjectName>,
     /// UUIDv7. Files, processes and sockets on hosts are named by it.
@@ -101,13 +102,14 @@ pub struct Meta {
     /// Who created it.
     #[serde(default)]
     pub owner: String,
-    /// The store's revision of the spec's last write: the `ETag`. Not stored in the record itself.
+    /// Store revision of the last write to the spec, used as the `ETag`. Not stored in the record
+    /// itself.
     #[serde(default)]
     pub revision: u64,
     /// Counts changes of the spec.
     pub generation: u64,
     pub created: Time,
-    /// Set once deletion was asked for; the object vanishes when its owners have cleaned up.
+    /// When deletion was requested. The object is removed once its owners have cleaned up.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deleting: Option<Time>,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -116,7 +118,7 @@ pub struct Meta {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// Points at one object, also after its name has been given to another (by `uid`).
+/// A reference to one object. `uid` distinguishes it from a later object of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ObjectRef {
     pub kind: String,

@@ -37,7 +37,7 @@ fn is_label(text: &str) -> bool {
         && plain(bytes[bytes.len() - 1])
 }
 
-/// Hostile names are echoed short and without control characters.
+/// Truncates an untrusted name and replaces control characters, for use in messages.
 fn shown(text: &str) -> String {
     text.chars().take(64).map(|c| if c.is_control() { '?' } else { c }).collect()
 }

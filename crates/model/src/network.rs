@@ -7,13 +7,13 @@ use crate::error::{Error, Result};
 use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 
-/// The network that exists from the start.
+/// The built-in network.
 pub const DEFAULT: &str = "user";
 
-/// Names of the sections that nodes write: `nodes/NODE`.
+/// Prefix of the per-node status sections: `nodes/NODE`.
 pub const NODES: &str = "nodes";
 
-/// Bytes of a link's name in Linux (`IFNAMSIZ` without the final zero).
+/// Maximum length of a Linux interface name in bytes (`IFNAMSIZ` without the final zero).
 const LINK_NAME_MAX: usize = 15;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +46,7 @@ impl Kind for Network {
 pub struct NetworkSpec {
     #[serde(default)]
     pub kind: NetworkKind,
-    /// Of kind `bridge`: the Linux bridge, which has to be there on each node that is to take part.
+    /// For kind `bridge`: the Linux bridge, which must exist on every node that uses the network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(min_length = 1, max_length = 15)]
     pub bridge: Option<String>,
@@ -55,15 +55,17 @@ pub struct NetworkSpec {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkKind {
-    /// Outbound through the host's own stack plus port forwards; needs no rights.
+    /// User-mode networking: outbound through the host's stack, plus port forwards. Needs no
+    /// privileges.
     #[default]
     User,
-    /// A Linux bridge of the node: guests are neighbours of whatever else is on it. Needs root.
+    /// A Linux bridge on the node: guests share its layer 2 segment. Needs root.
     Bridge,
 }
 
 impl NetworkSpec {
-    /// Whether kind and bridge go together, and the bridge's name is one that a link can have.
+    /// Checks that `kind` and `bridge` are consistent and that the bridge name is a valid interface
+    /// name.
     pub fn check(&self) -> Result<()> {
         let field = "spec.bridge";
         match (self.kind, &self.bridge) {
@@ -74,7 +76,7 @@ impl NetworkSpec {
             }
             (NetworkKind::Bridge, None) => {
                 Err(Error::invalid(field, "a network of kind bridge needs the name of its bridge")
-                    .hint("`ip -brief link show type bridge` lists those of a node"))
+                    .hint("`ip -brief link show type bridge` lists the bridges of a node"))
             }
             (NetworkKind::Bridge, Some(bridge)) if is_link_name(bridge) => Ok(()),
             (NetworkKind::Bridge, Some(_)) => Err(Error::invalid(
@@ -84,12 +86,12 @@ impl NetworkSpec {
                      \"/\" and \":\""
                 ),
             )
-            .hint("`ip -brief link show type bridge` lists those of a node")),
+            .hint("`ip -brief link show type bridge` lists the bridges of a node")),
         }
     }
 }
 
-/// What the kernel takes as a link's name (`dev_valid_name`), in ASCII.
+/// Whether the kernel accepts the interface name (`dev_valid_name`); ASCII only.
 fn is_link_name(name: &str) -> bool {
     let odd = |b: u8| !b.is_ascii_graphic() || b == b'/' || b == b':';
     !matches!(name, "" | "." | "..") && name.len() <= LINK_NAME_MAX && !name.bytes().any(odd)
@@ -97,19 +99,19 @@ fn is_link_name(name: &str) -> bool {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NetworkStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: NetworkState,
-    /// Derived: what a node lacks, where one does.
+    /// Derived: why the network is not ready on some node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Of kind `bridge`: a section for each node that has looked. Writer: that node's agent.
+    /// For kind `bridge`: one section per node that has checked it. Writer: that node's agent.
     #[serde(default)]
     pub nodes: Vec<NetworkNode>,
 }
 
 impl NetworkStatus {
-    /// What a node has said.
+    /// The status reported by a node.
     pub fn on(&self, node: &str) -> Option<&NetworkNode> {
         self.nodes.iter().find(|each| each.node.as_str() == node)
     }
@@ -118,10 +120,10 @@ impl NetworkStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NetworkState {
-    /// No node has looked yet.
+    /// No node has reported yet.
     #[default]
     Pending,
-    /// Some node is ready.
+    /// At least one node is ready.
     Ready,
     Failed,
 }
@@ -131,7 +133,7 @@ pub enum NetworkState {
 pub struct NetworkNode {
     pub node: Name,
     pub ready: bool,
-    /// Why not.
+    /// Why the network is not ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

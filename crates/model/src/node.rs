@@ -25,7 +25,7 @@ impl Kind for Node {
         status.state = match health {
             _ if status.report.is_none() => NodeState::Unknown,
             NodeState::Lost if !status.is_off() => NodeState::Lost,
-            // Also while it ends what is not its own any more.
+            // Also while the node stops guests that it no longer owns.
             _ if status.fence.is_some() => NodeState::Fenced,
             NodeState::Ready if status.is_kept_empty() => NodeState::Maintenance,
             health => health,
@@ -35,16 +35,17 @@ impl Kind for Node {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeSpec {
-    /// How many virtual CPUs may be promised per physical one.
+    /// CPU overcommit ratio: allocatable virtual CPUs per physical CPU.
     #[serde(default = "cpu_overcommit")]
     pub cpu_overcommit: f64,
-    /// How much guest memory may be promised per byte that guests may use.
+    /// Memory overcommit ratio: allocatable guest memory per byte available to guests.
     #[serde(default = "memory_overcommit")]
     pub memory_overcommit: f64,
-    /// Memory kept for the host itself.
+    /// Memory reserved for the host.
     #[serde(default = "memory_reserved")]
     pub memory_reserved: Bytes,
-    /// What fails together with it: a room, a rack, a circuit. Voters are spread over zones.
+    /// The node's failure domain, such as a room, rack or power circuit. Voters are spread across
+    /// zones.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Name>,
 }
@@ -74,116 +75,117 @@ fn memory_reserved() -> Bytes {
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: NodeState,
     /// Writer: the node's agent.
     #[serde(default)]
     pub report: Option<NodeReport>,
-    /// Writer: the node that leads the cluster. Absent: there was never anything to say.
+    /// Writer: the cluster leader. Absent until there is a health change to record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub health: Option<Health>,
-    /// Its machine is off, as an operator has said. Writer: admission of `fence`; the node's agent takes
-    /// it away once it is back and has ended what is not its own any more.
+    /// An operator has confirmed that the host is powered off. Writer: admission of `fence`; the
+    /// node's agent removes it after it has returned and stopped the guests that it no longer owns.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fence: Option<Fence>,
-    /// Its daemon is being started anew. Writer: the node's agent.
+    /// The node's daemon is restarting. Writer: the node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub absence: Option<Absence>,
     /// Writer: admission of `stop-guests` and `start-guests`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hold: Option<Hold>,
-    /// Its VMs leave, or come back. Writer: admission of `drain` and `restore`; the maintenance
-    /// controller takes it away once all are back.
+    /// The node is being drained or restored. Writer: admission of `drain` and `restore`; the
+    /// maintenance controller removes it once all VMs have returned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<Maintenance>,
-    /// What VMs placed here hold. Derived from the store's counters when read.
+    /// Resources allocated to the VMs on this node. Derived from the store's counters when read.
     #[serde(default)]
     pub allocated: Allocation,
-    /// The same for each of its NUMA cells, where it has several or VMs with pinned CPUs. Derived
+    /// Allocation per NUMA cell, if the node has several cells or VMs with pinned CPUs. Derived
     /// when read.
     #[serde(default)]
     pub cells: Vec<CellUse>,
 }
 
-/// Whether a node answers the one that leads the cluster.
+/// Node health as observed by the cluster leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Health {
     pub state: NodeState,
     pub since: Time,
-    /// How often the node was lost so far. A right that it had before the last time is void.
+    /// Number of times the node was lost. A lease from before the latest loss is invalid.
     #[serde(default)]
     pub losses: u64,
 }
 
-/// An operator knows that the machine of a lost node is off: nobody need wait for it.
+/// An operator's confirmation that a lost node is powered off, so the cluster need not wait for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Fence {
     pub since: Time,
-    /// The loss (`health.losses`) that it was said of. Of a machine that has answered since, nobody
-    /// knows.
+    /// The loss (`health.losses`) that the confirmation applies to. It is void once the node has
+    /// responded again.
     pub loss: u64,
 }
 
-/// The daemon of a node has ended and will be back. Until then its guests keep their rights, and
-/// nobody calls the node lost.
+/// A planned restart of a node's daemon. Meanwhile its guests keep running and the node is not
+/// marked lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Absence {
-    /// At most this long.
+    /// Maximum duration.
     pub seconds: Seconds,
 }
 
-/// The node's guests are to be down, whatever their VMs' specs say: its host is about to go.
+/// A request to keep all guests of a node stopped, regardless of their specs, before the host shuts
+/// down.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Hold {
-    /// Raised with every request.
+    /// Incremented with every request.
     pub number: u64,
-    /// The boot of the host that it is for; after the next one guests start again.
+    /// The host boot that the hold applies to; guests start again after the next boot.
     pub boot_id: String,
     pub since: Time,
     /// How guests are shut down.
     pub stop: StopOrder,
-    /// `start-guests` has ended it.
+    /// The hold was released by `start-guests`.
     #[serde(default)]
     pub released: bool,
 }
 
 impl Hold {
-    /// Whether guests are to be down while the host is in this boot.
+    /// Whether guests must stay stopped during this host boot.
     pub fn holds(&self, boot_id: &str) -> bool {
         !self.released && self.boot_id == boot_id
     }
 }
 
-/// The node gives its VMs to others, or gets them back.
+/// A drain of the node, or the return of its VMs afterwards.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Maintenance {
-    /// The task that follows it.
+    /// The task that tracks it.
     pub task: Uuid,
     pub since: Time,
-    /// VMs that are on their way at the same time.
+    /// Maximum number of concurrent migrations.
     pub at_once: u32,
-    /// How guests are shut down that cannot leave; absent: they run on.
+    /// How to stop guests that cannot migrate; if absent, they keep running.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stop: Option<StopOrder>,
-    /// It is over: the node takes VMs, and those that left for it come back.
+    /// Maintenance has ended: the node accepts VMs, and the drained VMs migrate back.
     #[serde(default)]
     pub returning: bool,
 }
 
 impl NodeStatus {
-    /// It has no lease, and gets none before the store says that it is back.
+    /// Whether the node is lost. It gets no lease until the store records its return.
     pub fn is_lost(&self) -> bool {
         self.health.as_ref().is_some_and(|health| health.state == NodeState::Lost)
     }
 
-    /// It is lost, and nothing runs on its machine.
+    /// Whether the node is lost and confirmed to be powered off.
     pub fn is_off(&self) -> bool {
         let losses = self.health.as_ref().map(|health| health.losses);
         self.is_lost() && self.fence.is_some_and(|fence| Some(fence.loss) == losses)
     }
 
-    /// No VM is to be here.
+    /// Whether the node is in maintenance and must have no VMs.
     pub fn is_kept_empty(&self) -> bool {
         self.maintenance.as_ref().is_some_and(|maintenance| !maintenance.returning)
     }
@@ -198,18 +200,18 @@ impl NodeStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum NodeState {
-    /// It has never reported, or is no member of this cluster.
+    /// The node has never reported, or is not a member of this cluster.
     #[default]
     Unknown,
     Ready,
-    /// It has not answered for a short while: nothing new is placed there.
+    /// The node has not responded for a short time; no new VMs are placed on it.
     Suspect,
-    /// It has not answered for longer than its lease.
+    /// The node has not responded for longer than its lease.
     Lost,
-    /// It is lost, and an operator has said that its machine is off: its VMs start elsewhere. Back again,
-    /// it first ends what is not its own any more.
+    /// The node is lost and an operator has confirmed that it is powered off, so its VMs start
+    /// elsewhere. When it returns, it first stops the guests that it no longer owns.
     Fenced,
-    /// It answers, and is kept empty: its VMs leave, and none comes.
+    /// The node is reachable but in maintenance: its VMs are drained and no new ones are placed.
     Maintenance,
 }
 
@@ -220,37 +222,37 @@ pub struct Allocation {
     pub vms: u64,
 }
 
-/// What VMs hold of a NUMA cell.
+/// Resource allocation of a NUMA cell.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CellUse {
     /// The cell's number.
     pub cell: u32,
     pub cpu: MilliCpu,
-    /// The most that VMs may hold.
+    /// Allocatable CPU.
     pub cpu_max: MilliCpu,
     pub memory: Bytes,
     pub memory_max: Bytes,
-    /// CPUs that belong to one VM each.
+    /// CPUs that are each pinned to one VM.
     pub pinned: CpuSet,
 }
 
-/// CPUs and the memory that is near to them.
+/// A NUMA cell: CPUs and their local memory.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Cell {
-    /// As the kernel counts NUMA nodes.
+    /// The kernel's NUMA node number.
     pub cell: u32,
-    /// Those that guests may use.
+    /// CPUs available to guests.
     pub cpus: CpuSet,
     pub memory: Bytes,
-    /// How far the memory of each cell is, in the cells' order: 10 is its own, 20 takes twice as long.
+    /// NUMA distance to each cell, in cell order: 10 is local, 20 is twice the latency.
     #[serde(default)]
     pub distances: Vec<u32>,
 }
 
-/// What the agent found when it started, and after changes.
+/// Host inventory, reported by the agent at startup and after changes.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NodeReport {
-    /// NovaCron's version there.
+    /// The NovaCron version on the node.
     pub version: String,
     /// Host name of the machine.
     pub hostname: String,
@@ -261,11 +263,11 @@ pub struct NodeReport {
     pub cpus: u32,
     pub cpu_model: String,
     pub memory: Bytes,
-    /// NUMA cells, by their numbers.
+    /// NUMA cells, sorted by number.
     #[serde(default)]
     pub cells: Vec<Cell>,
     pub hypervisors: Vec<HypervisorReport>,
-    /// What users should know about this node, in sentences: no KVM, no cgroups without root.
+    /// Human-readable warnings about this node, such as missing KVM, or no cgroups without root.
     #[serde(default)]
     pub remarks: Vec<String>,
     /// Runs simulated guests only.
@@ -280,15 +282,15 @@ pub struct HypervisorReport {
     pub version: String,
     /// `kvm`, `tcg` or `sim`.
     pub accelerator: String,
-    /// The evidence for the choice of accelerator, as a sentence.
+    /// Why this accelerator was chosen.
     pub reason: String,
-    /// Names of the optional powers: `control`, `serial`, `screen`, `guest_agent`, `snapshots`,
-    /// `bridges`, `affinity`.
+    /// Optional capabilities: `control`, `serial`, `screen`, `guest_agent`, `snapshots`, `bridges`,
+    /// `affinity`.
     pub powers: Vec<String>,
-    /// What machines cannot have there, for want of other programs: `uefi`, `uefi_secure`, `tpm`.
+    /// Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`.
     #[serde(default)]
     pub lacks: Vec<String>,
-    /// The most that a guest's CPU can have there; absent where the hypervisor does not tell.
+    /// The most capable guest CPU on this node; absent if the hypervisor does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
 }

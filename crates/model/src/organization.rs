@@ -1,11 +1,11 @@
-//! Organizations: whom projects belong to.
+//! Organizations: the tenants that own projects.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::meta::{Kind, Scope};
 
-/// The organization that exists from the start. Its projects are written without it.
+/// The built-in organization. Names of its projects have no organization prefix.
 pub const DEFAULT: &str = "default";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

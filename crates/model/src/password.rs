@@ -1,17 +1,17 @@
-//! What a password must be: long, and more than what everybody thinks of first.
+//! Password policy: a minimum length, and no passwords made of common words.
 
 use std::collections::BTreeSet;
 
 use crate::error::{Error, Result};
 
 const CHARS_MIN: usize = 12;
-/// Nobody types more, and hashing takes it all in.
+/// Upper bound on the input to the password hash.
 const BYTES_MAX: usize = 1024;
-/// Different characters that must be left beside common words.
+/// Minimum number of distinct characters that remain after removing common words.
 const OWN_MIN: usize = 5;
-/// Words and rows of keys that passwords are made of, the longest first.
+/// Common password words and keyboard sequences, longest first.
 const COMMON: &str = include_str!("password/common.txt");
-/// Letters and what is written in their place.
+/// Common character substitutions: (substitute, letter).
 const WRITTEN: [(char, char); 8] = [
     ('@', 'a'),
     ('4', 'a'),
@@ -23,12 +23,12 @@ const WRITTEN: [(char, char); 8] = [
     ('7', 't'),
 ];
 
-/// Refuses passwords that are short or mostly common; `field` names where it was sent.
+/// Rejects short or mostly common passwords; `field` names the input in the error.
 pub fn check(field: &str, password: &str, user: &str) -> Result<()> {
     if password.chars().count() < CHARS_MIN {
         let message = format!("a password has at least {CHARS_MIN} characters");
         return Err(
-            Error::invalid(field, message).hint("a few words that do not belong together do well")
+            Error::invalid(field, message).hint("use a passphrase of several unrelated words")
         );
     }
     if password.len() > BYTES_MAX {
@@ -39,14 +39,14 @@ pub fn check(field: &str, password: &str, user: &str) -> Result<()> {
         text.replace(*sign, letter.encode_utf8(&mut [0; 4]))
     });
     if own(&plain, user).min(own(&read, user)) < OWN_MIN {
-        let message = "this password is one that many have: it is made of common words, keys in a row \
-            or the user's name";
-        return Err(Error::invalid(field, message).hint("add words of your own"));
+        let message = "this password is too common: it consists of common words, keyboard \
+            sequences or the user name";
+        return Err(Error::invalid(field, message).hint("add some less common words"));
     }
     Ok(())
 }
 
-/// How many different characters are left without common words.
+/// Counts the distinct characters that remain after removing common words.
 fn own(password: &str, user: &str) -> usize {
     let words = [user].into_iter().chain(COMMON.lines()).filter(|word| word.len() > 2);
     let rest = words.fold(password.to_owned(), |rest, word| rest.replace(word, " "));

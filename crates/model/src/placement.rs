@@ -1,4 +1,4 @@
-//! Where VMs go, and why: what `explain` and `what-if` answer. Nothing here is stored.
+//! Responses of `explain` and `what-if`: where the scheduler places VMs, and why. Never stored.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -6,57 +6,57 @@ use utoipa::ToSchema;
 use crate::meta::ObjectRef;
 use crate::name::Name;
 
-/// Every node as the scheduler sees it for one VM.
+/// The scheduler's evaluation of every node for one VM.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
-    /// Where the VM is.
+    /// The VM's current node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,
-    /// The node that would suit it best now.
+    /// The node that the scheduler would choose now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub choice: Option<Name>,
-    /// Both in a sentence.
+    /// One-sentence summary.
     pub summary: String,
-    /// The best first, then those on which it cannot run.
+    /// Eligible nodes, best first, then ineligible nodes.
     pub nodes: Vec<NodeFit>,
 }
 
-/// What speaks for a node, or against it.
+/// The scheduler's evaluation of one node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NodeFit {
     pub node: Name,
-    /// Why the VM cannot run there; empty where it can.
+    /// Why the VM cannot run on the node; empty if it can.
     pub reasons: Vec<String>,
-    /// The sum of `scores`: the node with the most is chosen.
+    /// The sum of `scores`. The node with the highest score is chosen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub score: Option<u32>,
     pub scores: Vec<Score>,
 }
 
-/// The points that a node has for one of its merits.
+/// A node's score for one criterion.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Score {
     pub name: String,
     pub points: u32,
-    /// The most that there are for it.
+    /// The maximum points for this criterion.
     pub most: u32,
 }
 
-/// Where the VMs of a node would go if it were not there.
+/// A dry run that shows where a node's VMs would be placed without that node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Rehearsal {
     pub summary: String,
-    /// In the order in which they would be placed.
+    /// In placement order.
     pub vms: Vec<Rehearsed>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Rehearsed {
     pub vm: ObjectRef,
-    /// Its new node; absent: there would be none.
+    /// The VM's new node; absent if no node fits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,
-    /// Why there would be none.
+    /// Why no node fits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }

@@ -1,4 +1,4 @@
-//! Pools: where volumes and images lie.
+//! Storage pools, which hold volumes and images.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -7,10 +7,10 @@ use crate::meta::{Kind, Meta, Scope};
 use crate::name::Name;
 use crate::units::Bytes;
 
-/// Names of the sections that nodes write: `nodes/NODE`.
+/// Prefix of the per-node status sections: `nodes/NODE`.
 pub const NODES: &str = "nodes";
 
-/// The pool that exists from the start.
+/// The built-in pool.
 pub const DEFAULT: &str = "default";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ impl Kind for Pool {
     type Status = PoolStatus;
 
     fn summarize(_meta: &Meta, spec: &PoolSpec, status: &mut PoolStatus) {
-        // A store of an earlier version holds what the only node there said.
+        // A store from an earlier version holds only `usage`, as reported by its single node.
         if !status.nodes.is_empty() {
             status.usage = Some(PoolUsage::of_all(&status.nodes, spec.shared));
         }
@@ -44,11 +44,12 @@ impl Kind for Pool {
 pub struct PoolSpec {
     #[serde(default)]
     pub kind: PoolKind,
-    /// Absolute directory on each node; the node's data directory decides when absent.
+    /// Absolute path of the directory on each node. Defaults to a directory in the node's data
+    /// directory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub path: Option<String>,
-    /// The path leads to the same files on all nodes, as that of a mounted NFS export does: VMs whose
-    /// disks all lie in such pools can run on any node that reaches them.
+    /// The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools
+    /// can run on any node that has access to them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
 }
@@ -63,35 +64,34 @@ pub enum PoolKind {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: PoolState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Derived: of all nodes together; what they share is counted once.
+    /// Derived: the total over all nodes; shared storage is counted once.
     #[serde(default)]
     pub usage: Option<PoolUsage>,
-    /// A section for each node. Writer: that node's agent; refreshed when it changes by more than a
-    /// hundredth.
+    /// One section per node. Writer: that node's agent, when usage changes by more than 1 %.
     #[serde(default)]
     pub nodes: Vec<PoolNode>,
-    /// Of a shared pool. Writer: the agent of that node.
+    /// For a shared pool: the node that initializes it. Writer: that node's agent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub founder: Option<Founder>,
 }
 
-/// The node that puts the pool's marker into its directory. Once it has, no other does: a node that
-/// finds none there does not look at the pool's files.
+/// The node that writes the marker file into a shared pool's directory. No other node writes one: a
+/// node that finds no marker does not have the shared storage mounted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Founder {
     pub node: Name,
-    /// The marker is there.
+    /// The marker has been written.
     #[serde(default)]
     pub done: bool,
 }
 
 impl PoolStatus {
-    /// What a node has said.
+    /// The usage reported by a node.
     pub fn on(&self, node: &str) -> Option<&PoolUsage> {
         self.nodes.iter().find(|each| each.node.as_str() == node).map(|each| &each.usage)
     }
@@ -115,9 +115,9 @@ pub enum PoolState {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PoolUsage {
-    /// The directory in use; of several nodes, if they agree.
+    /// The directory in use. In the total over several nodes, empty unless all use the same path.
     pub path: String,
-    /// Size of the file system that the pool lies on.
+    /// Size of the file system that holds the pool.
     pub total: Bytes,
     pub free: Bytes,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -126,7 +126,7 @@ pub struct PoolUsage {
 
 impl PoolUsage {
     fn of_all(nodes: &[PoolNode], shared: bool) -> Self {
-        // A node that has never come to the directory names none.
+        // A node that has never accessed the directory reports no path.
         let mut paths = nodes.iter().map(|node| &node.usage.path).filter(|path| !path.is_empty());
         let path = paths.next().cloned().unwrap_or_default();
         let agree = paths.all(|other| *other == path);

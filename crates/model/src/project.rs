@@ -1,4 +1,4 @@
-//! Projects: the scope of names, of rights and of quotas.
+//! Projects: the scope of names, permissions and quotas.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::name::Name;
 use crate::organization;
 use crate::quota::Amounts;
 
-/// The project that exists from the start.
+/// The built-in project.
 pub const DEFAULT: &str = "default";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ impl Kind for Project {
 pub struct ProjectSpec {
     #[serde(default)]
     pub description: String,
-    /// Among the nodes on which a VM can run, the emptiest is chosen, or the fullest.
+    /// Whether the scheduler prefers the least or the most allocated eligible node.
     #[serde(default)]
     pub placement: PlacementPolicy,
 }
@@ -39,26 +39,26 @@ pub struct ProjectSpec {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum PlacementPolicy {
-    /// Over all nodes, so that each has room to spare.
+    /// Spread VMs across all nodes, so that each has spare capacity.
     #[default]
     Spread,
-    /// Onto few nodes, so that others stay free for large VMs, or can be switched off.
+    /// Pack VMs onto few nodes, so that others stay free for large VMs or can be powered off.
     Binpack,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProjectStatus {
-    /// What there is in the project. Derived when read.
+    /// Current resource usage of the project. Derived when read.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>)]
     pub used: Amounts,
-    /// The most that there may be of it. Derived when read.
+    /// The project's quota limits. Derived when read.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>)]
     pub quota: Amounts,
 }
 
-/// A project as it is written everywhere: `NAME` in the first organization, `ORGANIZATION:NAME` in others.
+/// A project name: `NAME` in the default organization, `ORGANIZATION:NAME` in others.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, ToSchema)]
 #[serde(transparent)]
 #[schema(
@@ -74,7 +74,7 @@ impl ProjectName {
         let (organization, name) = text.split_once(':').unwrap_or((organization::DEFAULT, &text));
         if organization == organization::DEFAULT && name.len() < text.len() {
             let message =
-                format!("projects of organization \"{organization}\" are written without it");
+                format!("projects of organization \"{organization}\" take no organization prefix");
             return Err(Error::invalid("meta.name", message).hint(format!("write {name}")));
         }
         Name::new(organization).and(Name::new(name))?;
@@ -86,7 +86,7 @@ impl ProjectName {
     }
 }
 
-/// The organization that a project's name tells.
+/// The organization part of a project name.
 pub fn organization_of(project: &str) -> &str {
     project.split_once(':').map_or(organization::DEFAULT, |(organization, _)| organization)
 }

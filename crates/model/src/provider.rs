@@ -1,4 +1,4 @@
-//! Identity providers: others who say who somebody is, and in which groups.
+//! Identity providers for single sign-on (SSO), which authenticate users and report their groups.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -9,12 +9,12 @@ use crate::project::ProjectName;
 use crate::secret::Secret;
 use crate::units::{Seconds, Time};
 
-/// The group of everybody whom a provider knows.
+/// The group that matches all users of a provider.
 pub const EVERYBODY: &str = "*";
 
-/// The field at fault while a user has not agreed yet to the sign-in of a device,
+/// The error field while the user has not yet approved a device sign-in.
 pub const PENDING: &str = "provider.attempt";
-/// and when the device is to ask less often.
+/// The error field when a device must poll less often.
 pub const SLOW_DOWN: &str = "interval";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -32,25 +32,27 @@ impl Kind for Provider {
 pub struct ProviderSpec {
     #[serde(default)]
     pub kind: ProviderKind,
-    /// Exactly as the provider calls itself; `https`, unless it is on loopback. Never changes.
+    /// The provider's exact issuer URL; must be `https` except on loopback. Immutable.
     #[schema(example = "https://sso.example.org/realms/staff")]
     pub issuer: String,
-    /// As what NovaCron is registered there.
+    /// NovaCron's client registration at the provider.
     pub client: ProviderClient,
-    /// For the command line, where the provider wants another registration for devices.
+    /// The client for CLI sign-in, if the provider requires a separate registration for the device
+    /// flow.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub device_client: Option<ProviderClient>,
-    /// What is asked for beside `openid profile email`.
+    /// Scopes to request in addition to `openid profile email`.
     #[serde(default)]
     pub scopes: Vec<String>,
-    /// The claim that holds a group or a list of them; dots lead into objects. Absent: `groups`.
+    /// The claim that holds a group or a list of groups; dots select nested fields. Defaults to
+    /// `groups`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub groups_claim: Option<String>,
-    /// Whoever gets none of these is not let in.
+    /// Group-to-role mappings. Users who match none cannot sign in.
     #[serde(default)]
     pub roles: Vec<GroupRole>,
-    /// Which its users belong to. The sign-in page does not list such a provider, as that would tell of a
-    /// tenant: its users go to `/signin/NAME`. Never changes.
+    /// The organization that the provider's users belong to. To avoid revealing the tenant, the
+    /// sign-in page does not list such a provider; its users go to `/signin/NAME`. Immutable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub organization: Option<Name>,
 }
@@ -61,25 +63,26 @@ pub enum ProviderKind {
     /// OpenID Connect, by discovery.
     #[default]
     Oidc,
-    /// OAuth 2 as GitHub speaks it. Groups are `ORGANIZATION` and `ORGANIZATION/TEAM`.
+    /// GitHub's OAuth 2. Groups are `ORGANIZATION` and `ORGANIZATION/TEAM`.
     Github,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderClient {
     pub id: String,
-    /// Absent: a public client.
+    /// Absent for a public client.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<Secret>,
 }
 
-/// A role that those in a group have.
+/// Maps a provider group to a role.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GroupRole {
-    /// As the provider writes it; `*`: everybody whom it knows.
+    /// The group name at the provider; `*` matches all its users.
     pub group: String,
     pub role: Name,
-    /// Where the role counts. With neither this nor a project: on the whole system.
+    /// The organization in which the role applies. Without this or a project, it applies
+    /// system-wide.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub organization: Option<Name>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -88,25 +91,25 @@ pub struct GroupRole {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderStatus {
-    /// How many have come in by it. Derived when read.
+    /// Number of users who have signed in through this provider. Derived when read.
     #[serde(default)]
     pub users: u64,
-    /// What is to be registered with the provider. Derived when read, from `[api] public_url`.
+    /// The redirect URI to register at the provider. Derived from `[api] public_url` when read.
     #[serde(default)]
     pub redirect_uri: String,
 }
 
-/// Who a user is to a provider.
+/// A user's identity at a provider.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Identity {
     pub provider: Name,
-    /// What it knows the user by, whatever name and address become.
+    /// The provider's stable user id, which survives changes of name and email address.
     pub subject: String,
-    /// Those that had a role at the last sign-in.
+    /// The user's groups that mapped to a role at the last sign-in.
     pub groups: Vec<String>,
 }
 
-/// What the sign-in page offers.
+/// The providers listed on the sign-in page.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInProviders {
     pub providers: Vec<String>,
@@ -116,31 +119,31 @@ pub struct SignInProviders {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BeginSignIn {
     pub provider: Name,
-    /// For a client that is no browser (RFC 8628).
+    /// Use the device flow (RFC 8628), for clients other than browsers.
     #[serde(default)]
     pub device: bool,
 }
 
-/// A sign-in that goes on at the provider.
+/// A sign-in in progress at a provider.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInAttempt {
-    /// Where the user goes.
+    /// The URL for the user to open.
     pub url: String,
-    /// To be kept by who has begun, and shown to nobody but `POST /v1/session`.
+    /// A secret that the client keeps and sends only to `POST /v1/session`.
     pub attempt: String,
     pub expires: Time,
-    /// Of a device: what the user types or compares there,
+    /// Device flow: the code that the user enters or confirms at the provider.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user_code: Option<String>,
-    /// and the pause between questions whether that has happened.
+    /// Device flow: the polling interval.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interval: Option<Seconds>,
 }
 
-/// The end of an attempt. Browsers add the parameters that they were sent back with.
+/// Completes a sign-in attempt. Browsers add the parameters of the provider's redirect.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ProviderAnswer {
-    /// For browsers: the last part of the path that they were sent back to.
+    /// The provider's name; for browsers, the last segment of the redirect path.
     pub name: Name,
     pub attempt: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -151,7 +154,7 @@ pub struct ProviderAnswer {
     pub iss: Option<String>,
 }
 
-/// Whether secrets may be sent to a URL: it has TLS, or does not leave the machine.
+/// Whether secrets may be sent to a URL: it uses TLS or loopback.
 pub fn is_confidential(url: &str) -> bool {
     let Some((scheme, rest)) = url.split_once("://") else { return false };
     let authority = rest.split('/').next().unwrap_or_default();

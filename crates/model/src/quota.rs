@@ -1,5 +1,5 @@
-//! Quotas: how much there may be of everything in the whole system, in an organization, in a project, or of
-//! what one user has made.
+//! Quotas: resource limits for the whole system, an organization, a project, or the objects that
+//! one user created.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -26,23 +26,23 @@ impl Kind for Quota {
     type Status = QuotaStatus;
 }
 
-/// How much of what. Memory and storage are in bytes.
+/// Amounts by resource. Memory and storage are in bytes.
 pub type Amounts = BTreeMap<Counted, u64>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuotaSpec {
-    /// Never exceeded. What is not named has no limit.
+    /// Limits that are never exceeded. A resource that is not listed is unlimited.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>, example = json!({"vms": 10, "memory": 68_719_476_736_u64}))]
     pub hard: Amounts,
-    /// May be exceeded for as long as `burst` says, and is a hard limit from then on.
+    /// Limits that may be exceeded for the `burst` period and then act as hard limits.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>, example = json!({"vms": 8}))]
     pub soft: Amounts,
-    /// Seven days unless said.
+    /// Grace period for soft limits. Defaults to seven days.
     #[serde(default = "week")]
     pub burst: Seconds,
-    /// Requests a second that each node's API takes. Absent: as many as come.
+    /// API rate limit, in requests per second on each node. Absent means unlimited.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1)]
     pub requests: Option<u32>,
@@ -60,34 +60,34 @@ fn week() -> Seconds {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuotaStatus {
-    /// What there is now. Derived when read.
+    /// Current usage. Derived when read.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>)]
     pub used: Amounts,
-    /// Since when soft limits are exceeded. Written together with what exceeds them.
+    /// Since when each soft limit has been exceeded. Written in the transaction that exceeds it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, Time>)]
     pub over: BTreeMap<Counted, Time>,
 }
 
-/// What quotas limit.
+/// A resource that quotas can limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Counted {
     Vms,
-    /// Virtual CPUs, also of VMs that are stopped.
+    /// Virtual CPUs, including those of stopped VMs.
     Cpus,
-    /// In bytes, also of VMs that are stopped.
+    /// Memory in bytes, including that of stopped VMs.
     Memory,
     Volumes,
-    /// Sizes of volumes as guests see them, in bytes.
+    /// Provisioned size of volumes, in bytes.
     Storage,
     Snapshots,
     Images,
     Networks,
     Groups,
     Projects,
-    /// For scripts; sessions of browsers do not count.
+    /// API tokens; browser sessions do not count.
     Tokens,
     Users,
     Grants,
@@ -110,7 +110,7 @@ impl Counted {
         Self::Grants,
     ];
 
-    /// As it is written in quotas.
+    /// The resource's name in a quota.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Vms => "vms",
@@ -154,13 +154,13 @@ impl FromStr for Counted {
         let found = Self::ALL.into_iter().find(|each| each.as_str() == text);
         found.ok_or_else(|| {
             let known = Self::ALL.map(Self::as_str).join(", ");
-            Error::new(Code::Invalid, format!("there is no quota of \"{text}\""))
-                .hint(format!("there are quotas of {known}"))
+            Error::new(Code::Invalid, format!("unknown quota resource \"{text}\""))
+                .hint(format!("the quota resources are {known}"))
         })
     }
 }
 
-/// Whom a quota is for, as its name says it.
+/// The subject of a quota, parsed from its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Holder {
     /// `system`
@@ -169,7 +169,7 @@ pub enum Holder {
     Organization(Name),
     /// `project.team`, `project.acme:web`
     Project(ProjectName),
-    /// `user.ana`: what this user has made, wherever that is.
+    /// `user.ana`: the objects that this user created, in any project.
     User(Name),
 }
 
@@ -205,7 +205,7 @@ impl FromStr for Holder {
             Some(("organization", name)) => Name::new(name).map(Self::Organization),
             Some(("project", name)) => ProjectName::new(name).map(Self::Project),
             Some(("user", name)) => Name::new(name).map(Self::User),
-            _ => Err(Error::invalid("meta.name", "a quota's name says whom it is for")
+            _ => Err(Error::invalid("meta.name", "the name of a quota must identify its subject")
                 .hint("write system, organization.NAME, project.NAME or user.NAME")),
         }
     }

@@ -1,4 +1,4 @@
-//! What goes over the API beside objects: bodies of verbs, pages, one-time answers.
+//! API payloads other than objects: request bodies of verbs, pages and one-time responses.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::token::TokenSpec;
 use crate::units::{Bytes, Seconds, Time};
 use crate::vm::{DiskBus, MigrationMode, Protocol, Run};
 
-/// What a client sends to create an object.
+/// Request body for creating an object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Draft<K: Kind> {
@@ -31,10 +31,10 @@ pub struct DraftMeta {
 /// Body of `stop` and `restart` of a VM, and of `stop-guests` of a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StopRequest {
-    /// How long the guest may take; 60 s unless said.
+    /// How long to wait for the guest to shut down. Defaults to 60 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Seconds>,
-    /// Cut the power when the time is up.
+    /// Force the VM off when the timeout expires.
     #[serde(default)]
     pub force: bool,
 }
@@ -43,11 +43,11 @@ pub struct StopRequest {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AttachRequest {
     pub volume: Name,
-    /// Name of the disk in the VM; the volume's name unless said.
+    /// Name of the disk in the VM. Defaults to the volume's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<Name>,
-    /// The preset's own unless said. SATA takes no disk while its guest runs: that waits for the next
-    /// start.
+    /// Defaults to the preset's bus. SATA does not support hot-plug: the disk is attached at the
+    /// next start.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bus: Option<DiskBus>,
 }
@@ -61,9 +61,9 @@ pub struct DetachRequest {
 /// Body of `restore`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RestoreRequest {
-    /// The snapshot's name without the VM's.
+    /// The snapshot's name without the VM prefix.
     pub snapshot: Name,
-    /// Stop a VM that runs, and let it run again afterwards; otherwise such a VM is refused.
+    /// Stop a running VM and start it again afterwards. Without this, a running VM is rejected.
     #[serde(default)]
     pub stop: bool,
 }
@@ -71,13 +71,13 @@ pub struct RestoreRequest {
 /// Body of `clone`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CloneRequest {
-    /// Of the new VM.
+    /// Name of the new VM.
     pub name: Name,
-    /// The snapshot to clone, without the VM's name. Absent: the disks as they are; of a VM that is not
-    /// stopped, a snapshot is taken for it that goes afterwards.
+    /// The snapshot to clone, without the VM prefix. If absent, the current disks are cloned,
+    /// through a temporary snapshot if the VM is not stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<Name>,
-    /// What the new VM is to do: `stopped` unless said.
+    /// Desired run state of the new VM. Defaults to `stopped`.
     #[serde(default)]
     pub run: Run,
 }
@@ -85,24 +85,23 @@ pub struct CloneRequest {
 /// Body of `migrate`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrateRequest {
-    /// The node to go to; the scheduler chooses unless said.
+    /// The target node. By default the scheduler chooses one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<Name>,
-    /// The pool of that node into which disks come that lie on the VM's own node; into those of the same
-    /// names unless said.
+    /// The target pool for disks on local storage. Defaults to the pools with the same names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
-    /// For how long the guest may stand still; 300 unless said.
+    /// Maximum downtime in milliseconds. Defaults to 300.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_downtime_ms: Option<u64>,
-    /// Undone unless the guest has arrived by then; ten minutes unless said, and more for disks that come
-    /// along.
+    /// The migration is rolled back if it takes longer. Defaults to ten minutes, plus extra time
+    /// for storage migration.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<Seconds>,
-    /// `auto` unless said.
+    /// Defaults to `auto`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mode: Option<MigrationMode>,
-    /// How much of the line memory may take within a second; all of it unless said.
+    /// Bandwidth limit for the memory transfer, in bytes per second. Unlimited by default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
 }
@@ -110,26 +109,28 @@ pub struct MigrateRequest {
 /// Body of `drain`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DrainRequest {
-    /// How many VMs may be on their way at the same time; 2 unless said.
+    /// Maximum number of concurrent migrations. Defaults to 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at_once: Option<u32>,
-    /// Shut guests down that cannot leave; otherwise they run on, and the task waits for them.
+    /// Shut down guests that cannot migrate. Otherwise they keep running and the task waits for
+    /// them.
     #[serde(default)]
     pub stop: bool,
-    /// Cut the power of those that are not down in time.
+    /// Force off guests that do not shut down in time.
     #[serde(default)]
     pub force: bool,
 }
 
-/// Which balance between nodes is wanted.
+/// The goal of a balancing run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct BalanceRequest {
-    /// Percentage points by which the imbalance is to go down; as far as it is worth it unless said.
+    /// Percentage points by which to reduce the imbalance. By default, as far as moves are
+    /// worthwhile.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gain: Option<u32>,
 }
 
-/// What a deletion takes along and what it leaves.
+/// The objects that a deletion removes and those that it keeps.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DeletePreview {
     pub goes: Vec<ObjectRef>,
@@ -145,10 +146,10 @@ pub struct ExecRequest {
     /// `NAME=value`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub env: Vec<String>,
-    /// Base64; what the program reads.
+    /// Standard input of the program, in base64.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stdin: Option<String>,
-    /// 60 s unless said.
+    /// Defaults to 60 s.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timeout: Option<Seconds>,
 }
@@ -166,8 +167,8 @@ pub struct ExecResult {
     pub truncated: bool,
 }
 
-/// Whether a path of a file in a guest is absolute: `/etc/hosts`, and with a drive's letter
-/// `C:\Windows\hosts` or `C:/Windows/hosts`. Which of them a guest knows it says itself.
+/// Whether a guest file path is absolute: `/etc/hosts`, `C:\Windows\hosts` or `C:/Windows/hosts`.
+/// The guest decides which forms it accepts.
 pub fn is_guest_path(path: &str) -> bool {
     match path.as_bytes() {
         [b'/', ..] => true,
@@ -176,7 +177,7 @@ pub fn is_guest_path(path: &str) -> bool {
     }
 }
 
-/// Body of `tickets`: opens a stream from where no header can be set.
+/// Body of `tickets`. A ticket opens a stream for clients that cannot set request headers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TicketRequest {
     pub stream: GuestStream,
@@ -189,7 +190,7 @@ pub enum GuestStream {
     Screen,
 }
 
-/// Good for one use within 30 seconds.
+/// A single-use ticket, valid for 30 seconds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Ticket {
     pub ticket: String,
@@ -205,11 +206,11 @@ pub enum LogSource {
     #[default]
     Serial,
     Qemu,
-    /// What the node's agent has done and met with the VM since it was started.
+    /// The node agent's log for this VM since the agent started.
     Agent,
 }
 
-/// A new token with its secret, which is shown this once.
+/// A new token with its secret, which is shown only once.
 #[derive(Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct NewToken {
     pub meta: Meta,
@@ -221,7 +222,7 @@ pub struct NewToken {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct System {
     pub version: String,
-    /// The node that answers.
+    /// The responding node.
     pub node: String,
     /// Hosts and guests are simulated.
     pub simulated: bool,
@@ -229,11 +230,11 @@ pub struct System {
     pub time: Time,
     /// Free space on the disk of the store.
     pub store_free: Bytes,
-    /// Only deletes are taken.
+    /// The store is full and accepts only deletes.
     pub store_full: bool,
 }
 
-/// A port forward in the form that people type: `[ADDR:]HOST:GUEST[/udp]`.
+/// A port forward in command-line form: `[ADDR:]HOST:GUEST[/udp]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PortText(pub crate::vm::PortForward);
 

@@ -1,4 +1,4 @@
-//! Roles: what somebody may do, by name. Four are always there; others list their permissions.
+//! RBAC roles: named sets of permissions. Four are built in; custom roles list their permissions.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -20,9 +20,9 @@ impl Kind for Role {
 pub struct RoleSpec {
     #[serde(default)]
     pub description: String,
-    /// `KIND:VERB`, `KIND:*` or `*:VERB`, such as `vm:start`. Empty for `admin`, `operator`, `member` and
-    /// `viewer`, whose permissions are fixed. None goes further than what an admin may do where the role is
-    /// granted.
+    /// `KIND:VERB`, `KIND:*` or `*:VERB`, such as `vm:start`. Empty for `admin`, `operator`,
+    /// `member` and `viewer`, whose permissions are fixed. A role never permits more than `admin`
+    /// does in the scope where it is granted.
     #[serde(default)]
     pub permissions: Vec<String>,
 }

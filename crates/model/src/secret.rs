@@ -1,7 +1,8 @@
-//! Values that go in and never come out.
+//! Write-only secret values.
 //!
-//! A [`Secret`] is plain text on its way in, sealed in the store, and `{"set": true}` on its way
-//! out. Sealing is XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03) under the cluster's data key.
+//! A [`Secret`] is plain text in requests, sealed (encrypted) in the store, and `{"set": true}` in
+//! responses. Sealing uses XChaCha20-Poly1305 (draft-irtf-cfrg-xchacha-03) with the cluster's data
+//! key.
 
 use std::fmt;
 
@@ -21,16 +22,16 @@ pub const NONCE_BYTES: usize = 24;
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(untagged)]
 pub enum Secret {
-    /// As a user writes it. Never stored, never shown.
+    /// Plain text, as sent by a user. Never stored or returned.
     Plain(String),
-    /// As the store holds it: base64 of nonce and ciphertext.
+    /// The stored form: base64 of nonce and ciphertext.
     Sealed { sealed: String },
-    /// As readers see it.
+    /// The masked form in responses.
     Set { set: bool },
 }
 
 impl Secret {
-    /// The outward form.
+    /// The masked form for responses.
     pub fn masked(&self) -> Self {
         Self::Set { set: true }
     }
@@ -57,12 +58,12 @@ impl DataKey {
         Self(key)
     }
 
-    /// The key itself, for another voter.
+    /// The raw key, for transfer to another voter.
     pub fn as_bytes(&self) -> &[u8; 32] {
         &self.0
     }
 
-    /// 16 hex digits that name the key, and tell nothing of it.
+    /// 16 hex digits that identify the key without revealing it.
     pub fn id(&self) -> String {
         let hash = Sha256::new_with_prefix("id of a data key").chain_update(self.0).finalize();
         format!("{:016x}", hash[..8].iter().fold(0, |id, byte| id << 8 | u64::from(*byte)))
@@ -81,7 +82,7 @@ impl DataKey {
 
     /// The plain text of a sealed (or still plain) secret.
     pub fn open(&self, secret: &Secret) -> Result<String> {
-        let broken = || Error::internal("a sealed secret cannot be opened with this data key");
+        let broken = || Error::internal("a sealed secret cannot be decrypted with this data key");
         let sealed = match secret {
             Secret::Plain(plain) => return Ok(plain.clone()),
             Secret::Sealed { sealed } => STANDARD.decode(sealed).map_err(|_| broken())?,

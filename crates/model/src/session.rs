@@ -1,4 +1,4 @@
-//! What goes over the API to sign in, and to look after one's own account.
+//! API payloads for signing in and for managing one's own account.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -8,15 +8,16 @@ use crate::provider::ProviderAnswer;
 use crate::units::Time;
 use crate::user::UserKind;
 
-/// Body of `POST /v1/session`: a name and a password, the code of a link, or a provider's answer.
+/// Body of `POST /v1/session`: a user name and password, the code of a link, or a provider's
+/// response.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignIn {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<String>,
-    /// With the code of an invitation: the one that is chosen.
+    /// The password; with an invitation code, the new password to set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<String>,
-    /// What the second factor shows now, or one of the recovery codes.
+    /// The current TOTP code, or a recovery code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_factor: Option<String>,
     /// The one-time code of a sign-in link or of an invitation.
@@ -24,64 +25,64 @@ pub struct SignIn {
     pub code: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<ProviderAnswer>,
-    /// Answer with tokens, in place of cookies.
+    /// Return tokens instead of setting cookies.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tokens: bool,
 }
 
-/// A link for a browser; the code stands in its fragment, which browsers do not send.
+/// A sign-in link. The code is in the URL fragment, which browsers do not send.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInLink {
     pub url: String,
     pub expires: Time,
 }
 
-/// Who is asking.
+/// The caller's session.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Session {
     /// `root`, `uid 1000`, `ana`, `token ci`, `browser`.
     pub user: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<Time>,
-    /// Has a role on the whole system, and so sees more than projects.
+    /// The caller has a system-wide role and so can see more than projects.
     #[serde(default)]
     pub system: bool,
-    /// Absent for those whom the machine itself has let in.
+    /// Absent for local callers that the host's operating system authenticated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub account: Option<Account>,
-    /// Only in the answer to a sign-in that asks for them, or that is renewed with them.
+    /// Only in the response to a sign-in that requests tokens, or to a refresh by token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tokens: Option<SessionTokens>,
 }
 
-/// The user whose rights count.
+/// The user whose permissions apply.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Account {
     pub name: Name,
     pub full_name: String,
     pub kind: UserKind,
-    /// The identity provider that the user comes in by, in place of a password.
+    /// The identity provider that the user signs in with instead of a password.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub provider: Option<Name>,
-    /// Since when signing in takes a second factor.
+    /// When two-factor authentication was enabled.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_factor: Option<Time>,
     /// How many recovery codes are left.
     pub recovery_codes: u32,
 }
 
-/// What a session is shown by where there are no cookies.
+/// Session credentials for clients without cookies.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SessionTokens {
     /// For `Authorization: Bearer`.
     pub access: String,
-    /// When `access` is of no use any more.
+    /// When `access` expires.
     pub expires: Time,
-    /// Gives the next two, once. Shown again later, it ends the session.
+    /// Single-use token that obtains the next token pair. Reusing it later revokes the session.
     pub refresh: String,
 }
 
-/// Body of `POST /v1/session/refresh`; browsers send none, but their cookie.
+/// Body of `POST /v1/session/refresh`. Browsers send their cookie instead.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefreshSession {
     pub refresh: String,
@@ -90,19 +91,19 @@ pub struct RefreshSession {
 /// Body of `POST /v1/session/password`.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ChangePassword {
-    /// The present one.
+    /// The current password.
     pub password: String,
     pub new_password: String,
 }
 
-/// A secret for a program that shows codes. It counts once it is sent back with such a code.
+/// A TOTP secret for an authenticator app. It takes effect once it is sent back with a valid code.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecondFactorOffer {
-    /// Base32, to be typed.
+    /// Base32, for manual entry.
     pub secret: String,
     /// `otpauth://…`
     pub uri: String,
-    /// The same as a QR code: rows of `#` and spaces, without the light border.
+    /// The URI as a QR code: rows of `#` and spaces, without the quiet zone.
     pub qr: Vec<String>,
 }
 
@@ -110,18 +111,18 @@ pub struct SecondFactorOffer {
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecondFactorChoice {
     pub password: String,
-    /// A code of the present one, where there is one, or a recovery code.
+    /// A code from the current second factor, if there is one, or a recovery code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_factor: Option<String>,
-    /// The one that was offered; absent: sign in without a second factor from now on.
+    /// The offered TOTP secret. Omit it to disable two-factor authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret: Option<String>,
-    /// What the program shows for the secret.
+    /// The authenticator app's current code for `secret`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub code: Option<String>,
 }
 
-/// Each is good for one sign-in without the second factor; shown this once.
+/// Recovery codes, shown only once. Each replaces the second factor for one sign-in.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecoveryCodes {
     pub codes: Vec<String>,
@@ -130,7 +131,7 @@ pub struct RecoveryCodes {
 /// Body of `reset-password`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ResetPassword {
-    /// Forget the second factor, too.
+    /// Also remove the second factor.
     #[serde(default)]
     pub second_factor: bool,
 }

@@ -35,15 +35,15 @@ impl Kind for Snapshot {
 pub struct SnapshotSpec {
     /// The VM it belongs to; the part of the name before the dot.
     pub vm: Name,
-    /// The snapshot (`VM.SNAPSHOT`) from which the disks had gone on when it was asked for; set by
-    /// the API. It may be gone.
+    /// The snapshot (`VM.SNAPSHOT`) that the disks were based on when this one was requested; set
+    /// by the API. It may have been deleted since.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub parent: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SnapshotStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: SnapshotState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -51,7 +51,8 @@ pub struct SnapshotStatus {
     /// Writer: the agent of the VM's node.
     #[serde(default)]
     pub data: Option<SnapshotData>,
-    /// The clone that it was taken for, with whose last copy it goes. Writer: admission, once.
+    /// The clone that this temporary snapshot was taken for; it is deleted after the clone's last
+    /// copy. Writer: admission, once.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taken_for: Option<ObjectRef>,
 }
@@ -66,13 +67,14 @@ pub enum SnapshotState {
     Deleting,
 }
 
-/// In what order a guest finds its disks after a restore.
+/// The consistency of the disks after a restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Consistency {
-    /// All file systems were written out and held still, or the guest had shut itself down.
+    /// All file systems were flushed and frozen, or the guest had shut down cleanly.
     Filesystem,
-    /// As after a power cut: file systems repair themselves, programs may miss their last writes.
+    /// Crash-consistent, as after a power failure: file systems recover, but applications may lose
+    /// their last writes.
     Crash,
 }
 
@@ -83,14 +85,14 @@ pub struct SnapshotData {
     /// Volumes that it covers.
     #[serde(default)]
     pub volumes: Vec<Name>,
-    /// What the disks held of their own, beside their image, when it was taken; absent on one of an
-    /// older version.
+    /// Data on the disks, excluding their backing images, when the snapshot was taken. Absent for
+    /// snapshots from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
-    /// What the disks show; absent while the snapshot is not taken, and on one of an older version.
+    /// Absent until the snapshot is taken, and for snapshots from an older version.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consistency: Option<Consistency>,
-    /// Why it is not more than `crash`, as a sentence.
+    /// Why the snapshot is only crash-consistent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub crash_reason: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

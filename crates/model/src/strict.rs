@@ -1,5 +1,4 @@
-//! From JSON to a typed value, strictly: unknown fields are refused, and every refusal names the
-//! field at fault.
+//! Strict JSON decoding: unknown fields are rejected, and every error names the offending field.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -7,7 +6,7 @@ use serde_json::Value;
 
 use crate::error::{Code, Error, Result};
 
-/// Decodes what somebody else wrote.
+/// Decodes untrusted input.
 pub fn decode<T: Serialize + DeserializeOwned>(body: Value) -> Result<T> {
     let sent = body.clone();
     let mut track = serde_path_to_error::Track::new();
@@ -28,12 +27,12 @@ pub fn decode<T: Serialize + DeserializeOwned>(body: Value) -> Result<T> {
     }
 }
 
-/// What serde lets through and the document does not: an array as an object's fields in their
-/// order, integers beyond 63 bits.
+/// Finds input that serde accepts but the OpenAPI schema does not: an array in place of an object,
+/// or an integer wider than 63 bits.
 fn lenient(sent: &Value, read: &Value, path: &str) -> Option<(String, &'static str)> {
     match (sent, read) {
         (Value::Array(_), Value::Object(_)) => {
-            Some((path.to_owned(), "an array stands where an object belongs"))
+            Some((path.to_owned(), "expected an object, found an array"))
         }
         (Value::Number(number), _) if number.is_u64() && !number.is_i64() => {
             Some((path.to_owned(), "the number is too large"))
@@ -64,7 +63,7 @@ fn wrong(path: &str, message: &str) -> Error {
     Error::invalid(field.clone(), format!("{field}: {message}"))
 }
 
-/// The path without the marks of optional values; cut if a client made it long.
+/// Removes the markers of optional values from a path and truncates it.
 fn plain(path: &str) -> String {
     let parts = path.split('.').filter(|part| *part != "?" && !part.is_empty());
     let path = parts.collect::<Vec<_>>().join(".");

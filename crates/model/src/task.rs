@@ -1,4 +1,4 @@
-//! Tasks: what was asked for and takes time, and how it ended.
+//! Tasks: long-running operations and their outcomes.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -10,10 +10,10 @@ use crate::name::Name;
 use crate::units::Time;
 use crate::vm::{MigrationMethod, Passage};
 
-/// Name of the store's stream of tasks that have ended, each as the API shows it.
+/// Name of the store's stream of finished tasks, each in its API form.
 pub const STREAM: &str = "tasks";
 
-/// How many entries the stream keeps; the history has the others.
+/// Number of entries kept in the stream; older ones are in the history database.
 pub const KEEP: u64 = 1_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,12 +39,11 @@ pub struct TaskSpec {
     /// The target's generation that this task waits for.
     #[serde(default)]
     pub generation: u64,
-    /// For verbs that are orders (restart, reset, restore): the order's number. For attach and
-    /// detach, whose target is the volume: the VM's generation. For migrate: the VM's epoch when it
-    /// has arrived.
+    /// For restart, reset and restore: the request number. For attach and detach, whose target is
+    /// the volume: the VM's generation. For migrate: the VM's epoch after the migration.
     #[serde(default)]
     pub order: u64,
-    /// A user asked to end it early.
+    /// A user requested cancellation.
     #[serde(default)]
     pub cancel: bool,
 }
@@ -65,52 +64,52 @@ pub enum Action {
     Restore,
     Attach,
     Detach,
-    /// Of a volume; it grows while its guest runs, too.
+    /// Grows a volume, also while its guest is running.
     Resize,
-    /// Of a VM, to another node.
+    /// Migrates a VM to another node.
     Migrate,
-    /// Of a node, whose VMs leave.
+    /// Migrates all VMs off a node.
     Drain,
-    /// Of the nodes, between which VMs move.
+    /// Migrates VMs to even out node load.
     Balance,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct TaskStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: TaskState,
     /// Writer: the task controller, once, at the end.
     #[serde(default)]
     pub outcome: Option<Outcome>,
-    /// What was done, oldest first, at most 64 lines. Writers: admission, with the task; then the
-    /// agent of the target's node, with the report that ends its work, until when see `live`. Of a
+    /// The task log, oldest first, at most 64 lines. Writers: admission, when it creates the task;
+    /// then the agent of the target's node, with its final report (until then, see `live`). For a
     /// drain: the task controller, with the outcome.
     #[serde(default)]
     pub log: Vec<LogLine>,
-    /// Of a migration: what was expected, and what it took. Writer: the migration controller.
+    /// For a migration: forecast and measured statistics. Writer: the migration controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<Migrated>,
-    /// Of a balance: its moves, and what came of them. Writer: the balance controller; admission begins
-    /// it.
+    /// For a balancing run: its moves and their results. Writer: the balance controller; admission
+    /// creates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub balance: Option<Balance>,
-    /// Flows from the agent while the task runs; never stored.
+    /// Progress streamed from the agent while the task runs; never stored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub live: Option<Live>,
 }
 
-/// Where a VM went, and what that took beside what was expected.
+/// Source, target, and the forecast and measured statistics of a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Migrated {
     pub from: Name,
     pub to: Name,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Passage>,
-    /// Absent when it was undone, or when the VM was stopped.
+    /// Absent if the migration was rolled back or the VM was stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub measured: Option<Passage>,
-    /// Absent when it was undone, or when the VM was stopped.
+    /// Absent if the migration was rolled back or the VM was stopped.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub method: Option<MigrationMethod>,
 }
@@ -133,7 +132,7 @@ pub struct Outcome {
     pub error: Option<Error>,
 }
 
-/// How many lines the log of a task keeps: its newest.
+/// Number of most recent lines that a task log keeps.
 pub const LOG_LINES: usize = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -142,34 +141,34 @@ pub struct LogLine {
     pub text: String,
 }
 
-/// How far a running task has come.
+/// Progress of a running task.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Live {
-    /// What happens now: `downloading`, `converting`, `waiting for the guest to stop`.
+    /// The current step: `downloading`, `converting`, `waiting for the guest to stop`.
     pub step: String,
-    /// Which of the `of` steps of such a task this is, from 1; both zero when it is none of them.
+    /// Position of the current step among `of` steps, from 1. Both are zero for an unnumbered step.
     #[serde(default)]
     pub number: u32,
     #[serde(default)]
     pub of: u32,
-    /// Units done and in all (bytes, mostly); both zero when unknown.
+    /// Units completed out of `total` (usually bytes); both are zero when unknown.
     #[serde(default)]
     pub done: u64,
     #[serde(default)]
     pub total: u64,
-    /// What was done up to now, oldest first, at most 64 lines.
+    /// The log so far, oldest first, at most 64 lines.
     #[serde(default)]
     pub log: Vec<LogLine>,
 }
 
 impl Live {
-    /// Without a place among others, which the API knows, and a log, which the agent keeps.
+    /// Progress without the step number, which the API adds, and the log, which the agent keeps.
     pub fn at(step: &str, done: u64, total: u64) -> Self {
         Self { step: step.to_owned(), done, total, ..Self::default() }
     }
 }
 
-/// What agents and hosts call the steps of their work.
+/// Step names that agents and hosts report.
 pub mod step {
     pub const WAIT_FOR_DISKS: &str = "waiting for its disks";
     pub const START: &str = "starting the guest";
@@ -195,7 +194,7 @@ pub mod step {
 }
 
 impl TaskSpec {
-    /// The steps that such a task usually goes through, in order; empty where there is but one.
+    /// The usual steps of such a task, in order; empty for a single-step task.
     pub fn steps(&self) -> &'static [&'static str] {
         match (self.action, self.target.kind.as_str()) {
             (Action::Create, "vm") => &[step::WAIT_FOR_DISKS, step::START],
@@ -206,9 +205,9 @@ impl TaskSpec {
         }
     }
 
-    /// `live` with its step's place among [`Self::steps`]. What arrives from a client stands where a
-    /// download would, what is unpacked where a disk is converted, who waits for a disk may wait
-    /// for a copy, and disks go before memory.
+    /// Sets the step number of `live` from [`Self::steps`]. Some steps share a number: upload with
+    /// download, unpacking with conversion, copying a disk with waiting for disks, and storage
+    /// migration with copying memory.
     pub fn place(&self, mut live: Live) -> Live {
         let known = match live.step.as_str() {
             step::RECEIVE => step::DOWNLOAD,

@@ -29,14 +29,14 @@ impl Kind for Token {
 pub struct TokenSpec {
     #[serde(default)]
     pub purpose: TokenPurpose,
-    /// Whose rights it has; whoever makes it unless said. Absent: made by somebody on a machine of the
-    /// cluster, who may do anything.
+    /// The user whose permissions the token has; defaults to its creator. Absent for a token
+    /// created by a local caller on a cluster node, who has full access.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<UserRef>,
-    /// Permits no more than this role, wherever its user has more.
+    /// Restricts the token to the permissions of this role.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub role: Option<Name>,
-    /// Opens this project alone.
+    /// Restricts the token to this project.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub project: Option<ProjectName>,
     #[serde(default)]
@@ -46,7 +46,7 @@ pub struct TokenSpec {
     pub expires: Option<Time>,
 }
 
-/// By what a token has fewer rights than its user.
+/// Restrictions of a token relative to its user's permissions.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenLimits {
     #[serde(default)]
@@ -71,22 +71,23 @@ pub enum TokenPurpose {
     /// `Authorization: Bearer`, for scripts.
     #[default]
     Api,
-    /// A one-time code of `novacron web`; traded for a session, then gone.
+    /// A one-time code from `novacron web`; deleted when it is exchanged for a session.
     SignIn,
-    /// A browser or a command line that has signed in.
+    /// A browser or CLI session.
     Session,
-    /// A one-time code with which a user chooses a password.
+    /// A one-time code with which a user sets a password.
     Invitation,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TokenStatus {
-    /// Of sessions; not shown, as it would tell a thief when to come. Writer: their renewal.
+    /// For sessions only. Not shown, because it would help an attacker time the use of a stolen
+    /// token. Writer: session refresh.
     #[serde(default, skip_serializing)]
     pub renewed: Option<Renewed>,
 }
 
-/// How often a session was renewed, and when last.
+/// How often a session was refreshed, and the time of the last refresh.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Renewed {
     pub number: u64,

@@ -157,7 +157,8 @@ impl FromStr for Seconds {
     }
 }
 
-/// A moment: milliseconds since the Unix epoch, UTC; RFC 3339 on the wire.
+/// A timestamp in UTC with millisecond precision; RFC 3339 on the wire, milliseconds since the Unix
+/// epoch internally.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, ToSchema)]
 #[schema(value_type = String, format = DateTime, example = "2026-01-31T12:00:00Z")]
 pub struct Time(pub i64);
@@ -168,7 +169,7 @@ impl Time {
         Self(self.0.saturating_add(millis))
     }
 
-    /// Milliseconds from `earlier` to this moment; zero if the clock went back.
+    /// Milliseconds from `earlier` to this time; zero if the clock went back.
     pub fn since(self, earlier: Self) -> u64 {
         u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0)
     }

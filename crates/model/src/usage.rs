@@ -1,4 +1,5 @@
-//! Metering: what projects have used, hour by hour, and reports that add it up. Hours, days and months are UTC's.
+//! Metering: hourly resource usage of projects, and reports that aggregate it. Hours, days and
+//! months are in UTC.
 
 use std::ops::AddAssign;
 
@@ -11,7 +12,7 @@ use crate::units::{Seconds, Time};
 
 /// Name of the store's stream.
 pub const STREAM: &str = "metering";
-/// How many entries the stream keeps; the history has the others.
+/// Number of entries kept in the stream; older ones are in the history database.
 pub const KEEP: u64 = 10_000;
 
 pub const HOUR: Seconds = Seconds(3600);
@@ -19,11 +20,11 @@ const HOUR_MS: i64 = 3_600_000;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct Consumption {
-    /// Of guests that are up, paused ones included.
+    /// Virtual CPU hours of running and paused guests.
     pub vcpu_hours: f64,
-    /// Likewise: what they were given, not what they touch.
+    /// GiB hours of memory allocated to running and paused guests, whether or not they use it.
     pub memory_gib_hours: f64,
-    /// Sizes of volumes as guests see them, attached or not.
+    /// GiB hours of provisioned volume size, attached or not.
     pub storage_gib_hours: f64,
 }
 
@@ -35,21 +36,21 @@ impl AddAssign for Consumption {
     }
 }
 
-/// What a project has used in one hour. An hour in which that is nothing has no entry.
+/// A project's usage during one hour. Hours without usage have no entry.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct MeterEntry {
     /// Position in the stream; assigned by the store.
     #[serde(default)]
     pub sequence: u64,
-    /// The beginning of the hour, or the moment in it from which there was something to count.
+    /// The start of the hour, or the time within it at which usage began.
     pub time: Time,
     pub project: ProjectName,
-    /// The project's: another one may have had its name.
+    /// The project's uid, since project names can be reused.
     pub uid: Uuid,
     pub used: Consumption,
 }
 
-/// What a row of a report stands for.
+/// The period that one report row covers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum UsagePeriod {
@@ -60,7 +61,7 @@ pub enum UsagePeriod {
 }
 
 impl UsagePeriod {
-    /// The beginning of the one that a moment lies in.
+    /// The start of the period that contains `time`.
     pub fn start(self, time: Time) -> Time {
         let floor = |step: i64| time.0 - time.0.rem_euclid(step);
         Time(match self {
@@ -77,18 +78,18 @@ impl UsagePeriod {
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct UsageReport {
-    /// The first hour that counts,
+    /// The first hour included.
     pub since: Time,
-    /// and the first that does not. The hour that runs counts as far as it has come.
+    /// The first hour excluded. The current hour is counted up to now.
     pub until: Time,
-    /// By time, then by project.
+    /// Sorted by time, then by project.
     pub rows: Vec<UsageRow>,
     pub total: Consumption,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct UsageRow {
-    /// Of the hour, day or month.
+    /// Start of the hour, day or month.
     pub start: Time,
     pub project: ProjectName,
     pub used: Consumption,

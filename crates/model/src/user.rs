@@ -1,5 +1,5 @@
-//! Users: people who sign in, and services that come with tokens. What is secret of them lies in records of
-//! its own, which no API shows.
+//! Users: people who sign in, and service accounts that use tokens. Their credentials are stored in
+//! separate records that no API exposes.
 
 use std::net::IpAddr;
 
@@ -31,10 +31,10 @@ pub struct UserSpec {
     pub full_name: String,
     #[serde(default)]
     pub email: String,
-    /// Whose administrators look after this user. Absent: those of the whole system.
+    /// The organization whose administrators manage this user. If absent, system administrators do.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub organization: Option<Name>,
-    /// Nobody comes in as this user: sessions and tokens are of no use meanwhile.
+    /// The user cannot sign in, and their sessions and tokens are rejected.
     #[serde(default)]
     pub disabled: bool,
 }
@@ -44,16 +44,16 @@ pub struct UserSpec {
 pub enum UserKind {
     #[default]
     Person,
-    /// A program: has tokens, and never signs in.
+    /// A service account: it has tokens and never signs in.
     Service,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UserStatus {
-    /// Since when there is a password. Writer: the user who chooses one.
+    /// When the password was set. Writer: the user, by setting one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Time>,
-    /// Since when signing in takes a second factor. Writer: the user who sets one up.
+    /// When two-factor authentication was enabled. Writer: the user, by enabling it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub second_factor: Option<Time>,
     /// Writer: signing in.
@@ -62,7 +62,8 @@ pub struct UserStatus {
     /// Writer: signing in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<SignInLock>,
-    /// Of who comes in by an identity provider, and has no password. Writer: signing in.
+    /// For a user who signs in through an identity provider and has no password. Writer: signing
+    /// in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub identity: Option<Identity>,
 }
@@ -75,20 +76,20 @@ pub struct LastSignIn {
     pub address: Option<IpAddr>,
 }
 
-/// What wrong passwords have led to.
+/// Account lockout after failed sign-ins.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SignInLock {
-    /// Wrong ones in a row.
+    /// Number of consecutive failures.
     pub failures: u32,
-    /// Nobody signs in as this user before.
+    /// Sign-in is blocked until this time.
     pub until: Time,
 }
 
-/// Points at one user, and at no later one of the same name.
+/// A reference to one user; it does not match a later user of the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct UserRef {
     pub name: Name,
-    /// Found by the name where a client leaves it out.
+    /// Resolved from the name if the client omits it.
     #[serde(default)]
     pub uid: Uuid,
 }

@@ -1,8 +1,8 @@
 //! Virtual machines.
 //!
-//! `spec.run` says what the VM should be doing; verbs that are not a state (restart, reset) are
-//! *orders*: numbers that admission raises and the agent catches up with, so that performing one
-//! twice is the same as once and none is lost in a crash.
+//! `spec.run` is the desired run state. One-shot verbs (restart, reset) are *orders*: counters that
+//! admission increments and the agent catches up with. This makes them idempotent, and none is lost
+//! in a crash.
 //!
 //! ```text
 //!  pending ─▶ creating ─▶ starting ─▶ running ◀─▶ paused
@@ -88,10 +88,10 @@ pub struct VmSpec {
     pub memory: Bytes,
     #[serde(default)]
     pub numa: NumaPolicy,
-    /// Each virtual CPU has a physical one to itself, which no other VM runs on.
+    /// Pin each virtual CPU to a dedicated physical CPU that no other VM uses.
     #[serde(default)]
     pub pinned: bool,
-    /// What it was made from. A bundle's kernel is booted directly.
+    /// The image that the VM was created from. A bundle's kernel is booted directly.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageName>,
     /// In boot order.
@@ -106,44 +106,44 @@ pub struct VmSpec {
     pub cloud_init: Option<CloudInit>,
     #[serde(default)]
     pub restart: RestartPolicy,
-    /// What happens when its node is lost.
+    /// High availability: what happens when the VM's node is lost.
     #[serde(default)]
     pub ha: Ha,
-    /// Of the VMs of a lost node those with the lowest number are started first.
+    /// Failover priority: VMs of a lost node start in ascending order of this number.
     #[serde(default)]
     #[schema(minimum = -1000, maximum = 1000)]
     pub restart_order: i32,
-    /// Which guests the machine is made for.
+    /// The guest OS preset, which selects default devices.
     #[serde(default)]
     pub preset: Preset,
     #[serde(default)]
     pub firmware: Firmware,
-    /// A TPM 2.0, kept by swtpm.
+    /// Adds a TPM 2.0, emulated by swtpm.
     #[serde(default)]
     pub tpm: bool,
     #[serde(default)]
     #[schema(max_items = 4)]
     pub cdroms: Vec<Cdrom>,
-    /// Names of disks and CD-ROM drives in the order in which they are tried. What is not named
-    /// comes after: disks first, then CD-ROM drives, each in its own order.
+    /// Boot order, as names of disks and CD-ROM drives. Unlisted devices follow: disks first, then
+    /// CD-ROM drives, each in spec order.
     #[serde(default)]
     #[schema(max_items = 20)]
     pub boot: Vec<String>,
-    /// Placement groups whose rules it follows.
+    /// Placement groups that the VM belongs to.
     #[serde(default)]
     #[schema(max_items = 8)]
     pub groups: Vec<Name>,
-    /// Which nodes it may run on; all unless said. Looked at when it is given a node: a VM that has
-    /// one stays there.
+    /// Restricts the nodes that the VM may run on; unrestricted by default. Applies at scheduling
+    /// time only: a placed VM is not moved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub on: Option<On>,
-    /// Refuses to be deleted.
+    /// Protects the VM from deletion.
     #[serde(default)]
     pub protected: bool,
-    /// Snapshots that are taken by themselves.
+    /// Schedule for automatic snapshots.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshots: Option<SnapshotSchedule>,
-    /// Free text of the user.
+    /// Free-form notes.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schema(max_length = 8192)]
     pub notes: String,
@@ -179,16 +179,16 @@ impl Default for VmSpec {
     }
 }
 
-/// What a VM asks of its node.
+/// A VM's node selector.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct On {
-    /// The zone that the node belongs to.
+    /// The zone that the node must be in.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub zone: Option<Name>,
-    /// Labels that the node carries.
+    /// Labels that the node must have.
     #[serde(default)]
     pub labels: BTreeMap<String, String>,
-    /// Take another node when none of these has room.
+    /// Use another node if no matching node has capacity.
     #[serde(default)]
     pub preferred: bool,
 }
@@ -204,7 +204,7 @@ fn default_memory() -> Bytes {
 /// Size of a root disk unless the image is larger or the user says otherwise.
 pub const ROOT_DISK: Bytes = Bytes::gib(10);
 
-/// What the VM should be doing.
+/// The desired run state of a VM.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Run {
@@ -214,39 +214,39 @@ pub enum Run {
     Paused,
 }
 
-/// What happens when a guest ends without being asked to.
+/// Whether to restart a guest that exits unexpectedly.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum RestartPolicy {
-    /// After a crash, with growing pauses; not after the guest shut itself down.
+    /// Restart after a crash, with increasing back-off, but not after the guest shut itself down.
     #[default]
     OnFailure,
-    /// Also after the guest shut itself down.
+    /// Also restart after the guest shut itself down.
     Always,
     Never,
 }
 
-/// What happens to a VM when its node is lost.
+/// High availability policy: what happens to a VM when its node is lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Ha {
-    /// It stays where it is, and runs on there if the node still does.
+    /// The VM stays on its node, and keeps running if the node is still up.
     #[default]
     None,
-    /// It is started on another node. In return its guest ends when its own node has lost touch with
-    /// the cluster, so that it never runs twice.
+    /// The VM is restarted on another node. To ensure that it never runs twice, its guest is killed
+    /// when its node loses contact with the cluster.
     Restart,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
 pub struct VmStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: VmState,
-    /// Why it is in that state, as a sentence, where there is something to say.
+    /// Explains the state, if needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// Derived: changes of the spec that the running guest gets at its next start.
+    /// Derived: spec changes that take effect at the next start.
     #[serde(default)]
     pub pending: Vec<Pending>,
     /// Writer: the scheduler.
@@ -261,7 +261,7 @@ pub struct VmStatus {
     /// Writer: the controller of `spec.snapshots`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub schedule: Option<ScheduleStatus>,
-    /// On its way to another node. Writer: the migration controller; admission begins it.
+    /// The migration in progress. Writer: the migration controller; admission creates it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub migration: Option<Migration>,
     /// Writer: the agent of `migration.from`.
@@ -270,16 +270,17 @@ pub struct VmStatus {
     /// Writer: the agent of `migration.to`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub arrival: Option<MigrationSide>,
-    /// Nodes that have yet to clean up after it.
+    /// Nodes that still have to clean up after a migration of this VM.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub left: Vec<Left>,
-    /// It has made room for the maintenance of its node. Writer: the maintenance controller.
+    /// The VM was moved or stopped for maintenance of its node. Writer: the maintenance controller.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub away: Option<Away>,
 }
 
 impl VmStatus {
-    /// A live guest has come with the placement: what its former node said of it holds still.
+    /// Whether a running guest was live-migrated to the current placement, so that the runtime
+    /// status from the previous node is still valid.
     pub fn is_handed_over(&self) -> bool {
         self.migration.as_ref().is_some_and(|it| it.step == MigrationStep::Resume && !it.still)
     }
@@ -288,51 +289,51 @@ impl VmStatus {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum VmState {
-    /// Waits for a node; `reason` says why.
+    /// Waiting to be scheduled; `reason` says why.
     #[default]
     Pending,
-    /// Its disks are being made.
+    /// The VM's disks are being created.
     Creating,
     Starting,
     Running,
     Paused,
     Stopping,
     Stopped,
-    /// Ended badly and will not be tried again by itself, or is waiting for the next try.
+    /// The guest failed; it either is not restarted automatically or is waiting for a retry.
     Failed,
     Deleting,
 }
 
 impl fmt::Display for VmState {
-    /// As the API writes it.
+    /// Formats the state as in the API.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.serialize(f)
     }
 }
 
-/// What the maintenance of a node has asked of a VM, and what is made up for afterwards.
+/// What a node drain did to a VM, recorded so that it can be reverted.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Away {
-    /// The node to which it comes back.
+    /// The node that the VM returns to.
     pub home: Name,
-    /// The VM's epoch when it has gone where it was sent. With a later one somebody else has moved it
-    /// since, and it stays.
+    /// The VM's epoch after the drain moved it. A later epoch means that it was moved again since,
+    /// and it does not return.
     pub epoch: u64,
-    /// Its last migration for this.
+    /// The latest migration task for this maintenance.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub task: Option<Uuid>,
-    /// Its guest was shut down for it and is started again.
+    /// The guest was shut down for the maintenance and will be started again.
     #[serde(default)]
     pub stopped: bool,
 }
 
-/// An epoch is a number that each move raises, and above it the era, which a recovery of the cluster does,
-/// and the restore of a backup.
+/// An epoch has two parts: a counter in the low 32 bits, which each move increments, and the era
+/// above it, which a cluster recovery or a backup restore raises.
 pub const ERA: u64 = 1 << 32;
 const HOUR_MS: i64 = 3_600_000;
 
-/// The epoch of a placement in the era that begins now. Eras are counted in hours, for others may have begun
-/// from the same state before.
+/// The epoch of a placement in a new era. Eras are counted in hours, because earlier recoveries may
+/// have started from the same state.
 pub fn begin_era(epoch: u64, now: Time) -> u64 {
     let hour = u64::try_from(now.0 / HOUR_MS).unwrap_or_default();
     (epoch / ERA + 1).max(hour) * ERA + epoch % ERA
@@ -343,31 +344,31 @@ pub fn begin_era(epoch: u64, now: Time) -> u64 {
 pub struct Placement {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<Name>,
-    /// Raised with every change of `node`; whoever carries an older one has no rights.
+    /// Incremented whenever `node` changes. A holder of an older epoch may no longer act on the VM.
     #[serde(default)]
     pub epoch: u64,
-    /// Why there is no node, or that it is lost.
+    /// Why the VM has no node, or that its node is lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// What the node's counters hold for this VM.
+    /// CPU reserved for this VM on the node.
     #[serde(default)]
     pub cpu: MilliCpu,
     #[serde(default)]
     pub memory: Bytes,
-    /// How this is divided over the node's NUMA cells; empty where it has one, unless `pinned`.
+    /// The reservation per NUMA cell. Empty on a single-cell node unless the VM is `pinned`.
     #[serde(default)]
     pub cells: Vec<CellShare>,
 }
 
 impl Placement {
-    /// Whether a guest that was started under `epoch`, on this node, may go on: it is of this very
-    /// placement, if perhaps from before a recovery.
+    /// Whether a guest started on this node under `epoch` may keep running: it belongs to this
+    /// placement, possibly from before a recovery.
     pub fn is_of(&self, epoch: u64) -> bool {
         epoch <= self.epoch && epoch % ERA == self.epoch % ERA
     }
 }
 
-/// Verbs that are not a state. The agent compares each with `runtime.done`.
+/// Request counters for one-shot verbs. The agent compares each with `runtime.done`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Orders {
     #[serde(default)]
@@ -379,20 +380,21 @@ pub struct Orders {
     /// The snapshot's name (`VM.SNAPSHOT`) of the last `restore`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_from: Option<String>,
-    /// When the last `restore` was asked for.
+    /// When the last `restore` was requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore_at: Option<Time>,
-    /// How the last stop or restart is to be done.
+    /// Options of the last stop or restart request.
     #[serde(default)]
     pub stop: StopOrder,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StopOrder {
-    /// How long the guest may take after the power button was pressed.
+    /// How long to wait for the guest after pressing the power button.
     #[serde(default = "stop_timeout")]
     pub timeout: Seconds,
-    /// Cut the power when the time is up; otherwise the task fails and the guest runs on.
+    /// Force the VM off when the timeout expires; otherwise the task fails and the guest keeps
+    /// running.
     #[serde(default)]
     pub force: bool,
 }

@@ -1,4 +1,4 @@
-//! Volumes: disks that live apart from the VM that uses them.
+//! Volumes: disks whose lifecycle is independent of the VM that uses them.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -41,7 +41,7 @@ impl Kind for Volume {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VolumeSpec {
-    /// Size that the guest sees; absent on creation from an image means the image's own size, and
+    /// Guest-visible size. If absent on creation from an image, it defaults to the image's size and
     /// is zero until that is known.
     #[serde(default)]
     pub size: Bytes,
@@ -49,22 +49,22 @@ pub struct VolumeSpec {
     pub pool: Name,
     #[serde(default)]
     pub format: DiskFormat,
-    /// Image whose content it starts with. A qcow2 volume is an overlay over the image.
+    /// The source image. A qcow2 volume is an overlay backed by the image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageName>,
-    /// Which disk of the image, where that is of a whole VM; the first unless said.
+    /// The disk to use from an image of a whole VM. Defaults to the first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image_disk: Option<Name>,
-    /// Volume whose content it starts with, as a copy that is independent once it is ready. Pool and
-    /// format are the source's, as is the size unless a larger one is given.
+    /// The volume to copy. The copy is independent once it is ready. It has the source's pool and
+    /// format, and its size unless a larger one is given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source: Option<VolumeSource>,
-    /// What a guest may ask of it; absent: as much as the host gives.
+    /// I/O limits; unlimited if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<IoLimits>,
 }
 
-/// At most this much in a second, reading and writing together.
+/// I/O limits for reads and writes combined.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct IoLimits {
     /// Operations per second.
@@ -79,8 +79,8 @@ pub struct IoLimits {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VolumeSource {
     pub volume: Name,
-    /// A snapshot of the VM that has the volume, without the VM's name. Absent: the present content,
-    /// which no guest may be changing.
+    /// A snapshot of the volume's VM, without the VM prefix. If absent, the current content is
+    /// copied, and no guest may be writing to it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub snapshot: Option<Name>,
 }
@@ -112,7 +112,7 @@ impl DiskFormat {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VolumeStatus {
-    /// Derived from the rest.
+    /// Derived from the other fields.
     #[serde(default)]
     pub state: VolumeState,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -120,12 +120,12 @@ pub struct VolumeStatus {
     /// Writer: the agent of `data.node`.
     #[serde(default)]
     pub data: Option<VolumeData>,
-    /// Writer: admission of the VM that uses it; the VM's planner removes one that is leaving. At
-    /// most one VM has it.
+    /// The VM that uses the volume; at most one. Writer: admission of that VM; the VM's planner
+    /// removes an attachment that is `leaving`.
     #[serde(default)]
     pub attachment: Option<Attachment>,
-    /// What it is being copied from; that must stay as it is meanwhile. Writer: admission, once; the
-    /// volume controller takes it away when the copy is ready.
+    /// The source of a copy in progress, which must not change meanwhile. Writer: admission, once;
+    /// the volume controller removes it when the copy is ready.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copying: Option<Copying>,
     /// Which node holds it. Writer: the volume controller, once.
@@ -139,7 +139,7 @@ pub enum VolumeState {
     #[default]
     Creating,
     Ready,
-    /// Ready, and not yet as large as its spec says; the reason says what keeps it.
+    /// Usable, but still smaller than `spec.size`; `reason` says what blocks the resize.
     Growing,
     Failed,
     Deleting,
@@ -149,21 +149,21 @@ pub enum VolumeState {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct VolumeData {
     pub ready: Option<Time>,
-    /// Bytes that it takes in the pool.
+    /// Bytes used in the pool.
     #[serde(default)]
     pub used: Bytes,
-    /// Size that the guest sees now; absent in what versions wrote that could not grow volumes.
+    /// Current guest-visible size; absent if written by a version that could not resize volumes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
-    /// Why it did not grow when that was last tried.
+    /// Why the last resize failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grow_error: Option<Error>,
-    /// Why a running guest does not keep to the limits of the spec.
+    /// Why the I/O limits could not be applied to the running guest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit_error: Option<Error>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Error>,
-    /// The generation that `error` or `ready` speaks of.
+    /// The generation that `error` or `ready` refers to.
     #[serde(default)]
     pub observed_generation: u64,
 }
@@ -179,12 +179,12 @@ impl VolumeData {
 pub struct Attachment {
     pub vm: Name,
     pub vm_uid: Uuid,
-    /// The VM gives it up; it is free once the running guest has let go of it, or has ended.
+    /// The volume is being detached; it is free once the guest has released it or has stopped.
     #[serde(default)]
     pub leaving: bool,
 }
 
-/// The originals of a copy in the making.
+/// The source of a copy in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Copying {
     pub volume_uid: Uuid,

@@ -1,4 +1,5 @@
-//! The machine in an image of a whole VM: what a VM made from it takes where its maker says nothing.
+//! The VM definition in an image of a whole VM; it supplies defaults for VMs created from the
+//! image.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +10,10 @@ use crate::name::Name;
 use crate::units::Bytes;
 use crate::vm::{Cdrom, CloudInit, DiskBus, Firmware, Nic, Preset, RestartPolicy};
 
-/// A VM as it was when it was exported, without secrets and without the media in its drives.
+/// The definition of an exported VM, without secrets and CD-ROM media.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImageMachine {
-    /// Of the VM that was exported.
+    /// Name of the exported VM.
     pub name: Name,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
@@ -46,14 +47,14 @@ pub struct ImageMachine {
     pub notes: String,
 }
 
-/// A disk of an image that has several.
+/// One disk of a multi-disk image.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ImageDisk {
     pub name: Name,
     /// Size that the guest sees.
     #[serde(default)]
     pub size: Bytes,
-    /// The preset's own unless said.
+    /// Defaults to the preset's bus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bus: Option<DiskBus>,
 }

@@ -1,22 +1,22 @@
-//! What a guest is told at its first boot (cloud-init, NoCloud).
+//! First-boot configuration of a guest (cloud-init, NoCloud).
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::secret::Secret;
 
-/// Contents of the `cidata` disk. `user_data` as given wins over the other fields where both
-/// speak of the same thing.
+/// Contents of the `cidata` disk. `user_data` takes precedence where it conflicts with other
+/// fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct CloudInit {
-    /// Absent: the VM's name.
+    /// Defaults to the VM's name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hostname: Option<String>,
     /// Lines of `authorized_keys` for the image's default user.
     #[serde(default)]
     #[schema(max_items = 64)]
     pub ssh_keys: Vec<String>,
-    /// Of the image's default user.
+    /// Password of the image's default user.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub password: Option<Secret>,
     /// `#cloud-config`, a script, or any other form of cloud-init's user data.

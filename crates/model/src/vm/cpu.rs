@@ -1,4 +1,4 @@
-//! The CPU that a guest sees. It keeps it for as long as it runs, wherever it goes.
+//! The guest CPU model. It stays the same while the guest runs, including across migrations.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -10,29 +10,29 @@ use utoipa::ToSchema;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum CpuModel {
-    /// What the CPUs of all nodes have in common: it can go on on any of them.
+    /// The features common to all nodes, so that the guest can migrate to any of them.
     #[default]
     Baseline,
-    /// All that its node's CPU has. While it runs it goes to nodes with the same one only.
+    /// All features of the host CPU. The guest can live-migrate only to nodes with the same CPU.
     Host,
 }
 
-/// What an x86-64 CPU offers to programs. A set of features: a level stands for those that nearly
-/// always come together, so that the rest is short.
+/// The feature set of an x86-64 CPU: a microarchitecture level plus additional features.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Cpu {
-    /// As the CPU tells it: `GenuineIntel`. Kernels choose by it how they call and what they mend.
+    /// The CPUID vendor, such as `GenuineIntel`. Kernels choose system call instructions and errata
+    /// workarounds by it.
     pub vendor: String,
-    /// The level of x86-64, from 1 to 4, as its ABI defines them.
+    /// The x86-64 microarchitecture level, 1 to 4, as defined by the ABI.
     #[schema(minimum = 1, maximum = 4)]
     pub level: u8,
-    /// What there is beyond it, in QEMU's words and in their order.
+    /// Features beyond the level, by their QEMU names, sorted.
     #[serde(default)]
     pub features: Vec<String>,
 }
 
-/// What each level adds, from the second on; the first is in every CPU. After the System V ABI,
-/// AMD64 supplement, 3.1.1; without what QEMU's plainest CPU has, too.
+/// The features that levels 2 to 4 add; every CPU has level 1. From the System V ABI, AMD64
+/// supplement, 3.1.1, without the features of QEMU's most basic CPU model.
 const LEVELS: [&[&str]; 3] = [
     &["popcnt", "sse4.1", "sse4.2", "ssse3"],
     &["abm", "avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "movbe", "xsave"],
@@ -58,14 +58,14 @@ impl Cpu {
         up_to(whole).chain(self.features.iter().map(String::as_str)).collect()
     }
 
-    /// What is missing here for a guest that sees the `other` one.
+    /// The features of `other` that this CPU lacks.
     pub fn lacks<'a>(&self, other: &'a Self) -> Vec<&'a str> {
         let own = self.all();
         other.all().into_iter().filter(|each| !own.contains(each)).collect()
     }
 
-    /// What this CPU and the others have, as far as those are of the same vendor: nothing that runs
-    /// goes from one vendor's CPU to another's.
+    /// The features common to this CPU and all `others` of the same vendor. Running guests never
+    /// migrate between vendors.
     pub fn in_common<'a>(&self, others: impl IntoIterator<Item = &'a Self>) -> Self {
         let alike = others.into_iter().filter(|other| other.vendor == self.vendor);
         let common = alike.fold(self.all(), |mut common, other| {
@@ -77,7 +77,7 @@ impl Cpu {
     }
 }
 
-/// The features of so many levels beyond the first.
+/// The features of the first `whole` levels above level 1.
 fn up_to<'a>(whole: usize) -> impl Iterator<Item = &'a str> {
     LEVELS.iter().take(whole).flat_map(|adds| adds.iter().copied())
 }
@@ -103,7 +103,7 @@ mod tests {
         let new = cpu(3, &["aes"]);
         assert_eq!(new.to_string(), "x86-64-v3 aes");
         assert!(new.all().contains("avx2") && new.all().contains("ssse3"));
-        // One that lacks a part of a level has the rest by name.
+        // With a partial level, the remaining features are listed by name.
         let gap = Cpu::new("AuthenticAMD", new.all().into_iter().filter(|each| *each != "avx2"));
         assert_eq!((gap.level, gap.features.len()), (2, 9));
         assert_eq!(gap.lacks(&new), ["avx2"]);

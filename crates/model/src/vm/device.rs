@@ -10,46 +10,46 @@ use crate::catalogue::ImageName;
 use crate::name::Name;
 use crate::units::Bytes;
 
-/// A disk of a VM. When `volume` is absent on creation, a volume named `VM-DISK` is made from
-/// `size`, `pool` and `image`, and goes when the VM goes.
+/// A disk of a VM. If `volume` is absent on creation, a volume named `VM-DISK` is created from
+/// `size`, `pool` and `image`, and is deleted with the VM.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Disk {
     /// Unique in the VM; also the disk's serial number in the guest.
     pub name: Name,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub volume: Option<Name>,
-    /// For a volume that is made with the VM.
+    /// Size of a volume that is created with the VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size: Option<Bytes>,
-    /// For a volume that is made with the VM.
+    /// Pool of a volume that is created with the VM.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
-    /// For a volume that is made with the VM; the first disk takes the VM's image.
+    /// Image of a volume that is created with the VM; the first disk uses the VM's image.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<ImageName>,
-    /// The volume was made with the VM and goes with it.
+    /// The volume was created with the VM and is deleted with it.
     #[serde(default)]
     pub owned: bool,
-    /// The preset's own unless said.
+    /// Defaults to the preset's bus.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bus: Option<DiskBus>,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Nic {
-    /// Absent: the default network.
+    /// Defaults to the default network.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub network: Option<Name>,
     /// Only on networks of kind `user`.
     #[serde(default)]
     #[schema(max_items = 64)]
     pub ports: Vec<PortForward>,
-    /// The preset's own unless said.
+    /// Defaults to the preset's NIC model.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub model: Option<NicModel>,
 }
 
-/// A port of the host that leads into the guest.
+/// A host port forwarded to the guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PortForward {
     #[serde(default = "loopback")]

@@ -1,5 +1,5 @@
-//! The machine that a guest sees: what a spec asks for, what a running guest was given, and how the
-//! two differ.
+//! Virtual hardware: the configuration in the spec, the configuration of the running guest, and
+//! their differences.
 
 use std::fmt;
 
@@ -12,7 +12,7 @@ use super::{Runtime, VmSpec, VmState};
 use crate::name::Name;
 use crate::units::Bytes;
 
-/// Which guests the machine is made for: the kinds of devices that they find drivers for.
+/// Guest OS preset: selects devices for which the guest has drivers.
 ///
 /// | | `linux` | `windows` |
 /// |---|---|---|
@@ -65,7 +65,7 @@ pub enum Firmware {
     #[default]
     Bios,
     Uefi,
-    /// UEFI that boots only what is signed by a vendor's key.
+    /// UEFI with Secure Boot: boots only code signed with a vendor's key.
     UefiSecure,
 }
 
@@ -79,14 +79,14 @@ pub struct Cdrom {
     pub image: Option<Name>,
 }
 
-/// The part of a spec that makes the machine. The agent keeps it for a running guest, because the
-/// spec may go ahead.
+/// The virtual hardware part of a spec. The agent records it for a running guest, because the spec
+/// can change meanwhile.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Hardware {
     pub cpus: u32,
     #[serde(default)]
     pub cpu_model: CpuModel,
-    /// The CPU that the guest sees; absent: its node's own, with all that this has.
+    /// The guest CPU; absent means the host CPU with all its features.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cpu: Option<Cpu>,
     pub memory: Bytes,
@@ -106,14 +106,14 @@ pub struct Hardware {
     pub nics: Vec<Nic>,
 }
 
-/// A change of the spec that the running guest does not have yet.
+/// A spec change that is not yet applied to the running guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Pending {
     /// The field of the spec.
     pub field: String,
     /// What changes: `memory 4 → 8 GiB`.
     pub text: String,
-    /// Why the running guest did not take it, where that was tried.
+    /// Why applying it to the running guest failed, if that was attempted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
@@ -135,8 +135,8 @@ impl VmSpec {
         }
     }
 
-    /// Asks again for the machine that a guest has, but for disks and CD-ROMs: those come and go
-    /// while it runs.
+    /// Reverts the spec to the guest's current hardware, except for disks and CD-ROMs, which can
+    /// change while it runs.
     pub fn revert_to(&mut self, had: &Hardware) {
         (self.cpus, self.memory, self.preset) = (had.cpus, had.memory, had.preset);
         (self.firmware, self.tpm, self.cpu_model) = (had.firmware, had.tpm, had.cpu_model);
@@ -149,8 +149,8 @@ impl VmSpec {
     }
 }
 
-/// What waits for the next start of a live guest; nothing for one that is down. What it takes while
-/// it runs is on its way, unless it was refused.
+/// The changes that wait for the next start of a running guest; empty for a stopped one. A change
+/// that can be applied live is pending only if it was refused.
 pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> {
     let Some(runtime) = runtime else { return Vec::new() };
     let live = matches!(runtime.state, VmState::Running | VmState::Paused | VmState::Stopping);
@@ -170,19 +170,19 @@ pub(super) fn pending(spec: &VmSpec, runtime: Option<&Runtime>) -> Vec<Pending> 
     soon.differences(&wanted).into_iter().map(with_reason).collect()
 }
 
-/// One way in which two machines differ.
+/// One difference between two hardware configurations.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
-    /// Of the spec: `memory`.
+    /// The spec field, such as `memory`.
     pub field: &'static str,
-    /// Which of several devices.
+    /// The affected device, for fields that list devices.
     pub device: Option<String>,
     /// `memory 4 → 8 GiB`.
     pub text: String,
 }
 
 impl Hardware {
-    /// What has to change for this machine to become the `wanted` one.
+    /// The changes needed to reach the `wanted` configuration.
     pub fn differences(&self, wanted: &Self) -> Vec<Difference> {
         let mut all = Vec::new();
         let mut note = |field, text| all.push(Difference { field, device: None, text });
@@ -209,7 +209,7 @@ impl Hardware {
         if self.boot != wanted.boot {
             note("boot", "boot order changed".to_owned());
         }
-        // Whether a volume goes with its VM is nothing that a guest could see.
+        // Volume ownership is not visible to the guest.
         let seen = |disk: &Disk| Disk { owned: false, ..disk.clone() };
         let [has, wants] =
             [&self.disks, &wanted.disks].map(|disks| disks.iter().map(seen).collect::<Vec<_>>());
@@ -234,7 +234,7 @@ fn nics(has: &[Nic], wants: &[Nic]) -> Option<Difference> {
     Some(Difference { field: "nics", device, text: "NICs changed".to_owned() })
 }
 
-/// How a list of named devices changes, a sentence for each device.
+/// The differences between two lists of named devices, one per device.
 fn devices<T: PartialEq>(
     field: &'static str,
     noun: &str,
@@ -270,7 +270,7 @@ fn from_to(from: Bytes, to: Bytes) -> String {
     }
 }
 
-/// A plain enum as it goes over the wire.
+/// The serialized name of a unit enum variant.
 fn word(value: &(impl Serialize + fmt::Debug)) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(word)) => word,

@@ -1,5 +1,5 @@
-//! What of a machine can change while its guest runs: disks come and go, CD-ROM drives get other
-//! media, ports of the host lead elsewhere. Everything else waits for the next start.
+//! Hardware changes that apply to a running guest: disk hot-plug, CD-ROM media changes and port
+//! forwards. All other changes wait for the next start.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -7,15 +7,15 @@ use utoipa::ToSchema;
 use super::device::{Disk, Nic, PortForward};
 use super::hardware::{Cdrom, Hardware};
 
-/// One thing that a live guest is given or gives up.
+/// One change to a running guest.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum LiveChange {
     Detach(Disk),
     Attach(Disk),
-    /// What lies in the drive from now on; nothing, if it has no image.
+    /// The drive's new medium; a drive without an image is ejected.
     Medium(Cdrom),
-    /// Forwards of the NIC at this index: those that end and those that begin, and all that there
-    /// are from then on.
+    /// Port forwards of the NIC at index `nic`: those to remove (`ends`), those to add (`begins`),
+    /// and the resulting list (`ports`).
     Ports {
         nic: usize,
         ends: Vec<PortForward>,
@@ -35,19 +35,19 @@ impl LiveChange {
     }
 }
 
-/// A change of a medium or of forwards that was begun under a live guest, noted so that whoever did
-/// not see its end makes sure of what it touched.
+/// An in-progress change of a medium or of port forwards, recorded so that an agent that missed its
+/// completion can reconcile the affected device.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum BegunChange {
-    /// Either medium may lie in the drive with this name.
+    /// The named drive may hold either the old or the new medium.
     Medium(String),
-    /// Each of these forwards may be there or not.
+    /// Each of these forwards may or may not exist.
     Ports { nic: usize, ends: Vec<PortForward>, begins: Vec<PortForward> },
 }
 
 impl BegunChange {
-    /// As a change's own.
+    /// Same as [`LiveChange::device`].
     pub fn device(&self) -> String {
         match self {
             Self::Medium(drive) => drive.clone(),
@@ -55,7 +55,7 @@ impl BegunChange {
         }
     }
 
-    /// None for disks, which are noted on their own.
+    /// `None` for disk changes, which are recorded separately.
     pub fn of(change: &LiveChange) -> Option<Self> {
         match change.clone() {
             LiveChange::Attach(_) | LiveChange::Detach(_) => None,
@@ -70,8 +70,8 @@ pub(super) fn nic_device(index: usize) -> String {
 }
 
 impl Hardware {
-    /// What a live guest with this machine can be given on the way to the `wanted` one, in the
-    /// order in which it is to be done. A disk that takes another's name waits until that is gone.
+    /// The live changes that lead towards `wanted`, in execution order. A disk that reuses another
+    /// disk's name waits until that disk is detached.
     pub fn live_changes(&self, wanted: &Self) -> Vec<LiveChange> {
         let gone = self.disks.iter().filter(|disk| !has_disk(&wanted.disks, disk));
         let mut changes: Vec<_> = gone.cloned().map(LiveChange::Detach).collect();
@@ -89,8 +89,8 @@ impl Hardware {
         changes
     }
 
-    /// The same, where nobody knows how far some changes came: what they touched is made sure of,
-    /// also if it is wanted as it was before.
+    /// Like `live_changes`, after the `begun` changes were interrupted: their devices are
+    /// reconciled even if the wanted configuration equals the old one.
     pub fn live_changes_after(&self, begun: &[BegunChange], wanted: &Self) -> Vec<LiveChange> {
         let mut changes = self.live_changes(wanted);
         for begun in begun {
@@ -102,7 +102,8 @@ impl Hardware {
         changes
     }
 
-    /// What waits for the next start stays as it was.
+    /// Reconciles the device of an interrupted change. Settings that need a restart are left
+    /// unchanged.
     fn make_sure(&self, begun: &BegunChange, wanted: &Self) -> Option<LiveChange> {
         match begun {
             BegunChange::Medium(name) => {
@@ -126,7 +127,7 @@ impl Hardware {
         }
     }
 
-    /// Notes a change that was made.
+    /// Records a completed change.
     pub fn follow(&mut self, change: &LiveChange) {
         match change {
             LiveChange::Detach(disk) => {
@@ -150,7 +151,7 @@ impl Hardware {
     }
 }
 
-/// The same volume under the same name; its bus may be about to change.
+/// Whether both are the same volume under the same name; the bus may differ.
 fn same_disk(one: &Disk, other: &Disk) -> bool {
     (&one.name, &one.volume) == (&other.name, &other.volume)
 }
@@ -159,7 +160,7 @@ fn has_disk(disks: &[Disk], disk: &Disk) -> bool {
     disks.iter().any(|each| same_disk(each, disk))
 }
 
-/// On the same network with the same model, only forwards differ.
+/// The change of port forwards, if the NIC's network and model are unchanged.
 fn ports(index: usize, had: &Nic, wants: &Nic) -> Option<LiveChange> {
     if !same_nic(had, wants) || had.ports == wants.ports {
         return None;
@@ -187,7 +188,7 @@ mod tests {
         serde_json::from_value::<VmSpec>(json).unwrap().hardware()
     }
 
-    /// Follows all changes, and returns which devices they were of.
+    /// Applies all changes and returns the affected devices.
     fn devices(from: serde_json::Value, to: serde_json::Value) -> Vec<String> {
         let (mut has, wants) = (machine(from), machine(to));
         let mut devices = Vec::new();
@@ -263,7 +264,7 @@ mod tests {
         assert_eq!(then(&[2, 3]), (vec![1], vec![3]), "the same again");
         assert_eq!(then(&[1, 2]), (vec![3], vec![1]), "as it was");
         assert_eq!(then(&[2, 4]), (vec![3, 1], vec![4]), "something else");
-        // Another network waits for the next start, and what was begun does not.
+        // A network change waits for the next start, but the interrupted change is reconciled now.
         let elsewhere = json!({"nics": [{"network": "lan", "ports": []}]});
         let changes = had.live_changes_after(begun.as_slice(), &machine(elsewhere));
         assert!(

@@ -1,4 +1,4 @@
-//! A VM on its way from one node to another.
+//! The state of a VM migration.
 //!
 //! ```text
 //!  prepare ─▶ [snapshots] ─▶ copy ─▶ [post_copy] ─▶ the VM is placed on the target ─▶ resume ─▶ over
@@ -7,8 +7,8 @@
 //!                           undo ─▶ release ─▶ over
 //! ```
 //!
-//! The source and the target each tell in a section of their own how far they are. Until the VM is
-//! placed on the target, that has no right to let the guest run.
+//! Source and target each report their progress in a separate status section. The target must not
+//! run the guest until the VM is placed on it.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -21,74 +21,76 @@ use crate::units::{Bytes, MilliCpu, Seconds, Time};
 
 /// Section of the VM with a [`MigrationSide`], written by the source's agent.
 pub const DEPARTURE: &str = "departure";
-/// The same of the target's agent.
+/// Section of the VM with a [`MigrationSide`], written by the target's agent.
 pub const ARRIVAL: &str = "arrival";
-/// Section of the VM with the transaction that places it on the target: the target's agent commits it
-/// once the source has sent all and the target holds all. Writer: the migration controller.
+/// Section of the VM with the transaction that places it on the target: the target's agent commits
+/// it once the source has sent, and the target has received, the complete state. Writer: the
+/// migration controller.
 pub const SWITCH: &str = "switch";
 /// Sections `left/NODE` hold a [`Left`] each.
 pub const LEFT: &str = "left";
 
-/// For how long a guest may stand still, unless said.
+/// Default maximum downtime.
 pub const MAX_DOWNTIME_MS: u64 = 300;
-/// How long a migration may take, unless said.
+/// Default migration timeout.
 pub const DEADLINE: Seconds = Seconds(600);
-/// Disks that come along give it more time: a second for so many bytes.
+/// Storage migration extends the timeout by one second per this many bytes.
 pub const DISKS_PER_SECOND: Bytes = Bytes::mib(10);
-/// For how long a guest stands still beside the time that the last of its memory takes: its devices
-/// follow, and the VM becomes the target's with a transaction.
+/// Downtime in addition to the final memory transfer: sending device state and committing the new
+/// placement.
 pub const HAND_OVER_MS: u64 = 30;
 
-/// There as long as a migration is under way. Writer: the migration controller; admission begins it.
+/// A migration in progress. Writer: the migration controller; admission creates it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Migration {
-    /// Names all that is done for it, on both nodes.
+    /// The task that identifies this migration on both nodes.
     pub task: Uuid,
     pub from: Name,
     pub to: Name,
     pub step: MigrationStep,
     pub began: Time,
-    /// The guest may stand still for this long.
+    /// Maximum downtime in milliseconds.
     pub max_downtime_ms: u64,
-    /// Undone if the guest has not arrived by then, counted from `began`.
+    /// Timeout, counted from `began`. The migration is rolled back when it expires.
     pub deadline: Seconds,
-    /// What was wished for, as far as both nodes can do it.
+    /// The requested mode, as far as both nodes support it.
     #[serde(default)]
     pub mode: MigrationMode,
-    /// Memory takes no more of the line within a second.
+    /// Bandwidth limit for the memory transfer, in bytes per second.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bandwidth: Option<Bytes>,
     /// Chosen with the forecast.
     #[serde(default)]
     pub method: MigrationMethod,
-    /// It has come to step `post_copy`: the guest may need both nodes, and is lost with either.
+    /// Step `post_copy` was reached: the guest may depend on both nodes and is lost if either
+    /// fails.
     #[serde(default)]
     pub split: bool,
-    /// What the counters of `to` hold for it until it is placed there.
+    /// CPU reserved on the target until the VM is placed there.
     pub cpu: MilliCpu,
     pub memory: Bytes,
-    /// How this is divided over the NUMA cells of `to`.
+    /// The reservation per NUMA cell of the target.
     #[serde(default)]
     pub cells: Vec<CellShare>,
-    /// No guest runs: its disks go alone, and nothing else takes time.
+    /// Offline migration: no guest is running, so only disks are copied.
     #[serde(default)]
     pub still: bool,
-    /// What lies on pools that `to` does not reach, and comes along.
+    /// Disks to copy because the target has no access to their pools.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub disks: Vec<MovingDisk>,
-    /// The pool of `to` into which they come; into those of the same names unless said.
+    /// The target pool for these disks. Defaults to the pools with the same names.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Name>,
-    /// What was to be expected before the copy began.
+    /// The forecast made before the copy started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub forecast: Option<Passage>,
-    /// The guest changes so little that it need not be slowed down for the copy to come to an end.
+    /// The guest's dirty rate is low enough for the copy to converge without throttling.
     #[serde(default)]
     pub calm: bool,
-    /// For how long the guest is to stand still for the last of its memory; longer only if that does not suffice.
+    /// Target downtime for the final memory transfer; raised only if it is not enough.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pause_ms: Option<u64>,
-    /// Why it is undone.
+    /// Why the migration is being rolled back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Error>,
 }
@@ -99,23 +101,23 @@ impl Migration {
         self.disks.iter().any(|disk| disk.snapshots)
     }
 
-    /// The volume of this name, if it comes along.
+    /// The disk with this volume name, if it is being copied.
     pub fn disk(&self, volume: &str) -> Option<&MovingDisk> {
         self.disks.iter().find(|disk| disk.volume.as_str() == volume)
     }
 
-    /// The pool of `to` into which a disk comes.
+    /// The target pool of a disk.
     pub fn pool_of<'a>(&'a self, disk: &'a MovingDisk) -> &'a Name {
         self.pool.as_ref().unwrap_or(&disk.pool)
     }
 
-    /// The files that `from` has of the VM's disks.
+    /// The disk files on the source.
     pub fn files(&self) -> Vec<LeftFile> {
         let file = |disk: &MovingDisk| LeftFile { volume: disk.uid, pool: disk.pool.clone() };
         self.disks.iter().map(file).collect()
     }
 
-    /// The files that `to` has of them.
+    /// The disk files on the target.
     pub fn copies(&self) -> Vec<LeftFile> {
         let copy = |disk: &MovingDisk| {
             let pool = self.pool_of(disk).clone();
@@ -125,41 +127,42 @@ impl Migration {
     }
 }
 
-/// Whether a guest may go on before all of its memory has arrived.
+/// Whether the guest may resume on the target before all of its memory has been copied.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationMode {
-    /// Only where the goal cannot be met otherwise, and after its memory was sent once.
+    /// Switch to post-copy only if pre-copy cannot meet the goal, and only after one full pass.
     #[default]
     Auto,
-    /// Never: whatever fails, the guest goes on.
+    /// Never use post-copy, so that the guest survives a failed migration.
     PreCopy,
-    /// At once.
+    /// Switch to post-copy immediately.
     PostCopy,
 }
 
-/// How a guest's memory travels.
+/// How guest memory is transferred.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrationMethod {
-    /// The guest goes on at the target, which fetches what it lacks.
+    /// The guest resumes on the target, which fetches missing pages on demand.
     pub post_copy: bool,
-    /// Connections that carry pages side by side (multifd); with none, pages go with the rest of the guest.
+    /// Number of parallel multifd connections. With 0, pages use the main migration stream.
     pub channels: u32,
     /// Channels are compressed with zstd.
     pub compressed: bool,
 }
 
-/// A volume that goes with its VM from a pool of one node into a pool of another.
+/// A volume that is copied from a source pool to a target pool during a migration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MovingDisk {
     pub volume: Name,
     pub uid: Uuid,
-    /// Where it lies on `from`.
+    /// Its pool on the source.
     pub pool: Name,
-    /// Uid of the image that it lies over, which `to` has to have first.
+    /// Uid of its backing image, which the target must fetch first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub image: Option<Uuid>,
-    /// It holds snapshots, which its guest does not see: its file goes ahead of that.
+    /// The volume has snapshots. The guest does not see them, so its file is copied before the live
+    /// disk content.
     #[serde(default)]
     pub snapshots: bool,
 }
@@ -167,56 +170,59 @@ pub struct MovingDisk {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MigrationStep {
-    /// The target starts a process that waits for the guest; the source finishes what it was doing.
+    /// The target starts a process for the incoming guest; the source finishes its current
+    /// operation.
     Prepare,
-    /// Files with snapshots go to the target, which starts its process only then.
+    /// Files with snapshots are copied to the target, which starts its process only afterwards.
     Snapshots,
-    /// The guest's disks and its memory go to the target while the guest runs.
+    /// Disks and memory are copied to the target while the guest runs.
     Copy,
-    /// The guest halts on the source for good, with memory that has yet to go. It cannot be cancelled.
+    /// The guest stops permanently on the source with memory still to transfer. Cannot be
+    /// cancelled.
     PostCopy,
-    /// The VM is the target's, which lets the guest go on. There is no way back.
+    /// The VM is placed on the target, which resumes the guest. Cannot be rolled back.
     Resume,
-    /// The target's process is ended.
+    /// Rollback: the target's process is stopped.
     Undo,
-    /// That is gone, and the guest goes on where it was; one that has halted for good starts anew there.
+    /// The target's process has exited and the guest resumes on the source. A guest that had
+    /// stopped permanently there is restarted.
     Release,
 }
 
 impl MigrationStep {
-    /// The VM is the source's still, and is to become the target's.
+    /// Whether the migration is proceeding and the VM is still placed on the source.
     pub fn is_going(self) -> bool {
         matches!(self, Self::Prepare | Self::Snapshots | Self::Copy | Self::PostCopy)
     }
 }
 
-/// How far one side has come. Writer: the agent of that side's node.
+/// Migration progress of the source or the target. Writer: the agent of that node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct MigrationSide {
-    /// Of another task it says nothing of this one.
+    /// The migration that this report belongs to; reports for other tasks are stale.
     pub task: Uuid,
     pub state: SideState,
-    /// It cannot go on.
+    /// Why this side cannot continue.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Error>,
-    /// What it took, as far as this side knows.
+    /// Migration statistics, as far as this side knows them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub passage: Option<Passage>,
-    /// What the source has measured before the copy, where it could.
+    /// The source's measurements before the copy, if available.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pace: Option<Pace>,
 }
 
-/// What a migration's forecast rests on.
+/// The measurements that a migration forecast is based on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Pace {
-    /// What the guest holds, and is to be sent at least once.
+    /// Guest memory in use, which must be sent at least once.
     pub memory: Bytes,
-    /// How much of it the guest changes within a second.
+    /// Dirty rate, in bytes per second.
     pub changes: Bytes,
-    /// What the line between the nodes takes within a second.
+    /// Bandwidth between the nodes, in bytes per second.
     pub line: Bytes,
-    /// What disks hold that come along.
+    /// Amount of disk data to copy.
     #[serde(default)]
     pub disks: Bytes,
 }
@@ -226,53 +232,54 @@ pub struct Pace {
 pub enum SideState {
     /// The source can send the guest; the target waits for it.
     Ready,
-    /// The source has sent the snapshots; the target waits for the guest on top of them.
+    /// The source has sent the snapshots; the target waits for the live state on top of them.
     Seeded,
-    /// The source has sent what is to go ahead of a post-copy.
+    /// The source has sent everything that precedes post-copy.
     Behind,
-    /// The source cannot go on by itself; the target can go on, and holds still.
+    /// The source can no longer resume on its own; the target is paused and ready to resume.
     Done,
-    /// After a post-copy: the target has all of the memory.
+    /// After post-copy: the target has all memory.
     Whole,
-    /// As if nothing had been: the guest is the source's alone.
+    /// Rolled back: the guest exists only on the source.
     Back,
 }
 
-/// What it takes to bring a guest to another node, expected or measured.
+/// Migration statistics, forecast or measured.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Passage {
-    /// From the first byte until the guest goes on.
+    /// Milliseconds from the first byte until the guest resumes.
     pub total_ms: u64,
-    /// For how long the guest stands still.
+    /// Downtime in milliseconds.
     pub downtime_ms: u64,
-    /// Bytes that are sent.
+    /// Bytes transferred.
     pub bytes: Bytes,
-    /// How often memory is gone through; what the guest changes meanwhile is sent again.
+    /// Number of passes over memory; each pass resends the pages dirtied since the last.
     pub passes: u64,
 }
 
 impl Passage {
-    /// With the time and the bytes of what has gone ahead.
+    /// Adds the time and bytes of an earlier phase.
     pub fn after(self, ahead: Self) -> Self {
         let bytes = Bytes(self.bytes.0.saturating_add(ahead.bytes.0));
         Self { total_ms: self.total_ms.saturating_add(ahead.total_ms), bytes, ..self }
     }
 }
 
-/// A node that the VM has left, and that has yet to clean up after it. Writer: the migration
-/// controller; the node's agent takes its own away.
+/// A node that still has to clean up after a migration of the VM. Writer: the migration controller;
+/// the node's agent removes its own entry.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Left {
     pub node: Name,
-    /// Disks that have gone with the VM, or were to come with it.
+    /// Leftover files of disks that were migrated away, or whose migration to this node was rolled
+    /// back.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub files: Vec<LeftFile>,
 }
 
-/// What a node still has of a volume that is another's.
+/// A leftover file of a volume that belongs to another node.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LeftFile {
-    /// Its uid.
+    /// The volume's uid.
     pub volume: Uuid,
     pub pool: Name,
 }

@@ -1,4 +1,4 @@
-//! What the agent observes of a VM.
+//! The runtime status of a VM, as observed by the agent.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -16,19 +16,19 @@ use crate::units::Time;
 pub struct Runtime {
     pub state: VmState,
     pub since: Time,
-    /// One sentence, where there is something to say.
+    /// Explains the state, if needed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
-    /// How far the world has followed the spec.
+    /// The latest spec generation that the agent has applied.
     pub observed_generation: u64,
-    /// The epoch under which the guest was started, or was last tried to.
+    /// The epoch of the last start or start attempt.
     #[serde(default)]
     pub epoch: u64,
-    /// No process of the VM is there but one that ends with its node's lease: once the node is lost
-    /// it may be started elsewhere.
+    /// Any process of the VM is killed when the node's lease expires, so the VM may be started
+    /// elsewhere once the node is lost.
     #[serde(default)]
     pub leased: bool,
-    /// The driver that runs it and what it needs to find the guest again (persisted handle).
+    /// Persisted driver handle: the driver and the data that it needs to reattach to the guest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<Object>)]
     pub handle: Option<serde_json::Value>,
@@ -36,51 +36,51 @@ pub struct Runtime {
     pub pid: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub started: Option<Time>,
-    /// Starts since a user last asked for one; drives the back-off.
+    /// Restarts since a user last requested a start; determines the back-off.
     #[serde(default)]
     pub restarts: u32,
-    /// When the next try is due, while `state` is `failed` and the policy tries again.
+    /// Time of the next retry, while `state` is `failed` and the restart policy retries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retry_at: Option<Time>,
-    /// It is down only because its node has shut its guests down.
+    /// The guest is stopped only because its node has stopped all guests.
     #[serde(default)]
     pub held: bool,
     /// How the last run ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<Exit>,
-    /// Orders carried out; compare with `orders`.
+    /// Completed requests; compare with `orders`.
     #[serde(default)]
     pub done: OrdersDone,
-    /// The last verb that could not be carried out; the guest went on as it was.
+    /// The last verb that failed; the guest's state was unchanged.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failure: Option<Failure>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub agent: Option<GuestAgent>,
-    /// The NICs of the live guest, in their order.
+    /// The NICs of the running guest, in order.
     #[serde(default)]
     pub nics: Vec<NicState>,
-    /// What the live guest was given; `spec` may ask for more.
+    /// The hardware of the running guest, which may lag behind `spec`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hardware: Option<Hardware>,
-    /// A disk that is being given to the live guest; it may have it already.
+    /// A disk that is being hot-plugged; the guest may already have it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub plugging: Option<Disk>,
-    /// Changes of media and of ports under the live guest whose end is not known yet.
+    /// Media and port forward changes that were started and are not known to have completed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub begun: Vec<BegunChange>,
-    /// Changes of the machine that the live guest did not take; it gets them at its next start.
+    /// Hardware changes that could not be applied live; they take effect at the next start.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refused: Vec<RefusedChange>,
 }
 
 impl Runtime {
-    /// Whether this is what a former node said, and the one that has the VM now has said nothing.
+    /// Whether this status is from a previous node, and the current node has not reported yet.
     pub fn is_past(&self, now: &Placement) -> bool {
         self.epoch != 0 && self.epoch < now.epoch && !now.is_of(self.epoch)
     }
 }
 
-/// Why a change of the machine cannot be made while the guest runs.
+/// Why a hardware change could not be applied to the running guest.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RefusedChange {
     /// Name of the drive, or `nic0` and so on.
@@ -90,28 +90,28 @@ pub struct RefusedChange {
     pub error: Error,
 }
 
-/// How a NIC of a live guest is plugged in.
+/// The state of a NIC of a running guest.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct NicState {
     /// `52:1f:…`; the same for the life of the VM.
     pub mac: String,
-    /// The bridge of the node, on a network of that kind.
+    /// The node's bridge, for a network of kind `bridge`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bridge: Option<String>,
-    /// Why it is in no bridge now. It is plugged in again once that is over.
+    /// Why the NIC is disconnected from its bridge. It is reconnected once the cause is resolved.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unplugged: Option<String>,
 }
 
-/// Why a verb was given up: a guest that did not stop in time, a snapshot that is gone. For tasks
-/// to report; a start that failed is told by `state` and `exit` instead.
+/// Why a verb failed, such as a stop timeout or a missing snapshot. Tasks report it. A failed start
+/// is reported through `state` and `exit` instead.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Failure {
     pub action: Action,
-    /// The generation that asked for it.
+    /// The generation that requested it.
     pub generation: u64,
-    /// The order's number, for restart, reset and restore; the hold's, for a stop of all guests of
-    /// a node; else zero.
+    /// The request number for restart, reset and restore; the hold number for `stop-guests`;
+    /// otherwise zero.
     #[serde(default)]
     pub order: u64,
     pub error: Error,
@@ -125,7 +125,7 @@ pub struct OrdersDone {
     pub reset: u64,
     #[serde(default)]
     pub restore: u64,
-    /// The node's hold, which may have been given up.
+    /// The number of the last node hold handled, even if stopping the guest failed.
     #[serde(default)]
     pub hold: u64,
 }
@@ -136,10 +136,10 @@ pub struct Exit {
     pub time: Time,
     /// The generation that was running.
     pub generation: u64,
-    /// Last words of the hypervisor, where there are any.
+    /// The hypervisor's last output, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<String>,
-    /// Why it was not even started.
+    /// Why the start was rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refused: Option<Error>,
 }
@@ -151,15 +151,15 @@ pub enum ExitCause {
     Guest,
     /// A user or controller asked for it.
     Requested,
-    /// The hypervisor process ended without a word, or could not start.
+    /// The hypervisor process exited unexpectedly or failed to start.
     Crash,
-    /// The host was booted anew.
+    /// The host rebooted.
     HostBoot,
-    /// Its node had lost touch with the cluster, which may start it elsewhere.
+    /// The node's lease expired, so the cluster may start the VM elsewhere.
     Lease,
 }
 
-/// What the guest agent tells.
+/// Information reported by the guest agent.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct GuestAgent {
     pub version: String,
@@ -168,7 +168,7 @@ pub struct GuestAgent {
     /// `PRETTY_NAME` of the guest's os-release.
     #[serde(default)]
     pub os: String,
-    /// Without loopback and link-local ones.
+    /// IP addresses, excluding loopback and link-local.
     #[serde(default)]
     pub addresses: Vec<String>,
 }

@@ -1,7 +1,7 @@
-//! Snapshots by schedule: what is wanted, when a run is due, and what came of it.
+//! Scheduled snapshots: the schedule, due times and results.
 //!
-//! All times are UTC. A run is due at the schedule's time of day: every hour at its minute, every
-//! day, every Monday, every first of a month.
+//! All times are UTC. A run is due at the schedule's time of day: hourly at its minute, daily, on
+//! Mondays, and on the first of each month.
 
 use std::fmt;
 use std::str::FromStr;
@@ -14,7 +14,8 @@ use utoipa::ToSchema;
 use crate::error::{Error, Result};
 use crate::units::Time;
 
-/// How many snapshots of each kind are kept; older ones of the schedule's own go. Zero takes none.
+/// Number of snapshots to keep per cadence; older scheduled snapshots are deleted. Zero disables a
+/// cadence.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SnapshotSchedule {
     #[serde(default)]
@@ -29,7 +30,7 @@ pub struct SnapshotSchedule {
     #[serde(default)]
     #[schema(maximum = 1000)]
     pub monthly: u32,
-    /// When runs are due, in UTC; of hourly ones only the minute counts.
+    /// Time of day in UTC at which runs are due; hourly runs use only the minute.
     #[serde(default)]
     pub at: TimeOfDay,
 }
@@ -46,7 +47,7 @@ impl SnapshotSchedule {
         }
     }
 
-    /// Something is wanted, and no more than a disk can hold.
+    /// Checks that at least one cadence is enabled and that none keeps more than `KEEP_MAX`.
     pub fn check(&self) -> Result<()> {
         for cadence in Cadence::ALL {
             if self.keep(cadence) > KEEP_MAX {
@@ -55,8 +56,9 @@ impl SnapshotSchedule {
             }
         }
         if Cadence::ALL.iter().all(|cadence| self.keep(*cadence) == 0) {
-            return Err(Error::invalid("spec.snapshots", "the schedule takes no snapshots")
-                .hint("say how many to keep, such as 7 daily ones, or leave the schedule out"));
+            return Err(Error::invalid("spec.snapshots", "the schedule takes no snapshots").hint(
+                "specify how many snapshots to keep, such as 7 daily, or omit the schedule",
+            ));
         }
         Ok(())
     }
@@ -91,7 +93,7 @@ impl Cadence {
         }
     }
 
-    /// The newest time up to `now` at which a run is due.
+    /// The latest due time at or before `now`.
     pub fn due(self, at: TimeOfDay, now: Time) -> Time {
         let Some((period, offset)) = self.period(at) else {
             let first = month(now, 0, at);
@@ -106,7 +108,7 @@ impl Cadence {
         )
     }
 
-    /// When the run after that of `due` is due.
+    /// The next due time after `due`.
     pub fn after(self, at: TimeOfDay, due: Time) -> Time {
         // A schedule whose time of day has changed may be due once more in the same period.
         let due = self.due(at, due);
@@ -116,7 +118,7 @@ impl Cadence {
         }
     }
 
-    /// Length and offset from the epoch, where all periods are equally long.
+    /// Period length and offset from the Unix epoch; `None` for months, which vary in length.
     fn period(self, at: TimeOfDay) -> Option<(i64, i64)> {
         let minutes = i64::from(at.0);
         match self {
@@ -127,7 +129,7 @@ impl Cadence {
         }
     }
 
-    /// The name of the snapshot of a run, without the VM's; the same for a whole period.
+    /// The snapshot name for a run, without the VM prefix; constant within a period.
     pub fn snapshot_name(self, due: Time) -> String {
         let time = zoned(due);
         let day = time.strftime("%Y%m%d");
@@ -200,27 +202,26 @@ impl<'de> Deserialize<'de> for TimeOfDay {
     }
 }
 
-/// What came of a VM's schedule; absent without one.
+/// Status of a VM's snapshot schedule; absent without a schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduleStatus {
-    /// One for each kind of snapshot that is wanted.
+    /// One entry per enabled cadence.
     pub runs: Vec<ScheduledRun>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct ScheduledRun {
     pub cadence: Cadence,
-    /// The newest time of the schedule that was followed. Those that were missed before it are not
-    /// made up for.
+    /// The latest due time that was handled. Earlier missed runs are skipped.
     pub due: Time,
     pub next: Time,
-    /// The run of `due` has not ended yet.
+    /// The run for `due` is still in progress.
     #[serde(default)]
     pub open: bool,
     /// Name (`VM.SNAPSHOT`) of the snapshot that is being taken.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub taking: Option<String>,
-    /// How often the run of `due` was tried.
+    /// Number of attempts for the run at `due`.
     #[serde(default)]
     pub attempts: u32,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -230,7 +231,7 @@ pub struct ScheduledRun {
     pub last: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_taken: Option<Time>,
-    /// Why the newest try failed.
+    /// Why the last attempt failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<Error>,
 }
