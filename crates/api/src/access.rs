@@ -1,4 +1,4 @@
-//! What callers may do, asked in front of the resolvers that REST and GraphQL share.
+//! Authorization, checked before the resolvers that REST and GraphQL share.
 //!
 //! ```text
 //!  REST ────▶ gate ────────────▶ ask ─▶ resolvers ─▶ concern: objects that belong to tenants
@@ -7,12 +7,13 @@
 //!              operation takes
 //! ```
 //!
-//! Whoever has no user has no limits: the machine let him in. For all others there is one decision for each
-//! operation, by project and kind. Of kinds that belong to tenants and lie in no project (organizations,
-//! projects, users, grants, tokens) everybody sees what [`concern`]s him.
+//! A caller without a user was authenticated by the host and is unrestricted. For all other callers
+//! there is one decision per operation, by project and kind. For tenant-owned kinds outside
+//! projects (organizations, projects, users, grants, tokens), [`concern`] decides which objects a
+//! caller sees.
 //!
-//! A place in which somebody may do nothing does not exist for him: he is told what is said of one that is not
-//! there, before anything looks whether it is.
+//! A project or organization in which the caller has no permissions returns 404, without checking
+//! whether it exists.
 
 pub mod concern;
 pub mod gate;
@@ -29,7 +30,7 @@ use crate::state::Api;
 use crate::{audit, rates};
 use needs::Need;
 
-/// What limits a caller; `None`: nothing does.
+/// The caller's effective permissions; `None` means unrestricted.
 pub fn rights(at: &Snapshot, caller: &Caller) -> Option<Rights> {
     let limits = limits(caller);
     let held = match (&caller.user, limits) {
@@ -46,7 +47,7 @@ pub fn rights(at: &Snapshot, caller: &Caller) -> Option<Rights> {
     })
 }
 
-/// By what a token has fewer rights than its user.
+/// The restrictions of the caller's token, if it has any.
 pub fn limits(caller: &Caller) -> Option<&TokenLimits> {
     match &caller.credential {
         Credential::Peer => None,
@@ -54,8 +55,8 @@ pub fn limits(caller: &Caller) -> Option<&TokenLimits> {
     }
 }
 
-/// Whether a caller may have an operation carried out, and now. `need`: `None` where no table names it, which only those
-/// may ask for whom nothing limits.
+/// Authorizes an operation and applies rate limits. `need` is `None` for an operation that no table
+/// lists, which only unrestricted callers may use.
 pub fn ask(api: &Api, caller: &Caller, need: Option<Need>, project: Option<&str>) -> Answer<()> {
     let decision = permit(api, caller, need, project);
     let inside = decision.is_ok() && matches!(need, Some(Need::In(_)));
@@ -74,7 +75,7 @@ fn permit(api: &Api, caller: &Caller, need: Option<Need>, project: Option<&str>)
     }
 }
 
-/// Whether there is anything in a project for a caller.
+/// Returns "not found" unless the caller has some permission in the project.
 pub fn enter(at: &Snapshot, caller: &Caller, project: &str) -> Answer<()> {
     let place = Place::Project(project);
     if rights(at, caller).is_none_or(|rights| rights.know(place)) {
@@ -84,7 +85,7 @@ pub fn enter(at: &Snapshot, caller: &Caller, project: &str) -> Answer<()> {
     unknown(place).map_or(Ok(()), Err)
 }
 
-/// The decision itself.
+/// Checks one permission in one scope.
 pub(crate) fn decide(
     caller: &Caller,
     rights: &Rights,
@@ -111,11 +112,11 @@ pub(crate) fn decide(
 
 fn denied(caller: &Caller, what: &str) -> Refusal {
     audit::denied(caller, what);
-    let error = Error::new(Code::Denied, format!("you may not do this: it takes {what}"));
-    error.hint("who administers the place can give you a role: `novacron role grant`").into()
+    let error = Error::new(Code::Denied, format!("permission denied: this requires {what}"));
+    error.hint("ask an administrator to grant you a role: `novacron role grant`").into()
 }
 
-/// What is said of a place that is not there.
+/// The "not found" error for a project or organization.
 fn unknown(place: Place<'_>) -> Option<Refusal> {
     match place {
         Place::System | Place::Organization(organization::DEFAULT) => None,
@@ -127,7 +128,7 @@ fn unknown(place: Place<'_>) -> Option<Refusal> {
     }
 }
 
-/// Returns once a caller may do something else than before.
+/// Returns when the caller's permissions change.
 pub async fn changed(api: &Api, caller: &Caller) {
     let mut at = api.store.snapshot();
     let Some(before) = rights(&at, caller) else { return std::future::pending().await };

@@ -1,5 +1,5 @@
-//! The audit's entries. What changes anything is told by the very transaction that does it; what is denied
-//! changes nothing, so it is counted, and told once a second at most.
+//! Writes the audit log. A change is recorded in the transaction that makes it. Denied requests
+//! change nothing, so they are aggregated and written at most once a second.
 
 mod changes;
 mod denials;
@@ -22,14 +22,14 @@ pub(crate) use changes::WRITINGS;
 pub use denials::{Denials, denied};
 pub use streams::{action_of, tell};
 
-/// What a request is about to do.
+/// The audited action of a request.
 #[derive(Debug, Clone, Copy)]
 pub struct Deed<'a> {
     pub kind: &'a str,
     pub scope: Scope,
     /// `create`, `update`, `delete`, or the name of a verb.
     pub verb: &'a str,
-    /// Empty where no object of a user's is meant.
+    /// Name of the target object; empty if there is none.
     pub name: &'a str,
 }
 
@@ -44,7 +44,7 @@ impl<'a> Deed<'a> {
     }
 }
 
-/// Has the transaction of an admitted request tell of itself.
+/// Adds the audit entry to the transaction of an admitted request.
 pub fn record(
     api: &Api,
     caller: &Caller,
@@ -52,7 +52,7 @@ pub fn record(
     request: &Request<'_>,
     admitted: &mut Admitted,
 ) -> Answer<()> {
-    // Voters do not believe what a worker says of itself; its events they take.
+    // Voters do not trust audit entries from a worker, though they accept its events.
     if admitted.txn.is_empty() || api.config.upwards.is_some() {
         return Ok(());
     }
@@ -60,7 +60,7 @@ pub fn record(
     Ok(())
 }
 
-/// Likewise for what reaches a node past its API.
+/// Like [`record`], for requests that reach a node outside its API.
 pub fn append(
     node: &str,
     caller: &Caller,
@@ -88,7 +88,7 @@ pub fn append(
         task: admitted.task,
         ..entry(node, caller, &deed.action(), request.now, AuditResult::Done)
     };
-    // A step that only frees stays one.
+    // A transaction that only frees space must still count as one with the audit entry added.
     txn.frees = txn.only_frees();
     txn.tell(STREAM, KEEP, &entry)
 }
@@ -102,11 +102,11 @@ async fn write(api: &Api, entries: impl IntoIterator<Item = AuditEntry>) {
         Err(error) => Err(error.to_string()),
     };
     if let Err(error) = told {
-        tracing::warn!(error, "the audit lacks what was done or denied");
+        tracing::warn!(error, "failed to write audit entries");
     }
 }
 
-/// An entry that tells who, from where and what, and no more.
+/// A minimal entry: actor, source address and action.
 fn entry(node: &str, caller: &Caller, action: &str, time: Time, result: AuditResult) -> AuditEntry {
     AuditEntry {
         sequence: 0,
@@ -134,7 +134,7 @@ struct Stored {
 }
 
 impl Stored {
-    /// One that this version cannot read is none.
+    /// Returns `None` if this version cannot parse the record.
     fn read(json: &str) -> Option<Self> {
         serde_json::from_str(json).ok()
     }
@@ -147,7 +147,7 @@ impl Stored {
             uid: Uuid,
         }
         let Identity { project, name, uid } = Identity::deserialize(&self.meta).ok()?;
-        // Who looks after a project is to see who was given a role there, and what it may have.
+        // Project administrators must see the grants and quota of their project.
         let about = match kind {
             Grant::KIND => self.spec["project"].as_str(),
             Quota::KIND => name.strip_prefix("project."),
@@ -163,7 +163,8 @@ impl Stored {
     }
 }
 
-/// `volume/web-root`: each other object whose spec is written or deleted; tasks are told of elsewhere.
+/// The other objects whose spec is written or deleted, such as `volume/web-root`. Tasks are
+/// recorded separately.
 fn others<'a>(keys: impl Iterator<Item = &'a Key>, own: &str) -> Vec<String> {
     let name = |key: &Key| {
         let mut parts = key.as_str().split('/');

@@ -1,4 +1,4 @@
-//! Who is asking: peer credentials on the unix socket; tokens, sessions and tickets over TCP.
+//! Authentication: peer credentials on the unix socket; tokens, sessions and tickets over TCP.
 
 mod access;
 pub mod account;
@@ -25,19 +25,19 @@ use serde::{Deserialize, Serialize};
 
 const BROWSER: &str = "browser";
 
-/// The address of a worker's client, as the worker tells it.
+/// Header with the client's address, set by a relaying worker.
 pub const ADDRESS: &str = "novacron-address";
 
-/// Who is asking, once it is known.
+/// The authenticated caller.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Caller {
     /// `root`, `uid 1000`, `ana`, `token ci`, `browser`: the actor of events and owner of objects.
     pub actor: String,
-    /// Whose rights count. `None`: somebody on a machine of the cluster, or who was let in by such, may do
-    /// anything.
+    /// The user whose permissions apply. `None` for a local caller on a cluster node, or a
+    /// credential issued by one; these have full access.
     #[serde(default)]
     pub user: Option<UserRef>,
-    /// Where the request came from, also by way of other nodes.
+    /// The client's address, preserved when the request is forwarded.
     #[serde(default)]
     pub address: Option<IpAddr>,
     pub credential: Credential,
@@ -45,12 +45,12 @@ pub struct Caller {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Credential {
-    /// The kernel told who opened the unix socket.
+    /// The kernel identified the peer of the unix socket.
     Peer,
     Token(TokenRef),
 }
 
-/// The token that a request was let in by.
+/// The token that authenticated a request.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenRef {
     pub name: String,
@@ -67,7 +67,7 @@ impl Caller {
         Self::on_machine(actor)
     }
 
-    /// Somebody on the machine of a node, with no more rights than that has.
+    /// A local caller on a node, with only that node's permissions.
     pub fn of_node(node: &str) -> Self {
         Self::on_machine(format!("node {node}"))
     }
@@ -76,7 +76,7 @@ impl Caller {
         Self { actor, user: None, address: None, credential: Credential::Peer }
     }
 
-    /// Whose credential nobody knows.
+    /// A caller with an invalid credential.
     pub fn unknown() -> Self {
         Self::on_machine("unknown".to_owned())
     }
@@ -106,7 +106,7 @@ impl Caller {
     }
 }
 
-/// Who has sent a request, as far as that is known before anybody has signed in.
+/// The sender of a request, before authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Visitor {
     pub address: Option<IpAddr>,
@@ -118,12 +118,12 @@ impl Visitor {
         Self { address: caller.address, tls: false }
     }
 
-    /// Whoever was not let in.
+    /// The actor of a rejected sign-in.
     pub fn nobody(self) -> Caller {
         self.named("nobody")
     }
 
-    /// Whoever has a link that was made on the machine.
+    /// The actor of a sign-in by a link that was created locally.
     pub fn browser(self) -> Caller {
         self.named(BROWSER)
     }
@@ -133,13 +133,13 @@ impl Visitor {
         Caller { address: self.address, ..Caller::on_machine(actor.to_owned()) }
     }
 
-    /// Where wrong passwords come from.
+    /// The source against which failed sign-ins are counted.
     pub fn source(self) -> Option<attempts::Source> {
         self.address.map(attempts::Source::address)
     }
 }
 
-/// The address of a request's client, as the first node that took it in has seen it.
+/// The client's address, as seen by the first node that received the request.
 pub fn address_of(request: &Request) -> Option<IpAddr> {
     match request.extensions().get::<Peer>()? {
         Peer::Tcp { remote, .. } => Some(*remote),
@@ -148,16 +148,15 @@ pub fn address_of(request: &Request) -> Option<IpAddr> {
     }
 }
 
-/// How a request came in; set by the listeners.
+/// The transport of a request; set by the listeners.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Peer {
     Unix {
         uid: u32,
     },
-    /// Another node of the cluster, which has found out who is asking.
+    /// Another cluster member, which has already authenticated the caller.
     Member,
-    /// A node without a copy of the state, which passes on what its clients say. Nothing that it says itself is
-    /// believed.
+    /// A worker that relays its clients' requests. Its own claims are not trusted.
     Worker,
     Tcp {
         /// The address that the client connected to.

@@ -1,5 +1,4 @@
-//! The way from the API to the cluster as it is now: who leads, who can be reached, and where a
-//! new node may knock.
+//! The API's interface to live cluster state: leader, reachability and the join address.
 
 use async_trait::async_trait;
 use novacron_model::cluster::MemberView;
@@ -7,19 +6,19 @@ use novacron_model::{ClusterView, Error, Result};
 
 #[async_trait]
 pub trait Cluster: Send + Sync + 'static {
-    /// As this node sees it.
+    /// The cluster as this node sees it.
     async fn view(&self) -> ClusterView;
 
-    /// Where other nodes can reach this one; opens the listener between nodes if need be. A
-    /// loopback address, which other machines cannot reach, is refused unless asked for.
+    /// Returns the address at which other nodes can reach this one, starting the cluster listener
+    /// if needed. A loopback address is rejected unless `loopback` is set.
     async fn invite(&self, loopback: bool) -> Result<Invite>;
 
-    /// Waits until this node has all that the cluster had committed when it was asked; `false`: nobody
-    /// could say what that is.
+    /// Waits until this node has applied everything committed before the call; `false` if the
+    /// commit position could not be determined.
     async fn catch_up(&self) -> bool;
 }
 
-/// What a new node must know before it can ask to join.
+/// The information that a new node needs to join.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Invite {
     /// `HOST:PORT`
@@ -28,7 +27,7 @@ pub struct Invite {
     pub fingerprint: String,
 }
 
-/// A server that no other can join.
+/// A standalone server that other nodes cannot join.
 #[derive(Debug, Clone)]
 pub struct Alone {
     pub node: String,
@@ -49,7 +48,7 @@ impl Cluster for Alone {
     }
 
     async fn invite(&self, _loopback: bool) -> Result<Invite> {
-        Err(Error::unsupported("this server is alone: other nodes cannot join it"))
+        Err(Error::unsupported("this server is standalone: other nodes cannot join it"))
     }
 
     async fn catch_up(&self) -> bool {

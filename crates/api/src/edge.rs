@@ -1,4 +1,4 @@
-//! Where time, ids and randomness enter: nothing below the API makes its own.
+//! The source of time, ids and randomness; layers below the API never generate their own.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -38,6 +38,6 @@ pub fn sha256_hex(data: impl AsRef<[u8]>) -> String {
 pub fn random_bytes<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes)
-        .map_err(|_| Error::internal("the machine gives no random bytes"))?;
+        .map_err(|_| Error::internal("the system random number generator failed"))?;
     Ok(bytes)
 }

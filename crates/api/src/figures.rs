@@ -1,5 +1,4 @@
-//! Figures of VMs and nodes, for REST, GraphQL and metrics alike: what the gateway has read, with
-//! what it is out of.
+//! VM and node metrics for REST, GraphQL and Prometheus: the gateway's readings plus capacities.
 
 use novacron_model::figures::{FigureList, FigureSummary, Figures, Hour, POINTS, Reading, STEP};
 use novacron_model::{Bytes, Error, Name, Node, Object, Seconds, Time, Vm};
@@ -12,17 +11,17 @@ use crate::rest::guests;
 use crate::rest::params::bad;
 use crate::state::Api;
 
-/// As many VMs as a client may name at once.
+/// Maximum number of VM names in one request.
 pub const NAMES_MAX: usize = 200;
 
-/// The last hour of a VM, or what it has since `from`.
+/// A VM's metrics for the last hour, or since `from`.
 pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> Answer<Figures> {
     let vm = guests::vm(api, target)?;
     let hour = api.gateway.vm_hour(&vm, from.unwrap_or_else(an_hour_ago)).await?;
     Ok(figures(size_of_vm(&vm), hour))
 }
 
-/// The last hour of a node, or what it has since `from`.
+/// A node's metrics for the last hour, or since `from`.
 pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> Answer<Figures> {
     Typed::<Node>::OPERATIONS.check_name(name)?;
     let node = object::expect::<Node>(&api.store.snapshot(), None, name)?;
@@ -30,8 +29,7 @@ pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> Answer<Figure
     Ok(figures(size_of_node(&node), hour))
 }
 
-/// The newest figures of a project's VMs: of those named, without those that are not there, or of
-/// all.
+/// The latest metrics of the named VMs (skipping unknown names), or of all VMs in the project.
 pub async fn of_vms(
     api: &Api,
     project: Option<&str>,
@@ -47,7 +45,7 @@ pub async fn of_vms(
         Some(names) => {
             let check = |name: &String| Typed::<Vm>::OPERATIONS.check_name(name);
             names.iter().try_for_each(check)?;
-            // One that cannot be read has no figures either.
+            // Skip VMs that cannot be read.
             let get = |name: &String| object::get::<Vm>(&at, scope, name).ok().flatten();
             names.iter().filter_map(get).collect()
         }
@@ -58,7 +56,7 @@ pub async fn of_vms(
     Ok(FigureList { step: Seconds(STEP), items: items.collect::<Answer<_>>()? })
 }
 
-/// The newest figures of all nodes.
+/// The latest metrics of all nodes.
 pub async fn of_nodes(api: &Api) -> Answer<FigureList> {
     let nodes = object::list::<Node>(&api.store.snapshot(), None);
     let readings = api.gateway.node_readings(&nodes).await;
@@ -67,12 +65,12 @@ pub async fn of_nodes(api: &Api) -> Answer<FigureList> {
     Ok(FigureList { step: Seconds(STEP), items: items.collect::<Answer<_>>()? })
 }
 
-/// A moment that a client names.
+/// Parses the `since` parameter.
 pub fn parse_since(text: &str) -> Answer<Time> {
-    text.parse().map_err(|_| bad("since", "not a moment such as 2030-01-31T12:00:00Z"))
+    text.parse().map_err(|_| bad("since", "not a time such as 2030-01-31T12:00:00Z"))
 }
 
-/// CPUs and memory that a VM has now: changes may wait for its restart.
+/// A VM's current CPUs and memory; spec changes may be pending until a restart.
 pub fn size_of_vm(vm: &Object<Vm>) -> (u32, Bytes) {
     let running = vm.status.runtime.as_ref().filter(|runtime| runtime.pid.is_some());
     match running.and_then(|runtime| runtime.hardware.as_ref()) {
@@ -81,7 +79,7 @@ pub fn size_of_vm(vm: &Object<Vm>) -> (u32, Bytes) {
     }
 }
 
-/// CPUs and memory of a node, as far as it has told.
+/// A node's reported CPUs and memory.
 pub fn size_of_node(node: &Object<Node>) -> (u32, Bytes) {
     node.status.report.as_ref().map_or((0, Bytes(0)), |report| (report.cpus, report.memory))
 }

@@ -1,14 +1,13 @@
-//! Requests that only one node can answer, because it holds the guest, the file or the log, go there
-//! from whichever node took them in.
+//! Forwards a request to the only node that can serve it, because it holds the guest, file or log.
 //!
 //! ```text
-//!  client ─▶ guard ─▶ forward ─┬─ here ─────────────────────────────▶ handler
-//!                              └─ there: a connection of its own, ──▶ its guard, forward, handler
-//!                                 HTTP/1.1 as it came, the caller in a header
+//! client ─▶ guard ─▶ forward ─┬─ local ────────────────────────────▶ handler
+//!                             └─ remote: a dedicated connection, ──▶ its guard, forward, handler
+//!                                unchanged HTTP/1.1, the caller in a header
 //! ```
 //!
-//! Who asks was found out here; the other node believes it because a member says so. A request is
-//! passed on once.
+//! This node authenticates the caller; the other node trusts that because it comes from a member. A
+//! request is forwarded at most once.
 
 use std::sync::Arc;
 
@@ -33,9 +32,9 @@ use crate::gateway::Duplex;
 use crate::problem::Refusal;
 use crate::state::Api;
 
-/// The caller, as one member tells another.
+/// Header that carries the authenticated caller between members.
 pub const CALLER: &str = "novacron-caller";
-/// How long an upload waits for its image to be given a node.
+/// How long an upload waits for its image to be assigned a node.
 const LOCATED_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub async fn forward(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
@@ -45,14 +44,15 @@ pub async fn forward(State(api): State<Arc<Api>>, request: Request, next: Next) 
         None => next.run(request).await,
         Some(node) => pass_on(&api, &node, request).await.unwrap_or_else(|error| {
             let error = Error::unavailable(format!("node \"{node}\" does not answer: {error}"));
-            Refusal::from(error.hint("`novacron cluster status` says who is there")).into_response()
+            Refusal::from(error.hint("`novacron cluster status` shows which nodes are reachable"))
+                .into_response()
         }),
     }
 }
 
-/// The node that alone can answer requests for a path; `None`: any can.
+/// The only node that can serve a path; `None` if any node can.
 async fn holder(api: &Api, path: &str) -> Option<String> {
-    // The only thing in a name that clients may encode is the colon behind an organization.
+    // The only character that clients may encode in a name is the colon after an organization.
     let path = path.strip_prefix("/v1/")?.replace("%3A", ":").replace("%3a", ":");
     let parts: Vec<&str> = path.split('/').collect();
     let at = api.store.snapshot();
@@ -75,7 +75,7 @@ async fn holder(api: &Api, path: &str) -> Option<String> {
             let located = located(&*api.store, project, name);
             tokio::time::timeout(LOCATED_WITHIN, located).await.ok()??.into()
         }
-        // Of a node that is not there, any node can say so.
+        // Any node can report that a node does not exist.
         ["nodes", name, "figures" | "logs"] => {
             Some(object::get::<Node>(&at, None, name).ok()??.name().to_owned())
         }
@@ -83,7 +83,7 @@ async fn holder(api: &Api, path: &str) -> Option<String> {
     }
 }
 
-/// The node that knows best how far the work on an object is.
+/// The node that tracks the progress of work on an object.
 pub fn at_work(at: &Snapshot, on: &ObjectRef) -> Option<Name> {
     let (project, name) = (on.project.as_ref()?.as_str(), on.name.as_str());
     match on.kind.as_str() {
@@ -102,7 +102,7 @@ fn find<K: Kind>(at: &Snapshot, project: &str, name: &str) -> Option<Object<K>> 
     object::get::<K>(at, Some(project), name).ok()?
 }
 
-/// The node of an image, which the planner names right after its creation.
+/// Waits for an image's node, which the planner assigns right after creation.
 async fn located(store: &dyn Store, project: &str, name: &str) -> Option<String> {
     loop {
         let at = store.snapshot();
@@ -111,7 +111,7 @@ async fn located(store: &dyn Store, project: &str, name: &str) -> Option<String>
             return Some(Name::to_string(&location.node));
         }
         let selection = novacron_store::Selection::Prefix("image/".to_owned());
-        // Whatever it says, the image is looked at again.
+        // Read the image again whatever the watch returns.
         let _ = store.watch(selection, at.revision()).next().await?;
     }
 }
@@ -130,7 +130,8 @@ async fn pass_on(api: &Arc<Api>, node: &str, mut request: Request) -> Result<Res
     exchange(api, stream, request, caller).await
 }
 
-/// Sends a request over a connection to another member. What comes back ends when the caller's credential does.
+/// Sends a request to another member. The response is cut off when the caller's credential becomes
+/// invalid.
 pub async fn exchange(
     api: &Arc<Api>,
     stream: Box<dyn Duplex>,
@@ -142,7 +143,7 @@ pub async fn exchange(
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| failed(&error))?;
-    // It ends with the exchange; what breaks it, the exchange says.
+    // The connection ends with the request, which also reports its errors.
     tokio::spawn(connection.with_upgrades());
     let upgrade = request.headers().contains_key(header::UPGRADE);
     let near = upgrade.then(|| hyper::upgrade::on(&mut request));
@@ -158,7 +159,7 @@ pub async fn exchange(
     Ok(answer.map(until))
 }
 
-/// Returns when the caller has lost his right to what he is being given.
+/// Returns when the caller is no longer authorized to receive the response.
 async fn disowned(api: Arc<Api>, caller: Option<Caller>) {
     let ended = match caller {
         Some(caller) => watchdog::ended(api, caller).await,
@@ -169,7 +170,7 @@ async fn disowned(api: Arc<Api>, caller: Option<Caller>) {
     }
 }
 
-/// Carries bytes both ways until either side ends.
+/// Copies bytes in both directions until either side closes.
 async fn join(
     closing: tokio_util::sync::CancellationToken,
     disowned: BoxFuture<'static, ()>,
@@ -180,14 +181,14 @@ async fn join(
         let (near, far) = tokio::try_join!(near, far)?;
         let (mut near, mut far) = (TokioIo::new(near), TokioIo::new(far));
         tokio::select! {
-            // How it ended, each side sees for itself.
+            // Each side observes the close itself.
             _ = tokio::io::copy_bidirectional(&mut near, &mut far) => {}
             () = disowned => {}
         }
         Ok::<_, hyper::Error>(())
     };
     if let Some(Err(error)) = closing.run_until_cancelled(carried).await {
-        tracing::debug!(%error, "a stream to another node did not come about");
+        tracing::debug!(%error, "failed to open a stream to another node");
     }
 }
 
@@ -197,7 +198,7 @@ pub(crate) fn caller_header(caller: &Caller) -> Result<HeaderValue> {
     HeaderValue::from_str(&STANDARD.encode(json)).map_err(|error| failed(&error))
 }
 
-/// Whom a member speaks for.
+/// The caller on whose behalf a member forwarded the request.
 pub fn caller_of(request: &Request) -> Option<Caller> {
     let json = STANDARD.decode(request.headers().get(CALLER)?).ok()?;
     serde_json::from_slice(&json).ok()

@@ -1,9 +1,9 @@
-//! GraphQL: a schema made from the route table and the OpenAPI document's components, over the
-//! same functions as REST. Queries and mutations over `POST /graphql`, subscriptions over
+//! GraphQL: a schema generated from the route table and the OpenAPI components, backed by the same
+//! functions as REST. Queries and mutations use `POST /graphql`; subscriptions use
 //! `graphql-transport-ws` on `GET /graphql`.
 //!
-//! Field names are the JSON names in camel case. Values that are no fixed shape (labels, secrets,
-//! sources of images) are of the scalar `JSON`; 64-bit integers are of the scalar `Long`.
+//! Field names are the JSON names in camel case. Values without a fixed shape (labels, secrets,
+//! image sources) use the scalar `JSON`; 64-bit integers use the scalar `Long`.
 
 mod account;
 mod figures;
@@ -42,25 +42,25 @@ use crate::trace;
 
 pub(crate) use types::camel;
 
-/// What tools ask of the schema at their start is 15 deep.
+/// The introspection query of common tools is 15 levels deep.
 const DEPTH_MAX: usize = 16;
 const COMPLEXITY_MAX: usize = 1000;
 const DIRECTIVES_MAX: usize = 8;
 
-/// The routes; the schema is made once.
+/// The GraphQL routes; the schema is built once.
 pub fn routes(api: &Arc<Api>) -> Router<Arc<Api>> {
     match schema(api.clone()) {
         Ok(schema) => {
             Router::new().route("/graphql", post(execute).get(subscribe)).layer(Extension(schema))
         }
         Err(error) => {
-            tracing::error!(%error, "the GraphQL schema is not whole; /graphql is off");
+            tracing::error!(%error, "the GraphQL schema is invalid; /graphql is disabled");
             Router::new()
         }
     }
 }
 
-/// The whole schema. It fails only by a mistake in this program, which a test would see.
+/// Builds the schema. It fails only on a programming error, which the tests would catch.
 pub fn schema(api: Arc<Api>) -> Result<Schema, SchemaError> {
     let types = types::Types::new();
     let builder = Schema::build("Query", Some("Mutation"), Some("Subscription"));
@@ -87,8 +87,8 @@ async fn execute(
     call.params(&[])?;
     let body = body.required()?;
     if body.is_array() {
-        let error = Error::new(Code::Invalid, "batches of queries are not taken");
-        return Err(Refusal::malformed(error.hint("send one query for each request")));
+        let error = Error::new(Code::Invalid, "batched queries are not supported");
+        return Err(Refusal::malformed(error.hint("send one query per request")));
     }
     let request: Request = serde_json::from_value(body).map_err(|error| {
         Refusal::malformed(Error::new(Code::Invalid, format!("not a GraphQL request: {error}")))
@@ -126,14 +126,14 @@ fn shown(shown: &Shown) -> async_graphql::Result<Option<FieldValue<'static>>> {
     Ok(Some(FieldValue::owned_any(shown.value().map_err(failed)?)))
 }
 
-/// What REST would answer, as the value of a field.
+/// Converts a REST result to a field value.
 fn answered(
     answer: Answer<impl serde::Serialize>,
 ) -> async_graphql::Result<Option<FieldValue<'static>>> {
     Ok(Some(FieldValue::owned_any(serde_json::to_value(answer.map_err(failed)?)?)))
 }
 
-/// A refusal as GraphQL tells it, with the problem's fields as extensions.
+/// Converts an API error to a GraphQL error, with the problem's fields as extensions.
 fn failed(refusal: Refusal) -> async_graphql::Error {
     let Refusal { status, error, .. } = refusal;
     async_graphql::Error::new(error.message.clone()).extend_with(|_, extensions| {
@@ -150,14 +150,14 @@ fn failed(refusal: Refusal) -> async_graphql::Error {
     })
 }
 
-/// Who is asking, if he may have the field that is being resolved.
+/// Authorizes the field being resolved and returns the caller.
 fn caller<'a>(
     ctx: &async_graphql::dynamic::ResolverContext<'a>,
 ) -> async_graphql::Result<&'a Caller> {
     let caller = ctx.ctx.data::<Caller>()?;
     let field = ctx.ctx.field().name();
     let named = inputs::text(ctx, "project")?;
-    // Without a project these speak of all, and others of the default one.
+    // Without a project, these fields cover all projects; others use the default project.
     let of_all = matches!(field, "events" | "usage") || field.ends_with("History");
     let project = named.as_deref().or((!of_all).then_some(project::DEFAULT));
     access::ask(api(ctx)?, caller, needs::of_field(field), project).map_err(failed)?;

@@ -1,4 +1,4 @@
-//! The way from the API to what the store's streams have told, for as long as anybody keeps it.
+//! The API's interface to the retained history of the store's streams.
 
 use std::sync::Arc;
 
@@ -10,13 +10,13 @@ use novacron_store::Store;
 
 use crate::state::Api;
 
-/// Lines that are read at a time where all are.
+/// Batch size for reading a whole history.
 pub const BATCH: usize = 1000;
 
 #[async_trait]
 pub trait History: Send + Sync + 'static {
-    /// Entries before a sequence number that the filter lets through, newest first. Nothing that was committed before
-    /// is missing.
+    /// Matching entries before a sequence number, newest first. Includes everything committed
+    /// before the call.
     async fn newest(
         &self,
         stream: Stream,
@@ -28,11 +28,11 @@ pub trait History: Send + Sync + 'static {
     /// Entries after a sequence number, oldest first.
     async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<Line>>;
 
-    /// Looks at all that is kept; `expected` must be found on the way.
+    /// Verifies the retained hash chain, which must contain the `expected` checkpoints.
     async fn verify(&self, stream: Stream, expected: Vec<Head>) -> Result<Verification>;
 }
 
-/// What the store itself keeps.
+/// A history limited to the entries that the store itself retains.
 pub struct Streams(pub Arc<dyn Store>);
 
 #[async_trait]
@@ -65,8 +65,8 @@ impl History for Streams {
     }
 }
 
-/// Looks at all that is kept of a stream. `expected` was noted earlier; and whatever lies on this node's disk, the
-/// cluster's state knows the newest entry by the hash that stands for all.
+/// Verifies a stream's retained history against the `expected` checkpoint and against the newest
+/// hash in the cluster state, which does not depend on this node's disk.
 pub async fn verify(api: &Api, stream: Stream, expected: Option<Head>) -> Result<Verification> {
     let at = api.store.snapshot();
     let newest = at.stream(stream.name(), 0).next_back();

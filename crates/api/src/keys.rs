@@ -1,4 +1,5 @@
-//! The cluster's data keys as the API uses them, and their rotation. Its steps are [`data_key`]'s.
+//! The API's access to the cluster's data keys, and key rotation. [`data_key`] implements the
+//! steps.
 
 use std::sync::Arc;
 
@@ -20,14 +21,15 @@ use crate::state::Api;
 /// Where data keys are kept.
 #[async_trait]
 pub trait Keys: Send + Sync + 'static {
-    /// Those of this node.
+    /// This node's keys.
     fn ring(&self) -> &Keyring;
 
-    /// Returns once this node and all these members have a further key, for as long as they have their state.
+    /// Returns once this node and all given members have stored the new key as durably as their
+    /// state.
     async fn spread(&self, key: &DataKey, to: &[Object<Member>]) -> Result<()>;
 }
 
-/// Beside a store that is in memory, too.
+/// In-memory keys, for an in-memory store.
 #[async_trait]
 impl Keys for Keyring {
     fn ring(&self) -> &Keyring {
@@ -42,16 +44,16 @@ impl Keys for Keyring {
 
 fn kept(api: &Api) -> Result<&Arc<dyn Keys>> {
     let none =
-        || Error::unsupported("this node is a worker: it has no data key, and knows no users");
+        || Error::unsupported("this node is a worker: it has no data key and no user database");
     api.config.keys.as_ref().ok_or_else(none)
 }
 
-/// What opens secrets.
+/// All keys, for decrypting secrets.
 pub(crate) fn ring(api: &Api) -> Result<&Keyring> {
     Ok(kept(api)?.ring())
 }
 
-/// What seals secrets and proves sessions.
+/// The active key, which encrypts secrets and signs sessions.
 pub(crate) fn current(api: &Api) -> Result<DataKey> {
     data_key::current(&api.store.snapshot(), ring(api)?)
 }
@@ -60,7 +62,7 @@ pub(crate) fn status(api: &Api) -> Answer<KeyStatus> {
     Ok(data_key::status(&api.store.snapshot(), ring(api)?)?)
 }
 
-/// Makes a new key the current one, and seals all secrets under it.
+/// Activates a new key and re-encrypts all secrets with it.
 pub(crate) async fn rotate(api: &Api, caller: &Caller) -> Answer<KeyStatus> {
     let deed = |verb| Deed { kind: "system", scope: Scope::Cluster, verb, name: "" };
     let (key, keys) = (DataKey::new(edge::random_bytes()?), kept(api)?);

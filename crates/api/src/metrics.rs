@@ -1,5 +1,5 @@
-//! Metrics in Prometheus's text format. One recorder serves the process; labels are bounded by
-//! the route table, never by what clients send. Those of VMs stand apart, in [`figures`].
+//! Metrics in Prometheus's text format. One recorder serves the process; labels are bounded by the
+//! route table, never by what clients send. VM metrics are rendered separately, in [`figures`].
 
 mod figures;
 
@@ -23,8 +23,8 @@ const UPKEEP: Duration = Duration::from_secs(5);
 
 static RECORDER: OnceLock<Option<PrometheusHandle>> = OnceLock::new();
 
-/// Installs the process's recorder. Others that install one first keep theirs, and `/metrics`
-/// says so.
+/// Installs the process-wide recorder. If another is already installed, it stays and `/metrics`
+/// returns an error.
 pub fn install() {
     RECORDER.get_or_init(|| {
         let builder = PrometheusBuilder::new()
@@ -36,13 +36,14 @@ pub fn install() {
         metrics::describe_histogram!(
             LATENCY,
             metrics::Unit::Seconds,
-            "Time until the answer's head was ready."
+            "Time until the response headers were ready."
         );
         Some(handle)
     });
 }
 
-/// Moves recorded samples into buckets now and then, so that they do not pile up unread.
+/// Periodically moves recorded samples into buckets, so that they do not accumulate between
+/// scrapes.
 pub async fn upkeep() {
     loop {
         tokio::time::sleep(UPKEEP).await;

@@ -1,4 +1,4 @@
-//! The way from this server to the APIs of other nodes.
+//! Connections from this server to the APIs of other nodes.
 
 use async_trait::async_trait;
 use axum::body::Body;
@@ -15,22 +15,21 @@ use crate::gateway::Duplex;
 
 #[async_trait]
 pub trait Nodes: Send + Sync + 'static {
-    /// Whether this server speaks for a node itself.
+    /// Whether this server handles the node's requests itself.
     fn serves(&self, node: &str) -> bool;
 
-    /// A connection to the API of another node, for HTTP/1.1. Whoever takes it there knows that a
-    /// member calls.
+    /// Opens an HTTP/1.1 connection to another node's API, authenticated as a member.
     async fn connect(&self, node: &str) -> Result<Box<dyn Duplex>>;
 }
 
-/// What the API of another member answers to `GET` when node `own` asks, read whole.
+/// Sends a `GET` to another member's API as node `own` and returns the whole body.
 pub async fn ask(nodes: &dyn Nodes, node: &str, own: &str, path: &str) -> Result<Bytes> {
     let failed = |error: &dyn std::fmt::Display| {
         Error::unavailable(format!("node \"{node}\" does not answer: {error}"))
     };
     let stream = TokioIo::new(nodes.connect(node).await?);
     let (mut sender, connection) = http1::handshake(stream).await.map_err(|it| failed(&it))?;
-    // It ends with the exchange; what breaks it, the exchange says.
+    // The connection ends with the request, which also reports its errors.
     tokio::spawn(connection);
     let request = Request::get(path)
         .header(header::HOST, "node")
@@ -45,14 +44,14 @@ pub async fn ask(nodes: &dyn Nodes, node: &str, own: &str, path: &str) -> Result
     Ok(body.to_bytes())
 }
 
-/// The way from a node without a copy of the state to the API of one that has it.
+/// A worker's connection to the API of a member with a replica.
 #[async_trait]
 pub trait Upwards: Send + Sync + 'static {
-    /// A connection for HTTP/1.1. Whoever takes it there asks each caller for his credentials.
+    /// Opens an HTTP/1.1 connection. The receiving member authenticates each caller itself.
     async fn connect(&self) -> Result<Box<dyn Duplex>>;
 }
 
-/// A server without others.
+/// A standalone server.
 #[derive(Debug, Clone, Copy)]
 pub struct NoOthers;
 

@@ -1,7 +1,7 @@
-//! The OpenAPI 3.1 document, made from the route table and the model's types.
+//! The OpenAPI 3.1 document, generated from the route table and the model's types.
 //!
-//! [`schemas`] makes the components, [`paths`] the operations on objects, [`guest`], [`figures`], [`history`],
-//! [`placement`], [`sessions`] and [`rest`] those that are not the same for every kind.
+//! [`schemas`] builds the components and [`paths`] the operations common to all kinds. [`guest`],
+//! [`figures`], [`history`], [`placement`], [`sessions`] and [`rest`] add the others.
 
 mod figures;
 mod guest;

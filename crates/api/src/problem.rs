@@ -1,4 +1,4 @@
-//! Errors on the wire: RFC 9457 problems with a stable `code`, the field at fault and a hint.
+//! HTTP errors: RFC 9457 problems with a stable `code`, the offending field and a hint.
 
 use axum::body::Body;
 use axum::http::{HeaderValue, Response, StatusCode, header};
@@ -7,33 +7,33 @@ use novacron_model::{Code, Error};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What went wrong, with what, and what to do.
+/// An error response (RFC 9457).
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Problem {
     /// Always `about:blank`: `code` tells kinds of problems apart.
     #[serde(rename = "type")]
     pub kind: String,
-    /// The meaning of `status`.
+    /// The reason phrase of `status`.
     pub title: String,
     #[schema(minimum = 400, maximum = 599)]
     pub status: u16,
     pub code: Code,
-    /// One sentence that names the thing at fault.
+    /// One sentence that describes the error and names the affected object.
     pub detail: String,
-    /// JSON path of the input at fault (`spec.memory`), where there is one.
+    /// JSON path of the offending input (`spec.memory`), if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// What to do about it.
+    /// How to fix the problem.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hint: Option<String>,
 }
 
-/// A [`Error`] with the status it is answered with.
+/// An [`Error`] with its HTTP status.
 #[derive(Debug, Clone)]
 pub struct Refusal {
     pub status: StatusCode,
     pub error: Error,
-    /// Seconds after which trying again makes sense.
+    /// Seconds to wait before retrying.
     pub retry_after: Option<u64>,
 }
 
@@ -54,8 +54,10 @@ impl Refusal {
     }
 
     pub fn unauthenticated() -> Self {
-        let error = Error::new(Code::Unauthenticated, "sign in or send a valid token")
-            .hint("`novacron login` signs in, `novacron web` prints a link, `novacron token create` makes a token");
+        let error = Error::new(Code::Unauthenticated, "sign in or send a valid token").hint(
+            "sign in with `novacron login`, print a link with `novacron web`, or create a \
+             token with `novacron token create`",
+        );
         error.into()
     }
 }
@@ -66,7 +68,7 @@ impl From<Error> for Refusal {
     }
 }
 
-/// The status that a code is answered with unless the place of the error says otherwise.
+/// The default HTTP status of an error code.
 pub fn status_of(code: Code) -> StatusCode {
     match code {
         Code::Invalid => StatusCode::UNPROCESSABLE_ENTITY,

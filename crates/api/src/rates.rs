@@ -1,7 +1,7 @@
-//! How often the API may be asked: by an address, a token and a user as the settings say, and by holders of quotas.
+//! API rate limits: per address, token and user from the settings, and per quota subject.
 //!
-//! Each node counts for itself, in memory, by the generic cell rate algorithm (ITU-T I.371): one moment for each
-//! asker, at which all that it has asked for would have been due. Whoever is on the node's socket is never limited.
+//! Each node counts in memory with the generic cell rate algorithm (ITU-T I.371), which stores one
+//! theoretical arrival time per key. Callers on the unix socket are never limited.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -20,14 +20,14 @@ use crate::auth::{Caller, Credential, Visitor};
 use crate::problem::{Answer, Refusal};
 use crate::state::Api;
 
-/// What is due in this time may be asked for at once, as a page of the console does.
+/// A client may send this period's worth of requests in one burst, as a console page does.
 const BURST: Duration = Duration::from_secs(10);
 
-/// Requests a second; 0: no limit.
+/// Requests per second; 0 means unlimited.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Rates {
-    /// Also of each session.
+    /// Per token, and per session.
     pub token: u32,
     pub user: u32,
     pub address: u32,
@@ -48,21 +48,21 @@ enum Asker {
     Quota(Holder),
 }
 
-/// Counts a request before anybody knows whose it is.
+/// Counts a request against its address, before authentication.
 pub(crate) fn of_address(api: &Api, address: IpAddr) -> Answer<()> {
     let asker = Asker::Address(Source::address(address));
     api.limiter.take(&[(asker, api.config.rates.address)], Instant::now())
 }
 
-/// Counts a request for which an identity provider is asked; an address may make a fiftieth as many of these.
+/// Counts a request that contacts an identity provider; the limit is 1/50 of the address rate.
 pub(crate) fn of_sign_in(api: &Api, visitor: Visitor) -> Answer<()> {
     let limit =
         visitor.source().map(|from| (Asker::SignIn(from), api.config.rates.address.div_ceil(50)));
     api.limiter.take(limit.as_slice(), Instant::now())
 }
 
-/// Counts an operation. `project`: where it was permitted; who has no rights in one neither uses its quota up nor
-/// hears of it.
+/// Counts an operation. `project` is set only if the operation was permitted there, so that
+/// outsiders can neither consume nor observe a project's quota.
 pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> Answer<()> {
     let Credential::Token(token) = &caller.credential else { return Ok(()) };
     let (at, rates, user) = (api.store.snapshot(), api.config.rates, caller.user.as_ref());
@@ -70,7 +70,8 @@ pub(crate) fn of_caller(api: &Api, caller: &Caller, project: Option<&str>) -> An
         user.map(|user| Holder::User(user.name.clone())),
         project.and_then(|name| ProjectName::new(name).ok()).map(Holder::Project),
         project.and_then(|name| Name::new(organization_of(name)).ok()).map(Holder::Organization),
-        // Work in projects alone: it must not keep an administrator from ending a flood.
+        // The system quota covers only project operations, so an administrator can still stop a
+        // flood.
         project.map(|_| Holder::System),
     ];
     let mut limits = vec![(Asker::Token(token.uid), rates.token)];
@@ -87,12 +88,12 @@ pub struct Limiter(Mutex<Ledger>);
 #[derive(Debug, Default)]
 struct Ledger {
     due: BTreeMap<Asker, Instant>,
-    /// How many were left when those were last forgotten who owe nothing.
+    /// Number of entries left after idle ones were last pruned.
     kept: usize,
 }
 
 impl Limiter {
-    /// Counts for all or for none: a token that is refused uses up nothing of its user's.
+    /// Charges all limits or none: a rejected token does not consume its user's allowance.
     fn take(&self, limits: &[(Asker, u32)], now: Instant) -> Answer<()> {
         let mut ledger = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut next = Vec::new();
@@ -120,10 +121,12 @@ fn too_many(asker: &Asker, rate: u32) -> Refusal {
         Asker::User(_) => ("a user".to_owned(), "`[rates] user`"),
         Asker::Quota(holder) => (holder.called(), "the quota"),
     };
-    let error =
-        Error::new(Code::TooMany, format!("too many requests: {who} may make {rate} a second"));
-    // No rate is below one a second.
-    Refusal::from(error.hint(format!("ask less often, or have {setting} raised"))).retry_after(1)
+    let error = Error::new(
+        Code::TooMany,
+        format!("too many requests: {who} is limited to {rate} per second"),
+    );
+    // Every rate is at least one request per second.
+    Refusal::from(error.hint(format!("send fewer requests, or raise {setting}"))).retry_after(1)
 }
 
 #[cfg(test)]

@@ -1,10 +1,10 @@
-//! The server of a node without a copy of the state knows no users, and little of the world. It passes on what
-//! its clients ask to a member that has a copy, with the credentials that they brought.
+//! Request relay on workers. A worker has no replica and no user database, so it passes requests,
+//! with the client's own credentials, to a member that has one.
 //!
 //! ```text
-//!  client ─▶ relay ─┬─ with a credential ─▶ a member with a copy: its guard, its handlers
-//!                   ├─ about this very node, let in there ─▶ here
-//!                   └─ on the socket, with none ─▶ here: what the node sees, and orders to itself
+//! client ─▶ relay ─┬─ with a credential ─▶ a member with a replica: its guard and handlers
+//!                  ├─ about this node, authorized by that member ─▶ local
+//!                  └─ unix socket, no credential ─▶ local: the node's view and own commands
 //! ```
 
 use std::sync::Arc;
@@ -22,14 +22,14 @@ use crate::nodes::Upwards;
 use crate::problem::{Answer, Refusal};
 use crate::state::Api;
 
-/// Marks a request whose caller was let in by a member with a copy.
+/// Marks a request whose caller was authorized by a member with a replica.
 #[derive(Debug, Clone, Copy)]
 pub struct Vouched;
 
 enum Way {
     Here,
     Up,
-    /// Here, if a member with a copy lets the caller in.
+    /// Handle locally, if a member with a replica authorizes the caller.
     Asked,
 }
 
@@ -41,7 +41,7 @@ pub async fn relay(State(api): State<Arc<Api>>, mut request: Request, next: Next
         Ok(Way::Up) => return pass_up(&api, &*upwards, request).await,
         Ok(Way::Asked) => {
             let mut asked = Request::new(Body::empty());
-            // What this node measures is of all tenants, so it takes what nodes take.
+            // This node's metrics cover all tenants, so they need the permission to read nodes.
             let metrics = request.uri().path() == "/metrics";
             let question = if metrics { "/v1/nodes?limit=1" } else { "/v1/session" };
             *asked.uri_mut() = axum::http::Uri::from_static(question);
@@ -76,17 +76,18 @@ fn way(api: &Api, request: &Request) -> Answer<Way> {
             if reading || is_order_to(&api.config.node, path) {
                 return Ok(Way::Here);
             }
-            let message = format!("node \"{}\" is a worker, and knows no users", api.config.node);
+            let message =
+                format!("node \"{}\" is a worker and has no user database", api.config.node);
             let error = Error::new(Code::Denied, message);
             Err(error
-                .hint("set NOVACRON_TOKEN to what `novacron token create` gives on a voter")
+                .hint("set NOVACRON_TOKEN to a token from `novacron token create` on a voter")
                 .into())
         }
         _ => Ok(Way::Here),
     }
 }
 
-/// What a machine may ask of its own node when it goes down.
+/// Whether the path is a command that a host may send to its own node around shutdown.
 fn is_order_to(node: &str, path: &str) -> bool {
     let order = path.strip_prefix("/v1/nodes/").and_then(|rest| rest.strip_prefix(node));
     matches!(order, Some("/stop-guests" | "/start-guests"))
@@ -103,7 +104,9 @@ async fn pass_up(api: &Arc<Api>, upwards: &dyn Upwards, mut request: Request) ->
         exchange(api, stream, request, None).await
     };
     passed.await.unwrap_or_else(|error| {
-        Refusal::from(error.hint("`novacron cluster status` on a voter says who is there"))
-            .into_response()
+        Refusal::from(
+            error.hint("`novacron cluster status` on a voter shows which nodes are reachable"),
+        )
+        .into_response()
     })
 }

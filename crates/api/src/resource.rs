@@ -1,5 +1,5 @@
-//! What can be done with objects, the same for every kind: one implementation, generic over
-//! `control`'s [`Resource`], that REST and GraphQL share through the object-safe [`Operations`].
+//! Object operations common to all kinds: one implementation, generic over `control`'s
+//! [`Resource`], that REST and GraphQL share through the object-safe [`Operations`].
 
 pub mod body;
 pub mod commit;
@@ -27,11 +27,11 @@ use crate::table::Row;
 
 pub use typed::{Typed, live};
 
-/// An object as it goes out: secrets masked, derived fields and live progress filled in.
+/// An object in response form: secrets masked, derived fields and live progress filled in.
 #[derive(Debug, Clone)]
 pub struct Shown {
     pub meta: Meta,
-    /// The object, written out once for all who send it on.
+    /// The object, serialized once for all consumers.
     pub json: Box<RawValue>,
 }
 
@@ -42,36 +42,36 @@ impl Shown {
     }
 }
 
-/// Writes out what an answer holds.
+/// Serializes a response value.
 pub fn to_json<T: Serialize>(value: &T) -> Answer<Box<RawValue>> {
     to_raw_value(value).map_err(|error| Error::internal(error.to_string()).into())
 }
 
-/// What a creation or a change answers with.
+/// The result of a create or update.
 #[derive(Debug, Clone)]
 pub struct Written {
     pub shown: Shown,
-    /// The task that makes it real, where there is one.
+    /// The task that applies it, if there is one.
     pub task: Option<Uuid>,
 }
 
-/// What a deletion answers with.
+/// The result of a deletion.
 #[derive(Debug, Clone)]
 pub enum Deleted {
     Gone,
-    /// It takes time; the task follows it.
+    /// Deletion is asynchronous; this task tracks it.
     Task(Uuid),
 }
 
 /// An object that a request names.
 #[derive(Debug, Clone, Copy)]
 pub struct Target<'a> {
-    /// For kinds that live in one.
+    /// Set for project-scoped kinds.
     pub project: Option<&'a str>,
     pub name: &'a str,
 }
 
-/// What `If-Match` asks for.
+/// The condition of an `If-Match` header.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum IfMatch {
     #[default]
@@ -88,7 +88,7 @@ pub trait Operations: Send + Sync {
     /// Refuses names that no object of the kind can have.
     fn check_name(&self, name: &str) -> Answer<()>;
 
-    /// An object from the records of its family.
+    /// Assembles an object from its spec and status records.
     fn show(&self, api: &Api, at: &Snapshot, records: &[&Record]) -> Answer<Option<Shown>>;
 
     async fn create(
@@ -132,7 +132,7 @@ pub fn scope_uid(at: &Snapshot, project: Option<&str>) -> Answer<Option<Uuid>> {
     project.map(|name| project_uid(at, name)).transpose()
 }
 
-/// Reads one object for a caller, as far as it concerns him.
+/// Reads one object, authorized and redacted for the caller.
 pub fn read(api: &Api, caller: &Caller, row: &Row, target: Target<'_>) -> Answer<Shown> {
     concern::touch(api, caller, row, "read", target)?;
     let at = api.store.snapshot();

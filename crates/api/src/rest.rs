@@ -1,4 +1,4 @@
-//! REST: the routes, made from the table, and the handlers behind them.
+//! REST: the routes, generated from the route table, and their handlers.
 
 pub mod call;
 pub mod consoles;
@@ -139,7 +139,7 @@ fn guests() -> Router<Arc<Api>> {
 
 async fn nothing_here() -> Refusal {
     Error::new(Code::NotFound, "there is nothing at this path")
-        .hint("/v1/openapi.json lists what there is")
+        .hint("/v1/openapi.json lists the available paths")
         .into()
 }
 

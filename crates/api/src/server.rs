@@ -38,7 +38,7 @@ use crate::state::Api;
 use crate::{console, graphql, metrics, rest};
 use crate::{forward, relay, trace};
 
-/// How long requests that run may take to end when the server shuts down.
+/// Grace period for in-flight requests at shutdown.
 const GRACE: Duration = Duration::from_secs(5);
 
 /// A running server. Dropping it leaves the server running; see [`ServerHandle::shutdown`].
@@ -59,7 +59,7 @@ pub struct ServerHandle {
 }
 
 impl ServerHandle {
-    /// Takes no more connections, ends every stream, and waits for running requests, but not long.
+    /// Stops accepting connections, closes all streams, and waits briefly for in-flight requests.
     pub async fn shutdown(self) {
         self.closing.cancel();
         self.upkeep.abort();
@@ -69,7 +69,7 @@ impl ServerHandle {
         }
     }
 
-    /// What takes connections that other members have opened.
+    /// The handler for connections from other members.
     pub fn for_members(&self) -> ForMembers {
         ForMembers(self.serving.clone())
     }
@@ -85,12 +85,12 @@ impl ServerHandle {
 pub struct ForMembers(connection::Serving);
 
 impl ForMembers {
-    /// Speaks HTTP/1.1 on a connection that a member has opened, who says for whom.
+    /// Serves HTTP/1.1 to a member, which identifies the caller in a header.
     pub async fn serve(&self, stream: impl Duplex + 'static) {
         self.0.clone().member(stream, Peer::Member).await;
     }
 
-    /// The same for a node without a copy of the state: its clients show their credentials.
+    /// Serves HTTP/1.1 to a worker, whose clients present their own credentials.
     pub async fn serve_worker(&self, stream: impl Duplex + 'static) {
         self.0.clone().member(stream, Peer::Worker).await;
     }
@@ -172,7 +172,7 @@ fn router(api: Arc<Api>) -> Router {
         .layer(middleware::from_fn_with_state(api.clone(), relay::relay))
         .layer(CatchPanicLayer::custom(|_| {
             axum::response::IntoResponse::into_response(Refusal::from(Error::internal(
-                "the request met a fault; the details are in the log",
+                "internal error while handling the request; the details are in the log",
             )))
         }))
         .layer(middleware::from_fn(metrics::observe))
@@ -186,7 +186,7 @@ fn router(api: Arc<Api>) -> Router {
         .with_state(api)
 }
 
-/// On every answer. Styles may be inline because the terminal and the charts set them so.
+/// Set on every response. Inline styles are allowed because the terminal and the charts need them.
 fn security_headers() -> [(HeaderName, &'static str); 6] {
     [
         (

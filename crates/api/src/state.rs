@@ -1,4 +1,4 @@
-//! What all handlers share.
+//! State shared by all handlers.
 
 use std::sync::Arc;
 
@@ -26,11 +26,11 @@ pub struct Api {
     pub limiter: Limiter,
     pub denials: Denials,
     pub history: Arc<dyn History>,
-    /// The own CA, where TLS is served with it.
+    /// The server's own CA, if TLS is served with it.
     pub authority: Option<Authority>,
     /// Where browsers find this server: `http://127.0.0.1:7600`.
     pub base_url: String,
-    /// Names of this machine that a `Host` header may carry beside addresses.
+    /// Host names allowed in a `Host` header in addition to addresses.
     pub names: Vec<String>,
     /// Cancelled when the server shuts down; ends every stream.
     pub closing: CancellationToken,

@@ -27,7 +27,7 @@ use crate::state::Api;
 /// Named schemas, as utoipa collects them.
 pub type Schemas = Vec<(String, RefOr<Schema>)>;
 
-/// What may be done with the objects of a kind beside reading them.
+/// The operations that a kind allows in addition to reading.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Allows {
     pub create: bool,
@@ -61,14 +61,14 @@ pub struct Body {
     pub required: bool,
 }
 
-/// What a verb answers with.
+/// The response type of a verb.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Answer {
     /// 202 and the task that carries it out.
     Task,
     /// 200 and the object as it is now.
     Object,
-    /// 201 and a link that is good once.
+    /// 201 and a single-use link.
     Link,
 }
 
@@ -187,19 +187,19 @@ const VM_VERBS: &[Verb] = &[
     verb("stop", "Asks the guest to shut down.", Some(body::<StopRequest>(false)), Answer::Task),
     verb("restart", "Stops and starts the VM.", Some(body::<StopRequest>(false)), Answer::Task),
     verb("reset", "Presses the reset button.", None, Answer::Task),
-    verb("pause", "Halts the guest's CPUs.", None, Answer::Task),
-    verb("resume", "Lets a paused guest go on.", None, Answer::Task),
-    verb("revert", "Takes back the changes that wait for a restart.", None, Answer::Object),
-    verb("restore", "Goes back to a snapshot.", Some(body::<RestoreRequest>(true)), Answer::Task),
+    verb("pause", "Pauses the guest's CPUs.", None, Answer::Task),
+    verb("resume", "Resumes a paused guest.", None, Answer::Task),
+    verb("revert", "Discards the changes that are pending a restart.", None, Answer::Object),
+    verb("restore", "Restores a snapshot.", Some(body::<RestoreRequest>(true)), Answer::Task),
     verb(
         "clone",
-        "Makes a VM like this one, with copies of its disks.",
+        "Clones the VM, with copies of its disks.",
         Some(body::<CloneRequest>(true)),
         Answer::Task,
     ),
     verb(
         "migrate",
-        "Brings the VM to another node, while it runs if it does.",
+        "Migrates the VM to another node, live if it is running.",
         Some(body::<MigrateRequest>(false)),
         Answer::Task,
     ),
@@ -210,42 +210,42 @@ const VM_VERBS: &[Verb] = &[
 const NODE_VERBS: &[Verb] = &[
     verb(
         "stop-guests",
-        "Shuts all guests down until the host's next boot; what their VMs should do stays.",
+        "Shuts down all guests until the next host boot, without changing their desired state.",
         Some(body::<StopRequest>(false)),
         Answer::Object,
     ),
-    verb("start-guests", "Lets guests start that were kept down.", None, Answer::Object),
+    verb("start-guests", "Starts the guests that `stop-guests` stopped.", None, Answer::Object),
     verb(
         "drain",
-        "Has all VMs leave for other nodes, and keeps the node empty.",
+        "Migrates all VMs to other nodes and puts the node into maintenance.",
         Some(body::<DrainRequest>(false)),
         Answer::Task,
     ),
-    verb("restore", "Takes VMs again, and brings back those that left.", None, Answer::Task),
+    verb("restore", "Ends maintenance and migrates the drained VMs back.", None, Answer::Task),
     verb(
         "fence",
-        "Says that the machine of a lost node is off, so that its VMs can start elsewhere.",
+        "Confirms that a lost node is powered off, so that its VMs can start elsewhere.",
         None,
         Answer::Object,
     ),
 ];
 
 const MEMBER_VERBS: &[Verb] = &[
-    verb("promote", "Lets the member vote whatever the others do.", None, Answer::Object),
-    verb("demote", "Takes the member's vote.", None, Answer::Object),
+    verb("promote", "Makes the member a permanent voter.", None, Answer::Object),
+    verb("demote", "Makes the member a non-voter.", None, Answer::Object),
 ];
 
 const USER_VERBS: &[Verb] = &[
     verb(
         "reset-password",
-        "Takes the user's password away, ends its sessions, and makes a link for choosing another.",
+        "Removes the user's password, ends their sessions, and returns a link to set a new one.",
         Some(body::<ResetPassword>(false)),
         Answer::Link,
     ),
-    verb("unlock", "Forgets the user's wrong passwords.", None, Answer::Object),
+    verb("unlock", "Clears the user's sign-in lockout.", None, Answer::Object),
 ];
 
-const TASK_VERBS: &[Verb] = &[verb("cancel", "Asks the task to end early.", None, Answer::Task)];
+const TASK_VERBS: &[Verb] = &[verb("cancel", "Cancels the task.", None, Answer::Task)];
 
 const fn verb(
     name: &'static str,

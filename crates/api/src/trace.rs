@@ -1,5 +1,5 @@
-//! Ids of requests: taken from W3C's `traceparent` or made here, told in the answer as `Novacron-Trace`, and
-//! known to whatever the request does, on other nodes, too.
+//! Request ids, taken from the W3C `traceparent` header or generated here. The id is returned as
+//! `Novacron-Trace` and follows the request to other nodes.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ tokio::task_local! {
     static REQUEST: (String, Arc<Api>);
 }
 
-/// The id of the request that runs; none where nobody has asked.
+/// The id of the current request; `None` outside a request.
 pub fn current() -> Option<String> {
     REQUEST.try_with(|(id, _)| id.clone()).ok()
 }
@@ -28,7 +28,7 @@ pub fn api() -> Option<Arc<Api>> {
     REQUEST.try_with(|(_, api)| api.clone()).ok()
 }
 
-/// Lets work be part of a request that has been answered, as that of a WebSocket is.
+/// Runs work in the context of a request that was already answered, such as a WebSocket.
 pub fn resume<F: Future>(id: String, api: Arc<Api>, work: F) -> impl Future<Output = F::Output> {
     REQUEST.scope((id, api), work)
 }
@@ -37,7 +37,7 @@ pub async fn follow(State(api): State<Arc<Api>>, mut request: Request, next: Nex
     let given = request.headers().get(PARENT).and_then(|parent| id(parent.to_str().ok()?));
     let id = given.unwrap_or_else(|| {
         let id = edge::fresh_uid().simple().to_string();
-        // Its first half stands for this step, which nobody asks about.
+        // The first half of the trace id serves as the parent id, which is unused.
         if let Ok(parent) = HeaderValue::from_str(&format!("00-{id}-{}-00", &id[..16])) {
             request.headers_mut().insert(PARENT, parent);
         }

@@ -18,7 +18,7 @@ use crate::rest::objects;
 use crate::state::Api;
 use crate::table::{self, Row, Verb};
 
-/// Carries out a verb; gives the task, or the object where there is none.
+/// Executes a verb and returns its task, or the object if there is no task.
 pub async fn perform(
     api: &Api,
     caller: &Caller,
@@ -33,7 +33,7 @@ pub async fn perform(
     if let Order::ResetPassword(reset) = &order {
         return links::invite(api, caller, target, reset).await;
     }
-    // Tasks live in projects, also those about what belongs to the whole cluster.
+    // Tasks are project-scoped, even those for cluster-scoped objects.
     let clusters = (verb.answer == table::Answer::Task).then_some(project::DEFAULT);
     let project = target.project.or(clusters);
     let deed = Deed { kind: row.kind, scope: row.scope, verb: verb.name, name: target.name };
@@ -63,7 +63,7 @@ enum Order {
     Vm(Box<VmVerb>),
     Node(Box<NodeVerb>),
     Member(MemberVerb),
-    /// It answers with a secret that admission never sees.
+    /// Its response holds a secret that admission never sees.
     ResetPassword(ResetPassword),
     UnlockUser,
     CancelTask,
@@ -104,7 +104,7 @@ impl Order {
             (User::KIND, "reset-password") => Ok(Self::ResetPassword(body::strict(body)?)),
             (User::KIND, "unlock") => Ok(Self::UnlockUser),
             (Task::KIND, "cancel") => Ok(Self::CancelTask),
-            _ => Err(Error::internal(format!("verb {verb} of {kind} leads nowhere")).into()),
+            _ => Err(Error::internal(format!("verb {verb} of {kind} has no handler")).into()),
         }
     }
 
@@ -135,7 +135,9 @@ impl Order {
                 let user = object::expect::<User>(request.at, None, name)?;
                 Ok(user::account::unlock(request, &user)?)
             }
-            Self::ResetPassword(_) => Err(Error::internal("this leads to a link").into()),
+            Self::ResetPassword(_) => {
+                Err(Error::internal("reset-password is handled separately").into())
+            }
             Self::CancelTask => {
                 let target = object::expect::<Task>(request.at, scope, name)?;
                 Ok(task::cancel(request, &target)?)

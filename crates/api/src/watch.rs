@@ -1,4 +1,4 @@
-//! Live views: a [`feed::Feed`] follows the store and says what changed; [`sse`] writes it as
+//! Watches: a [`feed::Feed`] follows the store and reports changes; [`sse`] writes them as
 //! server-sent events. GraphQL subscriptions read the same feeds.
 //!
 //! ```text
@@ -14,24 +14,24 @@ use serde_json::Value;
 
 use crate::resource::Shown;
 
-/// What a feed says.
+/// A message from a feed.
 #[derive(Debug, Clone)]
 pub enum Notice {
-    /// An object as it is.
+    /// The current state of an object.
     Object { kind: &'static str, object: Shown },
     /// An object is gone, or has left the selection.
     Gone { kind: &'static str, name: String, uid: Option<uuid::Uuid> },
     /// The listing is complete.
     Synced { revision: Revision },
-    /// The history no longer reaches back: forget everything, a listing follows.
+    /// The revision was compacted: discard all state; a new listing follows.
     Reset,
-    /// Something entered the event stream.
+    /// A new event.
     Event(Value),
-    /// A running task has moved on.
+    /// Progress of a running task.
     Live { task: String, live: Value },
 }
 
-/// A notice with the revision to resume after, where everything up to it has been told.
+/// A notice, with a revision to resume after if everything up to it has been delivered.
 #[derive(Debug, Clone)]
 pub struct Told {
     pub notice: Notice,

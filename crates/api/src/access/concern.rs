@@ -1,5 +1,5 @@
-//! Objects that belong to tenants and lie in no project: whom they concern, and who may make, change and delete
-//! them. And what tenants are spared of kinds that they share.
+//! Per-object authorization for tenant-owned objects outside projects: who can see, create, update
+//! and delete them. Also redacts the kinds that tenants share.
 
 use novacron_access::{Permission, Permissions, Place, Rights, permissions_of};
 use novacron_control::user;
@@ -24,15 +24,15 @@ use crate::rest::events::Filter;
 use crate::state::Api;
 use crate::table::Row;
 
-/// How far a caller sees; there is none for those who see everything.
+/// The visibility of a restricted caller. Unrestricted callers have no `Sight`.
 #[derive(Debug, Clone)]
 pub struct Sight {
     rights: Rights,
-    /// Whose things are his own. `None`: a token that opens less than its user.
+    /// The user whose objects count as the caller's own; `None` for a restricted token.
     user: Option<UserRef>,
 }
 
-/// The part of an object that tells whose it is.
+/// The part of an object that identifies its owner.
 #[derive(Debug, Default, Deserialize)]
 struct Head {
     spec: Value,
@@ -44,12 +44,12 @@ impl Sight {
         Some(Self { rights: rights(at, caller)?, user })
     }
 
-    /// Whether objects of a kind are looked at one by one.
+    /// Whether visibility is decided per object for this kind.
     pub fn sifts(kind: &str) -> bool {
         OF_TENANTS.contains(&kind) || kind == Task::KIND
     }
 
-    /// Whether a kind may be read at all. `project`: for kinds that live in one.
+    /// Whether the caller may read a kind at all. `project` is set for project-scoped kinds.
     pub fn reads(&self, row: &Row, project: Option<&str>) -> bool {
         let place = project.map_or(Place::System, Place::Project);
         match of_kind(row, "read") {
@@ -60,7 +60,7 @@ impl Sight {
         }
     }
 
-    /// Which of some events the caller may hear of.
+    /// Narrows an event filter to the events that the caller may read.
     pub fn hears(&self, filter: Filter) -> Option<Filter> {
         let of = |place| self.may("event", "read", place);
         let place = filter.project.as_deref().map_or(Place::System, Place::Project);
@@ -68,14 +68,14 @@ impl Sight {
         hears.then_some(Filter { cluster, ..filter })
     }
 
-    /// Whether an object concerns the caller. `json`: its record, or all of it.
+    /// Whether the caller can see an object. `json` is its spec record or the whole object.
     pub fn sees(&self, at: &Snapshot, kind: &str, name: &str, json: &str) -> bool {
         if !Self::sifts(kind) {
             return true;
         }
         let Head { spec } = serde_json::from_str(json).unwrap_or_default();
         match kind {
-            // What is done to nodes has its tasks in the first project, whoever else works there.
+            // Node tasks are stored in the default project; hide them from its tenants.
             Task::KIND => {
                 let of_tenants = spec["target"]["project"].is_string();
                 of_tenants || self.may(Task::KIND, "read", Place::System)
@@ -90,7 +90,8 @@ impl Sight {
         }
     }
 
-    /// Of what they share, tenants see by what they choose; of each other, who they are.
+    /// Redacts an object for a tenant: shared kinds keep only the fields needed to choose one, and
+    /// other users only their identity.
     pub fn spare(&self, kind: &str, mut shown: Shown) -> Answer<Shown> {
         if kind == Vm::KIND {
             return self.without_user_data(shown);
@@ -121,7 +122,7 @@ impl Sight {
         Ok(shown)
     }
 
-    /// It holds passwords and keys as often as not, so it is for those who could write it.
+    /// Removes cloud-init data, which often holds secrets, unless the caller may update the VM.
     fn without_user_data(&self, mut shown: Shown) -> Answer<Shown> {
         let place =
             shown.meta.project.as_ref().map_or(Place::System, |it| Place::Project(it.as_str()));
@@ -138,7 +139,7 @@ impl Sight {
         Ok(shown)
     }
 
-    /// Whether he may do in a place whatever its admins may.
+    /// Whether the caller has all admin permissions in a scope.
     fn rules(&self, place: Place<'_>) -> bool {
         let all = Permissions::of_role("admin", place.reach()).unwrap_or(Permissions::ALL);
         self.rights.at(place).covers(all)
@@ -149,7 +150,7 @@ impl Sight {
         Permission::find(kind, verb).is_some_and(|permission| held.has(permission))
     }
 
-    /// Whether it is the caller himself, his token or a grant of his.
+    /// Whether the object is the caller's own user, token or grant.
     fn owns(&self, kind: &str, name: &str, spec: &Value) -> bool {
         let Some(user) = &self.user else { return false };
         let own = user.uid.to_string();
@@ -159,7 +160,7 @@ impl Sight {
         }
     }
 
-    /// Whether a user has a role in a place where the caller sees who has.
+    /// Whether a user has a grant in a scope whose grants the caller may read.
     fn shares(&self, at: &Snapshot, user: &str) -> bool {
         let Ok(Some(user)) = object::get::<User>(at, None, user) else { return false };
         let grants = object::indexed::<Grant>(at, GRANTEE_INDEX, &user.meta.uid.to_string());
@@ -176,7 +177,7 @@ fn remove(object: &mut Value, field: &str) {
     }
 }
 
-/// The place that an object belongs to.
+/// The authorization scope of an object.
 fn place_of<'a>(kind: &str, name: &'a str, spec: &'a Value) -> Place<'a> {
     let text = |field: &str| spec[field].as_str();
     match kind {
@@ -192,7 +193,7 @@ fn place_of<'a>(kind: &str, name: &'a str, spec: &'a Value) -> Place<'a> {
     }
 }
 
-/// Asks for an object that belongs to a tenant; of others, whether they may be touched has been decided.
+/// Authorizes a verb on a tenant-owned object. Other kinds were already authorized by kind.
 pub fn touch(api: &Api, caller: &Caller, row: &Row, verb: &str, target: Target<'_>) -> Answer<()> {
     let at = api.store.snapshot();
     let Some(sight) = Sight::of(&at, caller) else { return Ok(()) };
@@ -226,27 +227,28 @@ pub fn touch(api: &Api, caller: &Caller, row: &Row, verb: &str, target: Target<'
     if sight.rights.cover(&Rights::of(&at, &user)) {
         return Ok(());
     }
-    Err(beyond(caller, &format!("user \"{}\" may do", user.name)))
+    Err(beyond(caller, &format!("user \"{}\" has", user.name)))
 }
 
-/// Somebody may have a role already, and a provider can call anybody anybody: who shapes these must have all that
-/// could come of it.
+/// Only system administrators may change roles and providers: a role may already be granted, and a
+/// provider can assert any identity.
 fn shape(caller: &Caller, sight: &Sight) -> Answer<()> {
     if sight.rules(Place::System) {
         Ok(())
     } else {
-        Err(beyond(caller, "roles and providers can permit"))
+        Err(beyond(caller, "roles and providers can give"))
     }
 }
 
-/// Asks for an object that is to be made; what of it takes more than the permission to make one.
+/// Authorizes the parts of a creation that need more than the kind's `create` permission.
 pub fn make(api: &Api, caller: &Caller, row: &Row, draft: &Value) -> Answer<()> {
     let at = api.store.snapshot();
     let Some(sight) = Sight::of(&at, caller) else { return Ok(()) };
     let name = draft["meta"]["name"].as_str().unwrap_or_default();
     let spec = &draft["spec"];
     let place = match row.kind {
-        // Those of another kind have none, however the kind is written.
+        // Test `bridge` rather than `kind`: only bridge networks have it, however `kind` is
+        // encoded.
         Network::KIND if !spec["bridge"].is_null() => {
             return decide(caller, &sight.rights, permission(row.kind, "bridge")?, Place::System);
         }
@@ -268,28 +270,29 @@ pub fn make(api: &Api, caller: &Caller, row: &Row, draft: &Value) -> Answer<()> 
     }
 }
 
-/// A user's name is unique in the cluster. Who does not see all users is not to find them by trying which are taken.
+/// Requires an organization prefix. User names are unique in the cluster, so a tenant could
+/// otherwise discover users by probing for taken names.
 fn name_within(sight: &Sight, organization: &str, name: &str) -> Answer<()> {
     let prefix = format!("{organization}-");
     if name.starts_with(&prefix) || sight.may(User::KIND, "read", Place::System) {
         return Ok(());
     }
-    let message = format!("the names of users that you make begin with \"{prefix}\"");
+    let message = format!("the names of users that you create must begin with \"{prefix}\"");
     Err(Error::invalid("meta.name", message).hint(format!("write {prefix}NAME")).into())
 }
 
-/// Nobody gives more than he has, or to somebody whom he does not know.
+/// A caller may grant only permissions that they hold, and only to users that they can see.
 fn give(api: &Api, caller: &Caller, sight: &Sight, spec: &Value, place: Place<'_>) -> Answer<()> {
     let at = api.store.snapshot();
     let role = spec["role"].as_str().unwrap_or_default();
     let given: Option<Permissions> = permissions_of(&at, role, place.reach());
     if given.is_some_and(|given| !sight.rights.at(place).covers(given)) {
-        return Err(beyond(caller, &format!("role \"{role}\" permits")));
+        return Err(beyond(caller, &format!("role \"{role}\" gives")));
     }
     known(&at, sight, spec)
 }
 
-/// The user that a draft names, who must be one that the caller sees.
+/// Checks that the caller can see the user named in a draft.
 fn known(at: &Snapshot, sight: &Sight, spec: &Value) -> Answer<()> {
     let name = spec["user"]["name"].as_str().unwrap_or_default();
     let record = at.get(&key::object::<User>(None, name));
@@ -297,18 +300,21 @@ fn known(at: &Snapshot, sight: &Sight, spec: &Value) -> Answer<()> {
     if seen { Ok(()) } else { Err(user::unknown(name).into()) }
 }
 
-/// A token with fewer rights than its user brings forth none with more.
+/// Prevents a restricted token from issuing credentials, which could have more permissions.
 pub fn refuse_limited(caller: &Caller) -> Answer<()> {
     if limits(caller).is_none() {
         return Ok(());
     }
     audit::denied(caller, "to let somebody in by a token with limits");
-    let error = Error::new(Code::Denied, "a token for one role or project lets nobody else in");
-    Err(error.hint("sign in, or use a token without a role and a project").into())
+    let error = Error::new(
+        Code::Denied,
+        "a token restricted to a role or project cannot issue credentials",
+    );
+    Err(error.hint("sign in, or use an unrestricted token").into())
 }
 
-/// Tokens are made for oneself. For users that one looks after they open one project: elsewhere these may come to
-/// have more than who keeps the secret.
+/// Authorizes creating a token. A token for another user must be restricted to a project that the
+/// caller administers: elsewhere that user may later gain permissions that the caller lacks.
 fn issue(api: &Api, caller: &Caller, sight: &Sight, spec: &Value) -> Answer<()> {
     refuse_limited(caller)?;
     let project = spec["project"].as_str().map(Place::Project);
@@ -332,14 +338,14 @@ fn issue(api: &Api, caller: &Caller, sight: &Sight, spec: &Value) -> Answer<()> 
         return Ok(());
     }
     audit::denied(caller, "a token for somebody else");
-    let message = "a token for somebody else opens one project, which you administer";
-    Err(Error::new(Code::Denied, message).hint("name it: `--only-project`").into())
+    let message = "a token for another user must be restricted to a project that you administer";
+    Err(Error::new(Code::Denied, message).hint("specify the project with `--only-project`").into())
 }
 
 fn beyond(caller: &Caller, who: &str) -> Refusal {
     audit::denied(caller, &format!("to give more than he has: {who}"));
-    Error::new(Code::Denied, format!("{who} more than you may yourself"))
-        .hint("ask somebody who may")
+    Error::new(Code::Denied, format!("{who} more permissions than you have"))
+        .hint("ask an administrator who has these permissions")
         .into()
 }
 

@@ -1,5 +1,5 @@
-//! The gate before every handler of REST. It stands before requests are passed on to other nodes, so that none of
-//! these is heard of by somebody who may not ask it.
+//! Authorization middleware for all REST handlers. It runs before forwarding, so other nodes never
+//! receive an unauthorized request.
 
 use std::sync::Arc;
 
@@ -21,9 +21,9 @@ pub async fn gate(
     next: Next,
 ) -> Response {
     let extensions = request.extensions();
-    // What another member passes on has been asked there.
+    // A request forwarded by another member was already authorized there.
     let asked = matches!(extensions.get::<Peer>(), Some(Peer::Member));
-    // Without a route there is but the console's files.
+    // Requests without a route only reach the console's static files.
     let route = extensions.get::<MatchedPath>().filter(|_| !asked);
     if let (Some(caller), Some(route)) = (extensions.get::<Caller>(), route) {
         let need = needs::of_route(request.method(), route.as_str());

@@ -1,7 +1,7 @@
-//! What each operation takes: a route of REST, a field of GraphQL.
+//! The permission required by each REST route and GraphQL field.
 //!
-//! Those of the kinds follow from the route table, as routes and fields do; the others stand here. What does not
-//! is refused to everybody whom anything limits.
+//! Requirements for resource kinds are derived from the route table; the rest are listed here. An
+//! unlisted operation is denied to all restricted callers.
 
 use std::collections::HashMap;
 use std::sync::OnceLock;
@@ -17,15 +17,15 @@ use crate::table::{self, Row};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Need {
-    /// To be let in. What is shown, or may be changed, is what concerns the caller.
+    /// Authentication only. Visibility and changes are then checked per object.
     Nothing,
-    /// A permission in the project that is named, or on the whole system where none is.
+    /// A permission in the named project, or system-wide if no project is named.
     In(Permission),
     System(Permission),
 }
 
-/// An operation that the route table does not tell of: its route, its field, and what it takes. A dash: it has
-/// none.
+/// An operation outside the route table: route, GraphQL field, scope and permission. A dash means
+/// that it has no route or no field.
 type Further = (&'static str, &'static str, Where, &'static str);
 
 #[derive(Clone, Copy)]
@@ -57,7 +57,7 @@ const FURTHER: &[Further] = &[
     ("GET /v1/projects/{project}/usage", "usage", Here, "history:read"),
     ("GET /v1/usage", "-", System, "history:read"),
     ("-", "progress", Here, "task:read"),
-    // Nodes and what they have left are the answer.
+    // The response reveals nodes and their free capacity.
     ("GET /v1/projects/{project}/vms/{name}/explain", "explainVm", System, "node:read"),
     ("GET /v1/figures", "nodesFigures", System, "node:read"),
     ("GET /v1/nodes/{name}/figures", "nodeFigures", System, "node:read"),
@@ -93,14 +93,14 @@ const FURTHER: &[Further] = &[
     ("POST /graphql", "-", Anywhere, ""),
 ];
 
-/// Where there is nothing, everybody hears so.
+/// Catch-all routes, which return 404 to every caller.
 const NOWHERE: [&str; 2] = ["/v1", "/v1/{*rest}"];
 
-/// Kinds that belong to tenants and lie in no project: [`super::concern`] decides on them one by one.
+/// Tenant-owned kinds outside projects; [`super::concern`] authorizes them per object.
 pub(crate) const OF_TENANTS: [&str; 5] =
     [Organization::KIND, Project::KIND, User::KIND, Grant::KIND, Token::KIND];
 
-/// Kinds of the whole system that everybody may choose from.
+/// Cluster-scoped kinds that every caller may read.
 const FOR_ALL: [&str; 2] = [Role::KIND, Pool::KIND];
 
 struct Needs {
@@ -110,13 +110,13 @@ struct Needs {
 }
 
 pub fn of_route(method: &Method, route: &str) -> Option<Need> {
-    // Whoever may read may ask for the head alone.
+    // HEAD needs the same permission as GET.
     let method = if method == Method::HEAD { &Method::GET } else { method };
     let known = all().routes.get(&format!("{method} {route}")).copied();
     known.or_else(|| NOWHERE.contains(&route).then_some(Need::Nothing))
 }
 
-/// Of a field of the query, the mutation or the subscription.
+/// The requirement of a root field of a query, mutation or subscription.
 pub fn of_field(field: &str) -> Option<Need> {
     all().fields.get(field).copied()
 }
@@ -150,7 +150,7 @@ fn find(text: &str) -> Option<Permission> {
 
 impl Needs {
     fn add(&mut self, route: &str, field: &str, need: Option<Need>) {
-        // What takes a permission that there is not stays with those whom nothing limits.
+        // An operation with an unknown permission stays limited to unrestricted callers.
         let Some(need) = need else { return };
         self.routes.insert(route.to_owned(), need);
         self.fields.insert(field.to_owned(), need);
@@ -190,7 +190,7 @@ impl Needs {
     }
 }
 
-/// Of a verb on a kind, as the route table has it.
+/// The requirement of a verb on a kind from the route table.
 pub(super) fn of_kind(row: &Row, verb: &str) -> Option<Need> {
     let permission = Permission::find(row.kind, verb)?;
     Some(match row.scope {

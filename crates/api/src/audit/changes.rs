@@ -1,4 +1,4 @@
-//! What differs between an object before a request and after it, field by field.
+//! Computes the field-by-field diff of an object for an audit entry.
 
 use novacron_model::audit::AuditChange;
 use serde_json::{Map, Value};
@@ -7,13 +7,14 @@ use super::Stored;
 use crate::edge;
 use crate::resource::mask;
 
-/// Fields, and other objects, that one entry names at most.
+/// Maximum number of fields, and of other objects, listed in one entry.
 pub const MOST: usize = 64;
 
-/// Bytes of JSON that an entry spends on values; of those beyond it tells size and hash.
+/// Budget for values in one entry, in bytes of JSON. Values beyond it are recorded as size and
+/// hash.
 const ROOM: usize = 8 << 10;
 
-/// An object that begins to go tells all that it was.
+/// Diffs two versions of an object. When deletion starts, all its fields are recorded as removed.
 pub fn between(before: Option<&Stored>, after: Option<&Stored>) -> Vec<AuditChange> {
     let stays = |after: &&Stored| !after.is_going() || before.is_some_and(Stored::is_going);
     let after = after.filter(stays);
@@ -73,10 +74,10 @@ fn shown(value: Option<&Value>) -> Option<Value> {
     Some(value)
 }
 
-/// What a guest is told at its first boot holds passwords and keys as often as not.
+/// The cloud-init fields that often contain passwords and keys.
 pub const WRITINGS: [&str; 3] = ["user_data", "meta_data", "network_config"];
 
-/// Tells of such texts how long they are and their hash alone.
+/// Replaces these fields with their length and hash.
 fn hide(value: &mut Value) {
     match value {
         Value::Object(fields) => {
@@ -96,7 +97,7 @@ fn digest(text: &str) -> Value {
     format!("({} bytes, SHA-256 {})", text.len(), edge::sha256_hex(text)).into()
 }
 
-/// Most fields of a new object are what they are when nobody says anything.
+/// Whether a value is empty or false, as most default fields of a new object are.
 fn says_nothing(value: &Value) -> bool {
     match value {
         Value::Null | Value::Bool(false) => true,

@@ -1,5 +1,5 @@
-//! Requests that were denied: counted by who, from where and what, and written once a second at most, so that
-//! nobody fills the store by knocking.
+//! Denied requests, aggregated by actor, address and action. They are written at most once a
+//! second, so that a flood of requests cannot fill the store.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -14,29 +14,29 @@ use crate::{edge, trace};
 
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Different ones that one commit tells of; those beyond are counted together.
+/// Maximum number of distinct denials per commit; the rest share one entry.
 const MOST: usize = 100;
 
-/// Who is denied chooses a part of the text, and must not fill the store with it.
+/// The caller controls part of the action text, so its length is limited.
 const ACTION_BYTES_MAX: usize = 200;
 
 /// Denials that wait to be written, by actor, address and action.
 #[derive(Debug, Default)]
 pub struct Denials(Mutex<BTreeMap<(String, String, String), AuditEntry>>);
 
-/// Counts the request that runs as denied. `what` he wanted becomes the [`AuditEntry::action`].
+/// Records the current request as denied. `what` becomes the [`AuditEntry::action`].
 pub fn denied(caller: &Caller, what: &str) {
     let what = &what[..what.floor_char_boundary(ACTION_BYTES_MAX)];
     tracing::info!(actor = caller.actor, what, "denied");
     let Some(api) = trace::api() else { return };
-    // Voters do not believe what a worker says of others.
+    // Voters do not trust a worker's claims about callers.
     if api.config.upwards.is_some() {
         return;
     }
     let entry = super::entry(&api.config.node, caller, what, edge::now(), AuditResult::Denied);
     if api.denials.add(entry) {
         tokio::spawn(async move {
-            // What is left when the server goes is written at once.
+            // On shutdown, write pending denials immediately.
             api.closing.run_until_cancelled(tokio::time::sleep(PAUSE)).await;
             super::write(&api, api.denials.take()).await;
         });
@@ -44,7 +44,7 @@ pub fn denied(caller: &Caller, what: &str) {
 }
 
 impl Denials {
-    /// Whether it is the first that waits.
+    /// Adds a denial; returns whether it is the first pending one.
     fn add(&self, mut entry: AuditEntry) -> bool {
         let mut waiting = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let first = waiting.is_empty();

@@ -1,5 +1,5 @@
-//! What goes into guests and disks, or comes out of them, changes nothing in the store. It is told when it has been
-//! permitted, by the node that did so: the one that carries it out may be a worker, whom nobody believes.
+//! Audits guest access and data transfers, which do not change the store. The node that authorizes
+//! the request writes the entry, because the node that executes it may be an untrusted worker.
 
 use axum::http::Method;
 use novacron_model::audit::{AuditEntry, AuditResult};
@@ -10,7 +10,7 @@ use crate::auth::Caller;
 use crate::resource::{self, Target};
 use crate::{edge, trace};
 
-/// What a route is told as, if it is one of these.
+/// The audit action of a route, if it is such a request.
 pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
     Some(match (method.as_str(), route.trim_start_matches("/v1/projects/{project}/")) {
         ("POST", "vms/{name}/exec") => "vm.exec",
@@ -26,7 +26,8 @@ pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
     })
 }
 
-/// Nobody waits for the entry: guests are looked after on the worst of days.
+/// Writes the entry in the background, so that guests stay accessible when the store is
+/// unavailable.
 pub fn tell(caller: &Caller, action: &str, target: Target<'_>) {
     let Some(api) = trace::api().filter(|api| api.config.upwards.is_none()) else { return };
     let (at, kind) = (api.store.snapshot(), action.split('.').next().unwrap_or_default());

@@ -1,10 +1,10 @@
-//! What the holder of a session shows: an access token with each request, for a quarter of an hour, and a refresh
-//! token for the next two.
+//! Session credentials: an access token, sent with each request and valid for 15 minutes, and a
+//! refresh token that obtains the next pair.
 //!
-//! Both are made of the cluster's data key, so every node that knows users can make and read them, and nothing is
-//! stored. An access token is a JWT (RFC 7519) of exactly one form, signed with Ed25519 under a key that each day
-//! has for itself: there is no choice of algorithm, no foreign key and no header that could be talked into one
-//! (RFC 8725). Whether the session is still there is looked up each time.
+//! Both derive from the cluster's data key, so every node with a replica can issue and verify them
+//! and nothing is stored. An access token is a JWT (RFC 7519) of one fixed form, signed with
+//! Ed25519 under a per-day key. No header can select another algorithm or key (RFC 8725). Each
+//! request also checks that the session still exists.
 
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 pub const LIFETIME: Seconds = Seconds(15 * 60);
-/// By how much clocks of nodes may differ.
+/// Tolerated clock skew between nodes, in seconds.
 const SLACK_S: i64 = 60;
 const DAY_S: i64 = 24 * 60 * 60;
 
@@ -70,7 +70,7 @@ pub fn verify(key: &DataKey, token: &str, now: Time) -> Option<String> {
     let header: Header = read(header)?;
     let day: i64 = header.kid.parse().ok()?;
     let seconds = now.0.div_euclid(1000);
-    // A token lives across midnight, and clocks differ.
+    // Accept adjacent days: tokens can span midnight, and clocks differ.
     let near = seconds.div_euclid(DAY_S).abs_diff(day) <= 1;
     if header.alg != ALGORITHM || header.typ != TYPE || !near {
         return None;
@@ -85,14 +85,14 @@ pub fn verify(key: &DataKey, token: &str, now: Time) -> Option<String> {
     (meant && timely).then_some(claims.sid)
 }
 
-/// A refresh token: the session's name, the number that it is the token for, and the proof that we made it.
+/// Creates a refresh token: session name, refresh number and HMAC.
 pub fn sign_refresh(key: &DataKey, session: &str, number: u64) -> String {
     let text = format!("{session}.{number}");
     let proof = URL_SAFE_NO_PAD.encode(hmac::sign(&refresh_key(key), text.as_bytes()));
     format!("{text}.{proof}")
 }
 
-/// Session and number of a refresh token that we made.
+/// Verifies a refresh token and returns its session and number.
 pub fn verify_refresh(key: &DataKey, token: &str) -> Option<(String, u64)> {
     let (text, proof) = token.rsplit_once('.')?;
     let proof = URL_SAFE_NO_PAD.decode(proof).ok()?;
@@ -108,10 +108,10 @@ fn refresh_key(key: &DataKey) -> hmac::Key {
 fn pair(key: &DataKey, day: i64) -> Result<Ed25519KeyPair> {
     let seed = derived(key, &format!("access tokens of day {day}"));
     Ed25519KeyPair::from_seed_unchecked(seed.as_ref())
-        .map_err(|_| Error::internal("the key of access tokens cannot be made"))
+        .map_err(|_| Error::internal("cannot derive the signing key for access tokens"))
 }
 
-/// 32 bytes for one purpose, from which neither the data key nor those of other purposes can be told.
+/// Derives a 32-byte key for one purpose. It reveals neither the data key nor other derived keys.
 pub(super) fn derived(key: &DataKey, purpose: &str) -> hmac::Tag {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key.as_bytes()), purpose.as_bytes())
 }
@@ -138,7 +138,7 @@ mod tests {
         DataKey::new([7; 32])
     }
 
-    /// Signs whatever it is given with the right key of a day.
+    /// Signs an arbitrary header and claims with the valid key of a day.
     fn forged(header: &Value, claims: &Value, day: i64) -> String {
         let message = format!("{}.{}", part(header).unwrap(), part(claims).unwrap());
         let signature = pair(&key(), day).unwrap().sign(message.as_bytes());
@@ -213,7 +213,7 @@ mod tests {
         let others: Vec<&str> = other.split('.').collect();
         let unsigned =
             part(&json!({ "alg": "none", "typ": TYPE, "kid": DAY.to_string() })).unwrap();
-        // The public key as the secret of an HMAC: what a library that believes `alg` falls for.
+        // Algorithm confusion: the public key as an HMAC secret fools a verifier that trusts `alg`.
         let public = pair(&key(), DAY).unwrap().public_key().as_ref().to_vec();
         let confused =
             part(&json!({ "alg": "HS256", "typ": TYPE, "kid": DAY.to_string() })).unwrap();

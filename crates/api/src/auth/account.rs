@@ -1,4 +1,4 @@
-//! What users do about their own account: the password, the second factor.
+//! Self-service account management: password and two-factor authentication.
 
 use novacron_control::user::account::{change_password as admit_password, set_second_factor};
 use novacron_control::user::sign_in::Account;
@@ -16,19 +16,19 @@ use crate::resource::commit;
 use crate::state::Api;
 use crate::{edge, keys};
 
-/// The account of who is asking. Whom the machine has let in has none.
+/// The caller's account. Local callers have none.
 fn own(api: &Api, caller: &Caller) -> Answer<Account> {
     let account = match &caller.user {
         Some(user) => Account::find(&api.store.snapshot(), user.name.as_str())?,
         None => None,
     };
     Ok(account.ok_or_else(|| {
-        Error::conflict(format!("{} signs in without a password", caller.actor))
-            .hint("the machine itself has let you in; users are made with `novacron user create`")
+        Error::conflict(format!("{} has no user account", caller.actor))
+            .hint("you were authenticated by the host; create a user with `novacron user create`")
     })?)
 }
 
-/// Sets another password; all other sessions end.
+/// Changes the password and revokes all other sessions.
 pub async fn change_password(api: &Api, caller: &Caller, asked: ChangePassword) -> Answer<()> {
     let account = own(api, caller)?;
     password::check("new_password", &asked.new_password, account.user.name())?;
@@ -50,7 +50,7 @@ pub fn offer_second_factor(api: &Api, caller: &Caller) -> Answer<SecondFactorOff
     Ok(factor::offer(own(api, caller)?.user.name())?)
 }
 
-/// Sets up a second factor, or does without one.
+/// Enables or disables two-factor authentication.
 pub async fn choose_second_factor(
     api: &Api,
     caller: &Caller,
@@ -62,13 +62,15 @@ pub async fn choose_second_factor(
             let (factor, codes) = factor::set_up(&keys::current(api)?, secret, code, edge::now())?;
             (Some(factor), codes)
         }
-        (Some(_), None) => return Err(Error::invalid("code", "type the code that is shown").into()),
+        (Some(_), None) => {
+            return Err(Error::invalid("code", "enter the code from your authenticator app").into());
+        }
         (None, _) => (None, Vec::new()),
     };
     confirm(api, Visitor::of(caller), &account, &asked.password).await?;
     let shown = asked.second_factor.as_deref();
     let shown = factor::read(keys::ring(api)?, &account.credentials, shown, edge::now());
-    let wrong = Error::new(Code::Denied, "the present second factor is to be shown, too")
+    let wrong = Error::new(Code::Denied, "a code from the current second factor is also required")
         .at("second_factor");
     let Some(shown) = shown.map_err(|_| wrong.clone())? else {
         return Err(mistaken(api, Visitor::of(caller), &account, wrong).await);

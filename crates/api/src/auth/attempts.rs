@@ -1,5 +1,5 @@
-//! Wrong passwords that no record of the store counts: those from an address, and those for names that nobody has,
-//! which must not be told from others by being tried for ever. They are kept in memory, by each node for itself.
+//! Failed sign-ins that the store does not count: per address, and per unknown user name. Unknown
+//! names must lock out like real ones, or they could be told apart. Each node counts in memory.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -16,7 +16,7 @@ pub struct Attempts(Mutex<BTreeMap<Source, SignInLock>>);
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Source {
-    /// Of IPv6 the network: whoever has one address has them all.
+    /// For IPv6, the /64 network: a client usually controls all of its addresses.
     Address(IpAddr),
     Name(String),
 }
@@ -31,7 +31,7 @@ impl Source {
 }
 
 impl Attempts {
-    /// Until when nothing is taken from this source.
+    /// The time until which this source is locked out.
     pub fn locked(&self, source: &Source, now: Time) -> Option<Time> {
         self.lock().get(source).map(|lock| lock.until).filter(|until| *until > now)
     }

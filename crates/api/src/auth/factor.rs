@@ -1,5 +1,4 @@
-//! The second factor: codes that a program shows for the time (RFC 6238), and recovery codes for the day on which
-//! it is lost.
+//! Two-factor authentication: TOTP codes (RFC 6238) and recovery codes.
 
 use novacron_control::user::credentials::{Credentials, SecondFactor, Shown};
 use novacron_model::session::SecondFactorOffer;
@@ -14,17 +13,17 @@ const RECOVERY_CODES: usize = 10;
 const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz023456789";
 const FIELD: &str = "second_factor";
 
-/// A fresh secret. Nothing is stored: it counts once it comes back with a code.
+/// Generates a secret. Nothing is stored until it is sent back with a valid code.
 pub fn offer(user: &str) -> Result<SecondFactorOffer> {
     let secret = totp_rs::Secret::from(edge::random_bytes::<20>()?.to_vec()).to_base32();
     let uri = format!("otpauth://totp/NovaCron:{user}?secret={secret}&issuer=NovaCron");
     let qr = QrCode::encode_text(&uri, QrCodeEcc::Medium)
-        .map_err(|_| Error::internal("the secret fits in no QR code"))?;
+        .map_err(|_| Error::internal("the secret does not fit in a QR code"))?;
     let row = |y| (0..qr.size()).map(|x| if qr.get_module(x, y) { '#' } else { ' ' }).collect();
     Ok(SecondFactorOffer { qr: (0..qr.size()).map(row).collect(), secret, uri })
 }
 
-/// The second factor that a user has set up, with its recovery codes.
+/// Verifies the first code and returns the second factor with new recovery codes.
 pub fn set_up(
     key: &DataKey,
     secret: &str,
@@ -32,8 +31,8 @@ pub fn set_up(
     now: Time,
 ) -> Result<(SecondFactor, Vec<String>)> {
     let step = totp(secret)?.check(&digits(code), seconds(now)).ok_or_else(|| {
-        Error::invalid("code", "this code does not belong to the secret")
-            .hint("see that the clocks of both are right, and type the newest code")
+        Error::invalid("code", "the code does not match the secret")
+            .hint("check the clocks of your device and the server, and enter the latest code")
     })?;
     let codes: Vec<String> = (0..RECOVERY_CODES).map(|_| recovery_code()).collect::<Result<_>>()?;
     let recovery = codes.iter().map(edge::sha256_hex).collect();
@@ -41,7 +40,7 @@ pub fn set_up(
     Ok((SecondFactor { secret, step, recovery }, codes))
 }
 
-/// What was shown beside a right password; `None`: it is wrong.
+/// Verifies the second factor after a correct password; `None` if it is wrong.
 pub fn read(
     keys: &Keyring,
     credentials: &Credentials,
@@ -50,9 +49,10 @@ pub fn read(
 ) -> Result<Option<Shown>> {
     let Some(factor) = &credentials.second_factor else { return Ok(Some(Shown::Nothing)) };
     let Some(shown) = shown.filter(|shown| !shown.trim().is_empty()) else {
-        let message = "this account has a second factor: type the code that it shows";
+        let message =
+            "this account requires a second factor: enter the code from your authenticator app";
         let error = Error::new(Code::Unauthenticated, message).at(FIELD);
-        return Err(error.hint("a recovery code does, too"));
+        return Err(error.hint("a recovery code also works"));
     };
     let totp = totp(&keys.open(&factor.secret)?)?;
     if let Some(step) = totp.check(&digits(shown), seconds(now)) {
@@ -63,12 +63,12 @@ pub fn read(
 }
 
 fn totp(secret: &str) -> Result<Totp> {
-    let wrong = || Error::invalid("secret", "this is not a secret that was offered");
+    let wrong = || Error::invalid("secret", "the TOTP secret is not valid");
     let secret = totp_rs::Secret::try_from_base32(secret).map_err(|_| wrong())?;
     Builder::new().with_secret(secret).build().map_err(|_| wrong())
 }
 
-/// Programs show codes in groups.
+/// Removes the spaces with which apps group the digits.
 fn digits(code: &str) -> String {
     code.chars().filter(|letter| !letter.is_whitespace()).collect()
 }

@@ -1,6 +1,6 @@
-//! The guard before every handler. Over TCP it checks `Host` and `Origin`, then asks for a valid
-//! credential unless the path is open; what is behind the guard is not told to strangers, so that
-//! unknown paths answer like known ones.
+//! Authentication middleware for all handlers. Over TCP it checks `Host` and `Origin`, then
+//! requires a valid credential unless the path is public. Unauthenticated clients get the same
+//! response for known and unknown paths.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ use crate::{audit, edge, forward, keys, rates};
 
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);
-    // Before us there may be a proxy or a worker that the browser speaks TLS with.
+    // A proxy or worker in front of this server may terminate TLS.
     let tls = matches!(request.extensions().get::<Peer>(), Some(Peer::Tcp { tls: true, .. }))
         || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
     let visitor = Visitor { address: address_of(&request), tls };
@@ -44,7 +44,7 @@ pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next
     next.run(request).await
 }
 
-/// Who shows none has not been told yet that one is needed.
+/// Whether the request carries a credential. Requests without one are not audited as denied.
 fn shows_credential(request: &Request) -> bool {
     request.headers().contains_key(header::AUTHORIZATION)
         || cookie(request.headers(), crate::SESSION_COOKIE).is_some()
@@ -78,7 +78,7 @@ fn admit(api: &Api, request: &Request) -> Answer<Option<Caller>> {
     }
 }
 
-/// What needs no credential: the console's files, probes, the API's description, signing in.
+/// Whether a path is public: console files, probes, the OpenAPI document and sign-in.
 fn is_open(method: &Method, path: &str) -> bool {
     let reading = method == Method::GET || method == Method::HEAD;
     match path {
@@ -88,7 +88,7 @@ fn is_open(method: &Method, path: &str) -> bool {
     }
 }
 
-/// Whether a path is the API's, and neither the console's nor a probe's.
+/// Whether a path belongs to the API rather than the console or a probe.
 pub fn is_inside(path: &str) -> bool {
     let within = |root: &str| {
         path.strip_prefix(root).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
@@ -112,7 +112,7 @@ fn credential(api: &Api, request: &Request) -> Answer<Caller> {
     caller.ok_or_else(Refusal::unauthenticated)
 }
 
-/// By a token for scripts, or by a session of a client without cookies.
+/// Authenticates a bearer token: an API token or a session's access token.
 fn by_secret(api: &Api, secret: &str) -> Option<Caller> {
     if !secret.starts_with(tokens::MARK) {
         return by_session(api, secret);

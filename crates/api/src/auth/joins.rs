@@ -1,4 +1,4 @@
-//! Join tokens: making one, as the string that a new node is started with.
+//! Creates join tokens, encoded as the string that a new node is started with.
 
 use novacron_control::join_token;
 use novacron_model::request::Draft;
@@ -14,7 +14,8 @@ use crate::resource::typed::create_from;
 use crate::resource::{Written, body};
 use crate::state::Api;
 
-/// Creates a join token. The answer holds, this once, the secret together with what leads here.
+/// Creates a join token. The response shows the secret once, together with this cluster's address
+/// and CA fingerprint.
 pub async fn create_token(
     api: &Api,
     caller: &Caller,
@@ -33,7 +34,8 @@ pub async fn create_token(
     .await?;
     let ours = join_token::find(&api.store.snapshot(), edge::now(), &hash);
     if ours.is_none_or(|token| token.meta.uid != created.shown.meta.uid) {
-        let error = Error::conflict("this key made a join token already; it was shown once");
+        let error =
+            Error::conflict("this idempotency key already created a join token; it was shown once");
         return Err(error.hint("delete that token and create another").into());
     }
     reveal(created, &invitation.to_string())

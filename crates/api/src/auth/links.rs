@@ -1,4 +1,4 @@
-//! Links that let somebody in once: one that signs a browser in, and one with which a user chooses a password.
+//! One-time links: for signing a browser in, and for setting a password.
 
 use novacron_control::{token, user};
 use novacron_model::request::{Draft, DraftMeta};
@@ -17,20 +17,21 @@ use crate::state::Api;
 
 const SIGN_IN_LIFETIME: Seconds = Seconds(5 * 60);
 
-/// Makes a link that signs a browser in, once, as the one who asks for it.
+/// Creates a one-time link that signs a browser in as the caller.
 pub async fn sign_in(api: &Api, caller: &Caller) -> Answer<SignInLink> {
     concern::refuse_limited(caller)?;
     if let (Some(_), Credential::Token(token)) = (&caller.user, &caller.credential)
         && token.purpose == TokenPurpose::Api
     {
-        // It would outlive the token.
-        let error = Error::new(Code::Denied, "a token makes no sessions of its user");
+        // The session would outlive the token.
+        let error = Error::new(Code::Denied, "an API token cannot create a session for its user");
         return Err(error.hint("sign in with name and password").into());
     }
     let expires = edge::now().plus(SIGN_IN_LIFETIME);
     let user = caller.user.as_ref().and_then(|user| user::active(&api.store.snapshot(), user));
     if let Some(identity) = user.and_then(|user| user.status.identity) {
-        // From link to link somebody would stay in whom the provider knows no more.
+        // SSO users must go through the provider; chained links would keep a removed user signed
+        // in.
         let url = super::providers::redirect_uri(api, identity.provider.as_str());
         return Ok(SignInLink { url, expires });
     }
@@ -54,18 +55,18 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> Answer<SignInLink> {
     Ok(SignInLink { url: format!("{}/signin#code={code}", api.base_url), expires })
 }
 
-/// Takes a user's password away and makes a link with which another one is chosen.
+/// Removes a user's password and creates a link for setting a new one.
 pub async fn invite(
     api: &Api,
     caller: &Caller,
     target: Target<'_>,
     reset: &ResetPassword,
 ) -> Answer<Shown> {
-    // Else a token or a session, stolen perhaps, would become the account itself, without its second factor.
+    // Otherwise a stolen token or session could take over the account and bypass its second factor.
     concern::refuse_limited(caller)?;
     if caller.user.as_ref().is_some_and(|user| user.name.as_str() == target.name) {
-        let error = Error::new(Code::Denied, "your own password is reset by another administrator");
-        return Err(error.hint("`novacron account password` changes it").into());
+        let error = Error::new(Code::Denied, "only another administrator can reset your password");
+        return Err(error.hint("change it with `novacron account password`").into());
     }
     let code = edge::random_secret()?;
     let hash = edge::sha256_hex(&code);

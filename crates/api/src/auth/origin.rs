@@ -1,5 +1,5 @@
-//! Host and Origin: no foreign name leads a browser here (DNS rebinding), and no foreign page
-//! changes anything or opens a WebSocket with a user's session.
+//! `Host` and `Origin` checks. They block DNS rebinding, and cross-origin writes and WebSockets
+//! that would use a user's session.
 
 use std::net::{IpAddr, SocketAddr};
 
@@ -21,7 +21,7 @@ pub fn check(api: &Api, local: SocketAddr, request: &Request) -> Answer<()> {
     };
     let meant = request.uri().authority().map_or(host, |authority| authority.as_str());
     if !is_ours(api, local.ip(), host) || !is_ours(api, local.ip(), meant) {
-        return Err(denied("this server does not answer to that host name", "Host"));
+        return Err(denied("this server does not accept that host name", "Host"));
     }
     let safe = [Method::GET, Method::HEAD, Method::OPTIONS].contains(request.method());
     let upgrade = headers.contains_key(header::UPGRADE);
@@ -33,7 +33,7 @@ pub fn check(api: &Api, local: SocketAddr, request: &Request) -> Answer<()> {
             text.strip_prefix("https://").or_else(|| text.strip_prefix("http://"))
         });
         if !authority.is_some_and(|authority| authority.eq_ignore_ascii_case(host)) {
-            return Err(denied("pages of another origin may not do this", "Origin"));
+            return Err(denied("cross-origin requests are not allowed", "Origin"));
         }
     }
     Ok(())
@@ -42,12 +42,12 @@ pub fn check(api: &Api, local: SocketAddr, request: &Request) -> Answer<()> {
 fn denied(message: &str, field: &str) -> Refusal {
     Error::new(Code::Denied, message)
         .at(field)
-        .hint("names are allowed with `hosts` in the server's configuration")
+        .hint("add the name to `hosts` in the server's configuration")
         .into()
 }
 
-/// Whether a `Host` names this server: the address that was connected to, loopback from loopback,
-/// or a known name. Ports are free: tunnels change them.
+/// Whether `Host` names this server: the connected address, any loopback address on a loopback
+/// connection, or a known name. The port is ignored because tunnels change it.
 fn is_ours(api: &Api, local: IpAddr, authority: &str) -> bool {
     let name = without_port(authority);
     if let Ok(address) = name.trim_matches(['[', ']']).parse::<IpAddr>() {

@@ -1,5 +1,6 @@
-//! Hashing passwords, which is meant to be dear: 64 MiB and a good part of a second each. Few are hashed at the
-//! same time, on threads that give way to all others, and few wait; the rest are told to come again.
+//! Password hashing, which is deliberately expensive: 64 MiB and a large fraction of a second per
+//! hash. A few low-priority threads hash concurrently and the queue is bounded; further requests
+//! are told to retry.
 
 use std::sync::Arc;
 
@@ -13,13 +14,13 @@ use crate::problem::{Answer, Refusal};
 
 /// KiB, passes, lanes.
 const COST: (u32, u32, u32) = (64 << 10, 3, 2);
-/// Hashed or waiting, for each that is hashed at the same time.
+/// Maximum running and queued requests per hashing thread.
 const WAITING_MAX: usize = 16;
-/// How much these threads give way; nice(2).
+/// Niceness of the hashing threads; see nice(2).
 const NICE: i32 = 15;
-/// After so many seconds there is room again.
+/// `Retry-After` in seconds when the queue is full.
 const PAUSE_S: u64 = 3;
-/// What is compared with where there is no password: of the same cost, and nobody's.
+/// A dummy hash with the same cost, verified when an account has no password. It matches nothing.
 pub const NOBODY: &str = "$argon2id$v=19$m=65536,t=3,p=2$bm9ib2R5IGhhcyB0aGlzLg$\
     AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
@@ -30,7 +31,7 @@ pub struct Passwords {
 }
 
 impl Default for Passwords {
-    /// On half of the cores, up to four.
+    /// Uses half of the cores, at most four.
     fn default() -> Self {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = (cores / 2).clamp(1, 4);
@@ -43,7 +44,7 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    /// Whether a password is the one of a hash.
+    /// Whether a password matches a hash.
     pub async fn verify(&self, password: &str, hash: &str) -> Answer<bool> {
         let (password, hash) = (password.to_owned(), hash.to_owned());
         self.run(move || {
@@ -60,9 +61,9 @@ impl Passwords {
 
     async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
         let place = self.places.clone().try_acquire_owned().map_err(|_| busy())?;
-        let closed = |_| Error::internal("no password can be hashed");
+        let closed = |_| Error::internal("password hashing is unavailable");
         let turn = self.hashing.clone().acquire_owned().await.map_err(closed)?;
-        // Both are held until the work is done, also for a client that does not wait for it.
+        // Hold both permits until the work is done, even if the client disconnects.
         let done = spawn(work, [place, turn])?;
         Ok(done.await.map_err(|_| Error::internal("a password could not be hashed"))?)
     }
@@ -74,14 +75,16 @@ fn spawn<T: Send + 'static>(
 ) -> Result<oneshot::Receiver<T>> {
     let (tell, told) = oneshot::channel();
     let thread = std::thread::Builder::new().name("password".to_owned()).spawn(move || {
-        // On Linux a thread has a priority of its own. Without it hashing only disturbs others more.
+        // Linux priorities are per thread. On failure, hashing just competes more with other work.
         let _ = rustix::process::setpriority_process(None, NICE);
         let result = work();
         drop(held);
-        // Nobody may be waiting any more.
+        // The requester may have gone.
         let _ = tell.send(result);
     });
-    thread.map_err(|error| Error::unavailable(format!("no thread to hash a password: {error}")))?;
+    thread.map_err(|error| {
+        Error::unavailable(format!("cannot start a thread to hash a password: {error}"))
+    })?;
     Ok(told)
 }
 
@@ -97,7 +100,7 @@ fn hash(password: &str, salt: &[u8]) -> Result<String> {
 }
 
 fn busy() -> Refusal {
-    let error = Error::unavailable("too many sign in at the same time");
+    let error = Error::unavailable("too many concurrent sign-ins");
     Refusal::from(error.hint(format!("try again in {PAUSE_S} s"))).retry_after(PAUSE_S)
 }
 
@@ -116,7 +119,7 @@ mod tests {
         };
         assert!(right("correct horse battery staple", &hashed).is_ok());
         assert!(right("correct horse battery stable", &hashed).is_err());
-        // It is read to its end, and only then found to differ.
+        // The dummy hash must parse, and fail only at the comparison.
         assert_eq!(right("", NOBODY), Err(argon2::password_hash::Error::PasswordInvalid));
     }
 

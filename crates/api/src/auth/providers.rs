@@ -1,13 +1,14 @@
-//! Signing in by an identity provider: OAuth 2's authorization code with PKCE for browsers (RFC 6749, 7636), its
-//! device code for others (RFC 8628).
+//! Single sign-on through an identity provider: the OAuth 2 authorization code flow with PKCE for
+//! browsers (RFC 6749, 7636), and the device flow for other clients (RFC 8628).
 //!
 //! ```text
 //!  begin ─▶ attempt, kept by the client ─────────────┐
 //!     └───▶ the user agrees at the provider ─▶ code ─┴▶ finish ─▶ the provider's tokens ─▶ oidc, github ─▶ session
 //! ```
 //!
-//! Nothing is stored in between, so any node finishes what another has begun. Nothing of a provider is remembered
-//! either: when it changes its keys, the next sign-in has them. Its tokens are used once, here, and reach no client.
+//! Nothing is stored between the steps, so any node can finish a sign-in that another began.
+//! Provider metadata is not cached, so the next sign-in picks up rotated keys. The provider's
+//! tokens are used once, here, and never reach a client.
 
 mod attempt;
 mod github;
@@ -35,15 +36,16 @@ use oauth::Client;
 /// How long a user may take at the provider.
 const LIFETIME: Seconds = Seconds(15 * 60);
 
-/// Those of organizations would tell strangers of tenants.
+/// Lists the public providers. Those of organizations are omitted because they would reveal
+/// tenants.
 pub fn offered(api: &Api) -> SignInProviders {
     let all = object::list::<Provider>(&api.store.snapshot(), None).into_iter();
     let open = all.filter(|provider| provider.spec.organization.is_none());
     SignInProviders { providers: open.map(|provider| provider.meta.name).collect() }
 }
 
-/// The page of the console that a provider sends browsers back to. Each has its own, so that none can pass for
-/// another (RFC 9700, section 4.4.2.2).
+/// The console page that a provider redirects to. It is unique per provider to prevent mix-up
+/// attacks (RFC 9700, section 4.4.2.2).
 pub fn redirect_uri(api: &Api, provider: &str) -> String {
     format!("{}/signin/{provider}", api.base_url)
 }
@@ -68,7 +70,7 @@ pub async fn begin(api: &Api, visitor: Visitor, asked: &BeginSignIn) -> Answer<S
     Ok(SignInAttempt { url, attempt, expires, user_code, interval })
 }
 
-/// Opens a session for whom the provider names; gives its name.
+/// Opens a session for the user that the provider identifies, and returns its name.
 pub(super) async fn finish(api: &Api, visitor: Visitor, answer: &ProviderAnswer) -> Answer<String> {
     rates::of_sign_in(api, visitor)?;
     let provider = object::expect::<Provider>(&api.store.snapshot(), None, answer.name.as_str())?;
@@ -112,8 +114,10 @@ async fn enter(
             Ok((sign_in::turn_away(request, provider, profile)?, ()))
         })
         .await?;
-        let error = Error::new(Code::Denied, "none of your groups has a role here");
-        return Err(error.hint("an administrator finds them in the event `user.refused`").into());
+        let error = Error::new(Code::Denied, "none of your groups is mapped to a role");
+        return Err(error
+            .hint("an administrator can see your groups in the `user.refused` event")
+            .into());
     }
     let name = sign_in::name(&api.store.snapshot(), provider, profile);
     let (caller, deed) = (visitor.named(&name), Deed::on::<User>("sign-in", &name));
@@ -135,7 +139,7 @@ async fn client(api: &Api, provider: &Object<Provider>, device: bool) -> Result<
     Ok(Client { server, id: own.id.clone(), secret, scope })
 }
 
-/// Somebody is not let in; unlike with passwords, the reason helps nobody to guess.
+/// A rejected sign-in. Unlike with passwords, stating the reason does not help an attacker.
 fn refused(why: impl Into<String>) -> Error {
     Error::new(Code::Unauthenticated, why).hint("sign in again")
 }

@@ -1,4 +1,4 @@
-//! Sessions as their holders see them: what they are given when one is opened or renewed, and its end.
+//! Session lifecycle: issuing credentials on sign-in and refresh, and signing out.
 
 use novacron_access::Place;
 use novacron_control::session::{self, LIFETIME, Renewal};
@@ -15,16 +15,16 @@ use crate::resource::{IfMatch, Operations, Target, Typed, commit};
 use crate::state::Api;
 use crate::{edge, keys};
 
-/// Where a browser sends its refresh token, and nowhere else.
+/// The only path to which a browser sends its refresh token.
 const REFRESH_PATH: &str = "/v1/session";
 
-/// A session that was opened or renewed, with what its holder shows from now on.
+/// A new or refreshed session with its credentials.
 pub struct Granted {
     pub session: Session,
     pub tokens: SessionTokens,
 }
 
-/// What the holder of a session gets to show, by its name and the number of its renewal.
+/// Issues the credentials for a session name and refresh number.
 pub fn grant(api: &Api, name: &str, number: u64) -> Answer<Granted> {
     let token = object::expect::<Token>(&api.store.snapshot(), None, name)?;
     let (access, expires) = access::sign(&keys::current(api)?, name, edge::now())?;
@@ -33,7 +33,7 @@ pub fn grant(api: &Api, name: &str, number: u64) -> Answer<Granted> {
     Ok(Granted { session, tokens: SessionTokens { access, expires, refresh } })
 }
 
-/// Who is asking, as `GET /v1/session` says it.
+/// Describes the caller for `GET /v1/session`.
 pub fn describe(api: &Api, caller: &Caller) -> Session {
     let at = api.store.snapshot();
     let rights = crate::access::rights(&at, caller);
@@ -55,7 +55,7 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
     Session { user, expires, system, account, tokens: None }
 }
 
-/// Renews a session for who shows its refresh token.
+/// Refreshes a session with its refresh token.
 pub async fn renew(api: &Api, visitor: Visitor, refresh: &str) -> Answer<Granted> {
     let shown = access::verify_refresh(&keys::current(api)?, refresh);
     let (name, number) = shown.ok_or_else(Refusal::unauthenticated)?;
@@ -67,7 +67,7 @@ pub async fn renew(api: &Api, visitor: Visitor, refresh: &str) -> Answer<Granted
     .await;
     let renewal = match renewed {
         Ok((renewal, _)) => renewal,
-        // Without a majority, or with a full disk, one must see all the more what is wrong.
+        // Keep sessions alive without quorum or with a full disk, when operators most need access.
         Err(refusal)
             if matches!(refusal.error.code, Code::Unavailable | Code::StorageFull)
                 && session::is_newest(&api.store.snapshot(), edge::now(), &name, number) =>
@@ -79,14 +79,14 @@ pub async fn renew(api: &Api, visitor: Visitor, refresh: &str) -> Answer<Granted
     match renewal {
         Renewal::Next(number) => grant(api, &name, number),
         Renewal::Stolen => {
-            let message = "this session was renewed by somebody else, too, and has ended";
+            let message = "this session was revoked because its refresh token was reused";
             let error = Error::new(Code::Unauthenticated, message);
-            Err(error.hint("sign in again, and choose another password if that was not you").into())
+            Err(error.hint("sign in again, and change your password if that was not you").into())
         }
     }
 }
 
-/// Ends the caller's session; other credentials have none.
+/// Revokes the caller's session; does nothing for other credentials.
 pub async fn sign_out(api: &Api, caller: &Caller) -> Answer<()> {
     let Credential::Token(token) = &caller.credential else { return Ok(()) };
     if token.purpose != TokenPurpose::Session {
@@ -101,7 +101,7 @@ pub async fn sign_out(api: &Api, caller: &Caller) -> Answer<()> {
     }
 }
 
-/// The `Set-Cookie` lines of a session, or without tokens those that clear them.
+/// The `Set-Cookie` values for a session; without tokens, the values that clear the cookies.
 pub fn cookies(tokens: Option<&SessionTokens>, tls: bool) -> [String; 2] {
     let secure = if tls { "; Secure" } else { "" };
     let line = |name: &str, secret: Option<&str>, path: &str, life: u64| {

@@ -1,5 +1,5 @@
-//! Signing in: by the code of a link, by an invitation, by name and password, by a provider. Who does not get in is not told why,
-//! and waits as long whether there is such a user or not.
+//! Sign-in by link code, invitation, password or identity provider. A failed sign-in reveals no
+//! reason and takes the same time whether or not the user exists.
 
 use novacron_control::session;
 use novacron_control::user::account::{accept, invited};
@@ -31,7 +31,8 @@ pub async fn sign_in(api: &Api, visitor: Visitor, asked: SignIn) -> Answer<Grant
             by_password(api, visitor, user, password, shown).await?
         }
         _ => {
-            let message = "signing in takes a user and a password, the code of a link, or a provider's answer";
+            let message =
+                "sign-in requires a user and password, a link code, or a provider response";
             return Err(Error::new(Code::Invalid, message).into());
         }
     };
@@ -79,7 +80,7 @@ async fn by_password(
     given: &str,
     shown: Option<&str>,
 ) -> Answer<String> {
-    // Phones begin with a capital. What cannot be a name counts as one that nobody has.
+    // Phones capitalize the first letter. An invalid name is treated as an unknown user.
     let name =
         Name::new(user.trim().to_lowercase()).map_or_else(|_| String::new(), |it| it.to_string());
     let now = edge::now();
@@ -104,7 +105,7 @@ async fn enter(api: &Api, visitor: Visitor, account: &Account, shown: &Shown) ->
     Ok(opened.await?.0)
 }
 
-/// Compares a password, with nobody's where there is none.
+/// Verifies a password, against the dummy hash if the account has none.
 async fn is_right(
     api: &Api,
     visitor: Visitor,
@@ -114,13 +115,13 @@ async fn is_right(
 ) -> Answer<bool> {
     let hash = account.and_then(Account::password);
     let same = api.passwords.verify(given, hash.unwrap_or(NOBODY)).await?;
-    // Many may have guessed at the same time: then the answer must not tell which of them was right.
+    // Check the lockout again: concurrent guesses must not reveal which one was correct.
     let newest = Account::find(&api.store.snapshot(), name)?;
     locked(api, visitor, name, newest.as_ref(), edge::now())?;
     Ok(same && hash.is_some())
 }
 
-/// Checks the password of somebody who is signed in.
+/// Verifies the password of a signed-in user.
 pub async fn confirm(api: &Api, visitor: Visitor, account: &Account, given: &str) -> Answer<()> {
     let name = account.user.name();
     locked(api, visitor, name, Some(account), edge::now())?;
@@ -131,13 +132,14 @@ pub async fn confirm(api: &Api, visitor: Visitor, account: &Account, given: &str
     Err(mistaken(api, visitor, account, wrong).await)
 }
 
-/// Counts a wrong password or code of somebody who is signed in, and stays so: it is the input that is wrong.
+/// Counts a wrong password or code from a signed-in user. Returns `wrong` instead of 401, because
+/// the session is still valid.
 pub async fn mistaken(api: &Api, visitor: Visitor, account: &Account, wrong: Error) -> Refusal {
     let refusal = refused(api, visitor, account.user.name(), Some(account)).await;
     if refusal.error.code == Code::Unauthenticated { wrong.into() } else { refusal }
 }
 
-/// Refuses whoever has to wait, for the user, for a name that nobody has, or for the address.
+/// Rejects the attempt if the user, the unknown name or the address is locked out.
 fn locked(
     api: &Api,
     visitor: Visitor,
@@ -153,7 +155,7 @@ fn locked(
     user.max(address).map_or(Ok(()), |until| Err(too_many(until, now)))
 }
 
-/// Counts a wrong password or code, and words the refusal: the same for all.
+/// Counts a wrong password or code and returns the same error in every case.
 async fn refused(api: &Api, visitor: Visitor, name: &str, account: Option<&Account>) -> Refusal {
     let now = edge::now();
     let name = account.is_none().then(|| Source::Name(name.to_owned()));
@@ -167,8 +169,8 @@ async fn refused(api: &Api, visitor: Visitor, name: &str, account: Option<&Accou
     if let Err(refusal) = noted.await {
         return refusal;
     }
-    let error = Error::new(Code::Unauthenticated, "this is not the right name and password");
-    error.hint("an administrator makes a link for a new one: `novacron user reset-password`").into()
+    let error = Error::new(Code::Unauthenticated, "incorrect user name or password");
+    error.hint("an administrator can reset the password: `novacron user reset-password`").into()
 }
 
 fn too_many(until: Time, now: Time) -> Refusal {

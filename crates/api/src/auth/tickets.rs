@@ -1,5 +1,5 @@
-//! Tickets: open one WebSocket from where no header can be set. They live in memory, for one use
-//! within 30 seconds, and stand for the caller that asked for them.
+//! Tickets, which open one WebSocket for clients that cannot set headers. A ticket is kept in
+//! memory, is valid for one use within 30 seconds, and acts as the caller who requested it.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use super::Caller;
 use crate::edge;
 
 pub const LIFETIME: Seconds = Seconds(30);
-/// How many may wait to be used.
+/// Maximum number of unused tickets.
 const WAITING_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
@@ -26,13 +26,13 @@ struct Waiting {
 }
 
 impl Tickets {
-    /// A ticket for one path. Gives the ticket and when it expires.
+    /// Issues a ticket for one path; returns it with its expiry time.
     pub fn issue(&self, caller: &Caller, path: &str, now: Time) -> Result<(String, Time)> {
         let (ticket, expires) = (edge::random_secret()?, now.plus(LIFETIME));
         let mut waiting = self.lock();
         waiting.retain(|_, each| each.expires > now);
         if waiting.len() >= WAITING_MAX {
-            return Err(Error::unavailable("too many tickets wait to be used"));
+            return Err(Error::unavailable("too many unused tickets"));
         }
         let caller = caller.clone();
         let entry = Waiting { caller, path: path.to_owned(), expires };
@@ -40,7 +40,7 @@ impl Tickets {
         Ok((ticket, expires))
     }
 
-    /// Uses up the ticket of a request, if it has one that opens its path.
+    /// Consumes the request's ticket and returns its caller, if it is valid for the path.
     pub fn redeem(&self, uri: &Uri, now: Time) -> Option<Caller> {
         let pairs = form_urlencoded::parse(uri.query()?.as_bytes());
         let ticket = pairs.into_iter().find(|(name, _)| name == "ticket")?.1;

@@ -1,4 +1,4 @@
-//! Tokens for scripts: making one, with a secret that is shown once.
+//! Creates API tokens, whose secret is shown once.
 
 use novacron_control::token;
 use novacron_model::request::Draft;
@@ -14,10 +14,10 @@ use crate::resource::typed::create_from;
 use crate::resource::{Written, body, to_json};
 use crate::state::Api;
 
-/// Says what a leaked secret is; scanners look for such marks.
+/// Prefix that lets secret scanners recognize a leaked token.
 pub const MARK: &str = "novacron_";
 
-/// Creates a token for scripts. The answer holds its secret, this once.
+/// Creates an API token. Only this response contains its secret.
 pub async fn create(
     api: &Api,
     caller: &Caller,
@@ -27,8 +27,8 @@ pub async fn create(
     let mut draft: Draft<Token> = body::strict(draft)?;
     if draft.spec.purpose != TokenPurpose::Api {
         let error =
-            Error::invalid("spec.purpose", "only tokens of purpose api are created by hand");
-        return Err(error.hint("POST /v1/sign-in-links makes a sign-in link").into());
+            Error::invalid("spec.purpose", "only tokens with purpose api can be created directly");
+        return Err(error.hint("POST /v1/sign-in-links creates a sign-in link").into());
     }
     draft.spec.user = draft.spec.user.or_else(|| caller.user.clone());
     if let Some(user) = &caller.user {
@@ -45,27 +45,27 @@ pub async fn create(
     let at = api.store.snapshot();
     let ours = token::find(&at, edge::now(), &hash);
     if repeated && ours.is_none_or(|token| token.meta.uid != created.shown.meta.uid) {
-        let error = Error::conflict("this key made a token already; its secret was shown once");
+        let error = Error::conflict(
+            "this idempotency key already created a token; its secret was shown once",
+        );
         return Err(error.hint("revoke that token and create another").into());
     }
     reveal(created, &secret)
 }
 
-/// Users' tokens are called after them, so that nobody hears which names others have taken.
+/// Prefixes a token name with its user, so that name conflicts do not reveal other users' tokens.
 fn own_name(user: &str, name: &str) -> Answer<String> {
     match name.split_once('.') {
         None => Ok(format!("{user}.{name}")),
         Some((owner, _)) if owner == user => Ok(name.to_owned()),
         Some(_) => {
-            let message = format!("the names of your tokens begin with \"{user}.\"");
-            Err(Error::invalid("meta.name", message)
-                .hint("leave the part before the dot out")
-                .into())
+            let message = format!("the names of your tokens must begin with \"{user}.\"");
+            Err(Error::invalid("meta.name", message).hint("omit the part before the dot").into())
         }
     }
 }
 
-/// Puts a secret into the answer, this once.
+/// Adds the secret to the creation response.
 pub(super) fn reveal(mut created: Written, secret: &str) -> Answer<Written> {
     let mut object = created.shown.value()?;
     if let Some(fields) = object.as_object_mut() {

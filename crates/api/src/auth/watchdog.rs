@@ -1,5 +1,4 @@
-//! Ends streams whose credential ends: the token was revoked or has expired, or the server is
-//! shutting down.
+//! Closes streams when their token is revoked or expires, or the server shuts down.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,13 +12,13 @@ use crate::access;
 use crate::edge;
 use crate::state::Api;
 
-/// Why streams end that their client would go on with.
+/// Why the server closes a stream.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Ended {
     Closing,
     Expired,
     Revoked,
-    /// His rights are others than when he asked; he may ask again.
+    /// The caller's permissions changed; the client may reconnect.
     Changed,
 }
 
@@ -36,7 +35,7 @@ pub async fn ended(api: Arc<Api>, caller: Caller) -> Ended {
         () = api.closing.cancelled() => Ended::Closing,
         () = expired(token) => Ended::Expired,
         () = access::changed(&api, &caller), if api.config.upwards.is_none() => Ended::Changed,
-        // A node without a copy knows no tokens; whoever has passed the request on watches this one.
+        // A worker has no tokens; the member that forwarded the request watches for revocation.
         () = revoked(&api, token), if api.config.upwards.is_none() => Ended::Revoked,
     }
 }
@@ -48,12 +47,12 @@ async fn expired(token: &TokenRef) {
         if left == 0 {
             return;
         }
-        // The clock may jump: look again at least every minute.
+        // The clock may jump, so check at least every minute.
         tokio::time::sleep(Duration::from_millis(left.min(60_000))).await;
     }
 }
 
-/// The token is gone, or its user may not come in any more.
+/// Returns when the token is deleted or its user is no longer allowed to sign in.
 async fn revoked(api: &Api, token: &TokenRef) {
     let family = key::object::<Token>(None, &token.name);
     loop {
@@ -78,7 +77,7 @@ async fn revoked(api: &Api, token: &TokenRef) {
     }
 }
 
-/// Returns once a family has changed, or may have; `false`: the store is closing.
+/// Returns when an object may have changed; `false` if the store is closing.
 async fn changed(api: &Api, family: &str, from: Revision) -> bool {
     let mut watch = api.store.watch(Selection::Prefix(family.to_owned()), from);
     let about_it = |change: &Change| match change {

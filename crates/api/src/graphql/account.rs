@@ -1,4 +1,4 @@
-//! One's own account: the password, the second factor. Signing in itself is REST's, as it sets cookies.
+//! Account self-service: password and second factor. Sign-in is REST only because it sets cookies.
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, TypeRef};
 

@@ -1,4 +1,4 @@
-//! Queries of figures.
+//! Metrics queries.
 
 use async_graphql::dynamic::{
     Field, FieldFuture, FieldValue, InputValue, ResolverContext, TypeRef,

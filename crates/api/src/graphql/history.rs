@@ -1,4 +1,4 @@
-//! Queries of histories, and of usage.
+//! History and usage queries.
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, ResolverContext, TypeRef};
 use novacron_model::Time;

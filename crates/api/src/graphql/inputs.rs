@@ -1,4 +1,4 @@
-//! Arguments: declared, read, and given the names that JSON has for them.
+//! Declares and reads field arguments, and maps their names to the JSON names.
 
 use async_graphql::dynamic::{InputValue, ResolverContext, TypeRef};
 use async_graphql::{Error, Result};
@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use super::types::{Shape, camel};
 use crate::table::Row;
 
-/// `project: String`, where a kind lives in one.
+/// The `project: String` argument of project-scoped kinds.
 pub(super) fn project_argument(scope: Scope) -> Option<InputValue> {
     let value = InputValue::new("project", TypeRef::named(TypeRef::STRING));
     (scope == Scope::Project).then(|| value.default_value(project::DEFAULT))
@@ -22,7 +22,7 @@ pub(super) fn needed(name: &str, kind: &str) -> InputValue {
     InputValue::new(name, TypeRef::named_nn(kind))
 }
 
-/// The project that a field speaks of.
+/// The project that a field refers to.
 pub(super) fn project_of(ctx: &ResolverContext<'_>, row: &Row) -> Result<Option<String>> {
     match row.scope {
         Scope::Cluster => Ok(None),
@@ -63,7 +63,7 @@ pub(super) fn texts(ctx: &ResolverContext<'_>, name: &str) -> Result<Vec<String>
     }
 }
 
-/// An input object with the names that JSON has; an empty object when it is absent.
+/// An input object with JSON field names; an empty object if the argument is absent.
 pub(super) fn body(
     ctx: &ResolverContext<'_>,
     types: &Map<String, Value>,

@@ -1,4 +1,4 @@
-//! Bounds on what a document may ask for beside depth and complexity: aliases, root fields, size.
+//! Query limits in addition to depth and complexity: aliases, root fields and size.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use async_graphql::{ServerError, ServerResult, Variables};
 const BYTES_MAX: usize = 64 << 10;
 const ROOT_FIELDS_MAX: usize = 20;
 const ALIASES_MAX: usize = 40;
-/// Selections after all fragments were written out.
+/// Maximum number of selections after expanding all fragments.
 const SELECTIONS_MAX: usize = 5_000;
 
 pub(super) struct Limits;
@@ -33,7 +33,7 @@ impl Extension for Limits {
         if query.len() > BYTES_MAX {
             return Err(refuse(format!("the document is larger than {BYTES_MAX} bytes")));
         }
-        // Before the library looks: its own depth check walks every spread anew.
+        // Check before the library does: its depth check expands every fragment spread again.
         check(&async_graphql::parser::parse_query(query).map_err(ServerError::from)?)?;
         next.run(ctx, query, variables).await
     }
@@ -63,7 +63,7 @@ fn check(document: &ExecutableDocument) -> ServerResult<()> {
     Ok(())
 }
 
-/// How many selections a set has once all fragments are written out.
+/// Counts the selections of a set with all fragments expanded.
 struct Sizes<'a> {
     document: &'a ExecutableDocument,
     /// By fragment; `None` while it is being counted.
@@ -92,7 +92,7 @@ impl<'a> Sizes<'a> {
             Some(None) => return Err(refuse(format!("fragment {name} contains itself"))),
             None => {}
         }
-        // An unknown fragment is refused by validation, with its place.
+        // Validation rejects an unknown fragment and reports its position.
         let Some(fragment) = self.document.fragments.get(name) else { return Ok(0) };
         self.known.insert(name, None);
         let size = self.of(&fragment.node.selection_set.node)?;

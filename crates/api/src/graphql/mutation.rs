@@ -1,4 +1,4 @@
-//! `Mutation`: create, patch, delete and every verb of every kind, and what leads into guests.
+//! `Mutation`: create, patch, delete and the verbs of every kind, plus guest access.
 
 use std::sync::Arc;
 
@@ -54,14 +54,14 @@ fn activate_cluster() -> Field {
     })
 }
 
-/// What a creation answers: for each kind the object, and the task that makes it.
+/// The result types of create mutations: the object and its creation task.
 pub(super) fn created_types() -> Vec<Object> {
     let rows = table::rows().into_iter().filter(|row| row.allows.create);
     rows.map(|row| {
         let object = object_name(row.kind);
         let made = created_name(row.kind);
         Object::new(format!("Created{object}"))
-            .description("`task` is the one that makes the object, where that takes time")
+            .description("`task` is the creation task, if creation is asynchronous")
             .field(plain("object", Shape::Object(made), true))
             .field(plain("task", Shape::Object(object_name(Task::KIND)), false))
     })
@@ -84,7 +84,7 @@ fn create(row: Row, components: Components) -> Field {
             let claim = key.map(|key| Claim::new(&caller.actor, &key, &path, &body));
             let project = project.as_deref();
             let created = row.create(api, caller, project, body, claim).await.map_err(failed)?;
-            // An answer that is given again may name a task that has been pruned.
+            // A replayed response may refer to a task that has been pruned.
             let task = created.task.map(|task| objects::task(api, project, &task.to_string()));
             let task = task.and_then(Result::ok).map(|task| task.value()).transpose();
             let task = task.map_err(failed)?;
@@ -212,7 +212,7 @@ fn sign_in_link() -> Field {
     })
 }
 
-/// Project and name as a field's arguments give them.
+/// The project and name arguments of a field.
 struct Named {
     project: Option<String>,
     name: String,
@@ -220,7 +220,7 @@ struct Named {
 
 impl Named {
     fn read(ctx: &ResolverContext<'_>, row: &Row) -> Result<Self> {
-        let name = text(ctx, "name")?.ok_or_else(|| Error::new("name is needed"))?;
+        let name = text(ctx, "name")?.ok_or_else(|| Error::new("name is required"))?;
         Ok(Self { project: project_of(ctx, row)?, name })
     }
 

@@ -1,4 +1,4 @@
-//! Queries of where VMs go, and why.
+//! Placement and balancing queries.
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, TypeRef};
 use novacron_model::placement::Rehearsal;

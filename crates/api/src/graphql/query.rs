@@ -1,5 +1,4 @@
-//! `Query`: fields for each kind by name, for its list and for what a deletion would take along,
-//! and the system.
+//! `Query`: get, list and delete preview for each kind, plus system information.
 
 use std::sync::Arc;
 
@@ -49,7 +48,7 @@ fn one(row: Row) -> Field {
     project_argument(row.scope).into_iter().fold(field, Field::argument)
 }
 
-/// What a deletion would take along, and what it would leave.
+/// The objects that a deletion would remove and keep.
 fn delete_preview(row: Row) -> Field {
     let name = format!("previewDelete{}", object_name(row.kind));
     let field = Field::new(name, TypeRef::named_nn("DeletePreview"), move |ctx| {
@@ -133,7 +132,7 @@ fn event_list() -> Field {
     .argument(argument("pageToken", TypeRef::STRING))
 }
 
-/// What the arguments `project`, `object` and `level` say.
+/// Builds a filter from the arguments `project`, `object` and `level`.
 pub(super) fn event_filter(ctx: &ResolverContext<'_>) -> async_graphql::Result<events::Filter> {
     let level = ctx.args.get("level").filter(|level| !level.is_null());
     let object = text(ctx, "object")?;

@@ -1,4 +1,4 @@
-//! `Subscription`: the lists of every kind as they change, events, and the progress of tasks.
+//! `Subscription`: object changes for every kind, events, and task progress.
 
 use async_graphql::dynamic::{
     FieldValue, InputValue, Object, ResolverContext, Subscription, SubscriptionField,
@@ -83,7 +83,7 @@ fn events() -> SubscriptionField {
                 match told.notice {
                     Notice::Event(event) => Some(field_value(event)),
                     Notice::Reset => Some(Err(async_graphql::Error::new(
-                        "events since `from` are gone, or were missed: read the list again",
+                        "events since `from` are no longer available: read the list again",
                     ))),
                     _ => None,
                 }

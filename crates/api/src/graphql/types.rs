@@ -1,5 +1,5 @@
-//! Types from schemas: every object and enumeration of the OpenAPI components becomes a GraphQL
-//! type, and once more an input type where clients send it.
+//! Converts each object and enum of the OpenAPI components to a GraphQL type, and also to an input
+//! type if clients send it.
 
 use std::collections::BTreeSet;
 
@@ -16,14 +16,14 @@ use crate::table;
 pub(super) const LONG: &str = "Long";
 pub(super) const JSON: &str = "JSON";
 
-/// The components, and what they are called here.
+/// The OpenAPI components from which GraphQL types are generated.
 pub(super) struct Types {
     pub components: Map<String, Value>,
     /// Components that clients send.
     inward: BTreeSet<String>,
 }
 
-/// What a schema is in GraphQL.
+/// The GraphQL type of a schema.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Shape {
     Scalar(&'static str),
@@ -60,7 +60,7 @@ impl Types {
         builder
     }
 
-    /// What a component is.
+    /// The shape of a named component.
     pub fn named(&self, name: &str) -> Shape {
         Shape::named(&self.components, name)
     }
@@ -164,7 +164,7 @@ impl Shape {
         if required { TypeRef::NonNull(Box::new(inner)) } else { inner }
     }
 
-    /// A value of this shape, as resolvers hand it on; `None` for null.
+    /// Converts a value of this shape for a resolver; `None` for null.
     pub fn borrowed<'a>(&self, value: &'a Value) -> Option<FieldValue<'a>> {
         match (self, value) {
             (_, Value::Null) => None,
@@ -193,7 +193,7 @@ fn properties(schema: &Value) -> impl Iterator<Item = (&str, &Value, bool)> {
     fields.map(move |(name, property)| (name.as_str(), property, required(name)))
 }
 
-/// The only choice beside null.
+/// The only non-null alternative of a nullable schema.
 fn unwrapped(schema: &Value) -> Option<&Value> {
     let parts = ["oneOf", "anyOf"].into_iter().find_map(|key| schema.get(key)?.as_array())?;
     let mut others = parts.iter().filter(|part| part["type"] != "null");
@@ -201,7 +201,7 @@ fn unwrapped(schema: &Value) -> Option<&Value> {
     others.next().is_none().then_some(only)
 }
 
-/// An input type is called after the object that it makes.
+/// The name of an object's input type.
 pub(super) fn input_name(name: &str) -> String {
     format!("{name}Input")
 }
@@ -227,7 +227,7 @@ pub(crate) fn camel(name: &str) -> String {
     out
 }
 
-/// A field that stands under its own name in the parent's JSON.
+/// A field that resolves to the same-named key of the parent's JSON.
 pub(super) fn plain(name: &'static str, shape: Shape, required: bool) -> Field {
     Field::new(name, shape.output(required), move |ctx| {
         let shape = shape.clone();

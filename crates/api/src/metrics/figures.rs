@@ -1,5 +1,5 @@
-//! What VMs and nodes use, in Prometheus's text format. Written at each scrape from what runs then,
-//! so nothing piles up, and for at most as many VMs as the settings allow.
+//! VM and node usage in Prometheus's text format. Rendered on each scrape from the VMs running
+//! then, so no stale series accumulate. The settings limit the number of VMs.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ use crate::state::Api;
 
 /// One metric of VMs and of nodes.
 struct Metric {
-    /// Behind `novacron_vm_` or `novacron_node_`.
+    /// The suffix after `novacron_vm_` or `novacron_node_`.
     name: &'static str,
     kind: &'static str,
     help: &'static str,
@@ -36,12 +36,12 @@ const fn counter(name: &'static str, help: &'static str, value: fn(&Row) -> Opti
 }
 
 const METRICS: [Metric; 10] = [
-    gauge("cpus", "CPUs that there are.", |row| Some(f64::from(row.cpus))),
+    gauge("cpus", "Number of CPUs.", |row| Some(f64::from(row.cpus))),
     counter("cpu_seconds_total", "CPU time used.", |row| {
         row.reading.totals.cpu.map(|cpu| cpu.as_secs_f64())
     }),
-    gauge("memory_max_bytes", "Memory that there is.", |row| Some(float(row.memory_max.0))),
-    gauge("memory_bytes", "Memory of the host in use.", |row| {
+    gauge("memory_max_bytes", "Total memory.", |row| Some(float(row.memory_max.0))),
+    gauge("memory_bytes", "Host memory in use.", |row| {
         row.reading.totals.memory.map(|memory| float(memory.0))
     }),
     counter("disk_read_bytes_total", "Bytes read from disks.", |row| {
@@ -64,7 +64,7 @@ const METRICS: [Metric; 10] = [
     }),
 ];
 
-/// The figures of what runs now.
+/// Renders the metrics of running nodes and VMs.
 pub async fn render(api: &Api) -> String {
     let mut text = String::new();
     write_all(&mut text, "novacron_node_", &nodes(api).await);
@@ -73,8 +73,8 @@ pub async fn render(api: &Api) -> String {
     let left_out = vms.split_off(shown).len();
     write_all(&mut text, "novacron_vm_", &vms);
     let name = "novacron_vms_left_out";
-    head(&mut text, name, "gauge", "Running VMs beyond the settings' metrics_vms.");
-    // A string takes everything.
+    head(&mut text, name, "gauge", "Running VMs omitted by the metrics_vms limit.");
+    // Writing to a string cannot fail.
     let _ = writeln!(text, "{name} {left_out}");
     text
 }
@@ -90,7 +90,7 @@ async fn nodes(api: &Api) -> Vec<Row> {
     nodes.iter().zip(readings).filter(|(_, reading)| reading.now.is_some()).map(row).collect()
 }
 
-/// Those that run, by project and name.
+/// Running VMs, sorted by project and name.
 async fn vms(api: &Api) -> Vec<Row> {
     let mut vms = object::list::<Vm>(&api.store.snapshot(), None);
     vms.sort_by(|a, b| (&a.meta.project, &a.meta.name).cmp(&(&b.meta.project, &b.meta.name)));

@@ -1,4 +1,4 @@
-//! Histories of streams, and reports of usage.
+//! Stream history and usage reports.
 
 use novacron_model::history::Stream;
 use serde_json::{Map, Value, json};
@@ -34,12 +34,10 @@ pub(crate) fn page(stream: Stream) -> &'static str {
 
 fn about(stream: Stream) -> &'static str {
     match stream {
-        Stream::Audit => "Lists who changed what, newest first.",
-        Stream::Events => "Lists events, newest first, also those that `/v1/events` has no more.",
-        Stream::Tasks => "Lists tasks that have ended, newest first, also those that were pruned.",
-        Stream::Metering => {
-            "Lists what projects have used in each hour that is over, newest first."
-        }
+        Stream::Audit => "Lists audit log entries, newest first.",
+        Stream::Events => "Lists events, newest first, including those too old for `/v1/events`.",
+        Stream::Tasks => "Lists finished tasks, newest first, including pruned ones.",
+        Stream::Metering => "Lists the usage of projects for each completed hour, newest first.",
     }
 }
 
@@ -48,16 +46,16 @@ fn list(stream: Stream, id: &str) -> Operation {
     let object = json!({ "type": "string", "pattern": "^[a-z-]+/[a-z0-9.-]+$" });
     let time = json!({ "type": "string", "format": "date-time" });
     paging(Operation::new("history", id, about(stream)))
-        .query("object", &object, "Only about this object (`vm/web`).")
-        .query("actor", &text, "Only what this one did (`ana`, `token ci`).")
-        .query("action", &text, "Only this (`vm.delete`; of events `vm.deleted`).")
+        .query("object", &object, "Only entries about this object (`vm/web`).")
+        .query("actor", &text, "Only entries by this actor (`ana`, `token ci`).")
+        .query("action", &text, "Only this action (`vm.delete`; for events, `vm.deleted`).")
         .query(
             "level",
             &schema_ref("Level"),
             "Only this level or above; denied requests and cancelled tasks are warnings.",
         )
-        .query("since", &time, "Only from this moment on.")
-        .query("until", &time, "Only before this moment.")
+        .query("since", &time, "Only entries at or after this time.")
+        .query("until", &time, "Only entries before this time.")
         .consistent()
         .json_answer(200, "One page.", page(stream))
         .problems(&[404, 406, 422])
@@ -68,14 +66,14 @@ fn verify(stream: Stream) -> Operation {
     Operation::new(
         "history",
         &format!("verify_{}_history", stream.name()),
-        "Follows the chain of hashes from the oldest to the newest entry.",
+        "Verifies the hash chain from the oldest to the newest entry.",
     )
     .describe(
-        "Names what is missing, altered or moved. The newest is compared with the cluster's state.",
+        "Reports missing, altered or moved entries. Compares the newest with the cluster state.",
     )
-    .query("head", &head, "An entry's number and hash as noted earlier: it must be there still.")
+    .query("head", &head, "A recorded checkpoint, `SEQUENCE:HASH`, that must be in the chain.")
     .consistent()
-    .json_answer(200, "What was found.", "Verification")
+    .json_answer(200, "The verification result.", "Verification")
     .problems(&[406])
 }
 
@@ -83,21 +81,21 @@ fn export(stream: Stream) -> Operation {
     Operation::new(
         "history",
         &format!("export_{}_history", stream.name()),
-        "Sends all entries as lines of JSON, oldest first.",
+        "Exports all entries as JSON Lines, oldest first.",
     )
     .describe(
-        "Each has `sequence`, `entry`, its `hash` and `former`, that of the entry before: \
-         `hash` is SHA-256 over the 32 bytes of `former` and the text of `entry` as it stands there.",
+        "Each line has `sequence`, `entry`, `hash` and `former` (the previous hash). `hash` is \
+         the SHA-256 of the 32 bytes of `former` followed by the exact text of `entry`.",
     )
     .query(
         "after",
         &json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX }),
-        "Only entries behind this number.",
+        "Only entries after this sequence number.",
     )
     .query(
         "limit",
         &json!({ "type": "integer", "minimum": 1, "maximum": i64::MAX }),
-        "At most so many; all, unless said.",
+        "Maximum number of entries. Unlimited by default.",
     )
     .answer(200, "The lines.", &[("application/x-ndjson", json!({ "type": "string" }))])
 }
@@ -108,11 +106,11 @@ fn usage(id: &str) -> Operation {
         ("application/json", schema_ref("UsageReport")),
         ("text/csv", json!({ "type": "string" })),
     ];
-    Operation::new("history", id, "Adds up hours of vCPUs, memory and storage, by project.")
-        .query("since", &time, "From this moment's hour on; unless said, from the month's first.")
-        .query("until", &time, "Before this moment's hour; unless said, until now.")
-        .query("by", &schema_ref("UsagePeriod"), "What a row stands for; a month unless said.")
-        .query("format", &json!({ "type": "string", "enum": ["json", "csv"] }), "JSON unless said.")
+    Operation::new("history", id, "Reports vCPU, memory and storage hours by project.")
+        .query("since", &time, "Start, rounded down to the hour. Default: the start of the month.")
+        .query("until", &time, "End (exclusive), rounded down to the hour. Default: now.")
+        .query("by", &schema_ref("UsagePeriod"), "The period of each row. Default: `month`.")
+        .query("format", &json!({ "type": "string", "enum": ["json", "csv"] }), "Default: `json`.")
         .answer(200, "The report.", &content)
         .problems(&[404, 406, 422])
 }

@@ -1,28 +1,28 @@
-//! The parts that operations are put together from: parameters, bodies, answers.
+//! A builder for OpenAPI operations: parameters, bodies and responses.
 
 use serde_json::{Map, Value, json};
 
 /// Problem statuses with their response's name and meaning.
 const PROBLEMS: [(u16, &str, &str); 16] = [
     (400, "Malformed", "The request is malformed: not JSON, a wrong type, an unknown field."),
-    (401, "Unauthenticated", "No session or token, or one that is not valid."),
-    (403, "Denied", "Not allowed."),
-    (404, "NotFound", "There is no such thing."),
+    (401, "Unauthenticated", "The session or token is missing or invalid."),
+    (403, "Denied", "Permission denied."),
+    (404, "NotFound", "The object or path does not exist."),
     (406, "NotAcceptable", "No content type that the client accepts."),
-    (409, "Conflict", "The state of the world forbids it now, or a quota is used up."),
-    (412, "PreconditionFailed", "`If-Match` does not name the newest revision."),
+    (409, "Conflict", "The request conflicts with the current state, or exceeds a quota."),
+    (412, "PreconditionFailed", "`If-Match` does not match the current revision."),
     (413, "TooLarge", "The body is too large."),
-    (415, "UnsupportedMediaType", "The body has a content type that is not taken here."),
-    (422, "Unprocessable", "Well-formed, but wrong; `field` says where."),
-    (426, "UpgradeRequired", "Only WebSockets are served here."),
-    (429, "TooMany", "Asked too often; `Retry-After` says how many seconds to wait."),
-    (501, "Unsupported", "This node or driver has no such power."),
-    (503, "Unavailable", "Not now; try again."),
-    (504, "Timeout", "It took too long."),
+    (415, "UnsupportedMediaType", "The content type of the body is not supported."),
+    (422, "Unprocessable", "Well-formed but invalid; `field` names the field."),
+    (426, "UpgradeRequired", "This endpoint requires a WebSocket."),
+    (429, "TooMany", "Rate limit exceeded; `Retry-After` gives the seconds to wait."),
+    (501, "Unsupported", "This node or driver lacks the capability."),
+    (503, "Unavailable", "Temporarily unavailable; try again."),
+    (504, "Timeout", "The request timed out."),
     (507, "StorageFull", "The disk is full."),
 ];
 
-/// Problems that any operation can answer with.
+/// Problems that any operation can return.
 const ALWAYS: [u16; 5] = [400, 401, 403, 429, 503];
 
 pub(super) fn problem_responses() -> Value {
@@ -120,7 +120,7 @@ impl Operation {
         self.query(
             "consistent",
             &json!({ "type": "boolean" }),
-            "Answer with a state at least as new as everything acknowledged so far.",
+            "Read a state that includes all writes acknowledged so far.",
         )
     }
 
@@ -136,7 +136,7 @@ impl Operation {
         self
     }
 
-    /// Puts the operation where it belongs.
+    /// Adds the operation to `paths`.
     pub fn at(self, paths: &mut Map<String, Value>, method: &str, path: &str) {
         let entry = paths.entry(path).or_insert_with(|| json!({ "parameters": path_params(path) }));
         entry[method] = Value::Object(self.0);
@@ -154,12 +154,12 @@ fn content_map(content: &[(&str, Value)]) -> Value {
 /// A DNS label, which is what most names are, as a regular expression without anchors.
 pub(super) const LABEL: &str = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?";
 
-/// Whom a quota is for.
+/// The pattern of quota names.
 pub(super) fn holder_pattern() -> String {
     format!("^(system|(organization|user)\\.{LABEL}|project\\.({LABEL}:)?{LABEL})$")
 }
 
-/// The parameters that stand in a path's braces.
+/// The parameters in a path's braces.
 fn path_params(path: &str) -> Value {
     let names = path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
     let each = names.map(|name| {

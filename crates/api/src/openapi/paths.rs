@@ -55,18 +55,18 @@ fn list(row: &Row) -> Operation {
         .query(
             "label",
             &json!({ "type": "array", "items": { "type": "string", "pattern": LABEL } }),
-            "Only objects that carry the label `KEY=VALUE`; given several times, all of them.",
+            "Only objects with the label `KEY=VALUE`. If repeated, all labels must match.",
         )
         .query(
             "sort",
             &json!({ "type": "string", "enum": ["name", "-name", "created", "-created"] }),
-            "Order of the list; `name` unless said.",
+            "Sort order. Default: `name`.",
         )
         .query("watch", &json!({ "type": "boolean" }), WATCH)
         .query(
             "from",
             &json!({ "type": "integer", "minimum": 0, "maximum": i64::MAX }),
-            "With `watch`: the revision after which to begin, in place of a listing.",
+            "With `watch`: resume after this revision instead of listing first.",
         )
         .consistent()
         .answer(200, "One page, or with `watch` a stream of changes.", &content)
@@ -75,9 +75,9 @@ fn list(row: &Row) -> Operation {
 
 const LABEL: &str = "^([A-Za-z0-9._-]{0,63}/)?[A-Za-z0-9._-]{1,63}=[A-Za-z0-9._-]{0,63}$";
 
-const WATCH: &str = "Answer with server-sent events: `object` for each object as it is, \
-    `synced` after the first listing, `object` and `gone` for changes, `reset` when the history \
-    no longer reaches back and the listing starts over.";
+const WATCH: &str = "Stream server-sent events: `object` for each existing object, `synced` after \
+    the initial listing, `object` and `gone` for changes, and `reset` when the revision is too \
+    old and the listing restarts.";
 
 /// The parameters of paged lists.
 pub(super) fn paging(operation: Operation) -> Operation {
@@ -85,9 +85,9 @@ pub(super) fn paging(operation: Operation) -> Operation {
         .query(
             "limit",
             &json!({ "type": "integer", "minimum": 1, "maximum": 1000, "default": 100 }),
-            "How many items at most.",
+            "Maximum number of items.",
         )
-        .query("page_token", &json!({ "type": "string" }), "`next_page_token` of the former page.")
+        .query("page_token", &json!({ "type": "string" }), "The previous `next_page_token`.")
 }
 
 fn get(row: &Row) -> Operation {
@@ -112,19 +112,19 @@ const ETAG: (&str, &str) = ("ETag", "The revision of the spec's last write, in q
 fn create(row: &Row) -> Operation {
     let name = object_name(row.kind);
     let answer = created_name(row.kind);
-    // Where to join is asked of the server.
+    // Fails on a server that other nodes cannot join.
     let further: &[u16] = if row.kind == JoinToken::KIND { &[501] } else { &[] };
     let id = format!("create_{}", snake(row.kind));
     Operation::new(row.plural, &id, &format!("Creates {}.", with_article(row)))
         .header(
             "Idempotency-Key",
             &json!({ "type": "string", "pattern": "^[!-~]{1,128}$" }),
-            "A repeated request with the same key within 24 hours gets the first one's answer.",
+            "Repeating a request with the same key within 24 hours returns the first response.",
         )
         .json_body(true, &format!("{name}Draft"))
         .answer_with(
             201,
-            "Created; `Novacron-Task` names the task that makes it real, where there is one.",
+            "Created. `Novacron-Task` names the creation task, if there is one.",
             &[("application/json", schema_ref(&answer))],
             &[ETAG, ("Location", "Path of the new object."), TASK],
         )
@@ -136,13 +136,12 @@ fn patch(row: &Row) -> Operation {
     let name = object_name(row.kind);
     let body = schema_ref(&patch_name(&name));
     let id = format!("patch_{}", snake(row.kind));
-    if_match(Operation::new(row.plural, &id, &format!("Changes {}.", with_article(row))))
-        .describe("The body is a JSON merge patch (RFC 7396): what it leaves out stays.")
+    if_match(Operation::new(row.plural, &id, &format!("Updates {}.", with_article(row))))
+        .describe("The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.")
         .body(true, &[("application/merge-patch+json", body.clone()), ("application/json", body)])
         .answer_with(
             200,
-            "The object as it is now; `Novacron-Task` names the task that makes it real, where \
-             there is one.",
+            "The updated object. `Novacron-Task` names the task that applies it, if there is one.",
             &[("application/json", schema_ref(&name))],
             &[ETAG, TASK],
         )
@@ -153,7 +152,7 @@ fn if_match(operation: Operation) -> Operation {
     operation.header(
         "If-Match",
         &json!({ "type": "string" }),
-        "Refuse with 412 unless this is the object's `ETag`.",
+        "Fail with 412 unless this is the object's `ETag`.",
     )
 }
 
@@ -161,17 +160,17 @@ fn delete(row: &Row) -> Operation {
     let id = format!("delete_{}", snake(row.kind));
     let operation =
         if_match(Operation::new(row.plural, &id, &format!("Deletes {}.", with_article(row))))
-            .query("force", &json!({ "type": "boolean" }), "End a running VM with it.")
-            .query("unprotect", &json!({ "type": "boolean" }), "Delete what is protected, too.")
+            .query("force", &json!({ "type": "boolean" }), "Force off and delete a running VM.")
+            .query("unprotect", &json!({ "type": "boolean" }), "Also delete a protected object.")
             .query(
                 "dry_run",
                 &json!({ "type": "boolean" }),
-                "Change nothing; say what would go and what would stay.",
+                "Change nothing; list the objects that would be deleted and kept.",
             )
-            .json_answer(200, "With `dry_run`: what would go.", "DeletePreview")
+            .json_answer(200, "With `dry_run`: the preview.", "DeletePreview")
             .answer(204, "Deleted.", &[]);
     operation
-        .json_answer(202, "Deletion has begun; the task follows it.", "Task")
+        .json_answer(202, "Deletion has started; the task tracks it.", "Task")
         .problems(&[404, 409, 412, 507])
 }
 
@@ -182,11 +181,9 @@ fn verb(row: &Row, verb: &Verb) -> Operation {
         operation = operation.json_body(body.required, &(body.name)());
     }
     let operation = match verb.answer {
-        Answer::Task => operation.json_answer(202, "The task that carries it out.", "Task"),
-        Answer::Object => {
-            operation.json_answer(200, "The object as it is now.", &object_name(row.kind))
-        }
-        Answer::Link => operation.json_answer(201, "The link, which is good once.", "SignInLink"),
+        Answer::Task => operation.json_answer(202, "The task that runs the operation.", "Task"),
+        Answer::Object => operation.json_answer(200, "The updated object.", &object_name(row.kind)),
+        Answer::Link => operation.json_answer(201, "The single-use link.", "SignInLink"),
     };
     operation.problems(&[404, 409, 422, 501, 507])
 }

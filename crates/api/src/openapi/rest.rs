@@ -1,4 +1,4 @@
-//! What belongs to no kind: events, the multiplexed watch, the system itself.
+//! Operations outside resource kinds: events, the multiplexed watch and system endpoints.
 
 use serde_json::{Map, Value, json};
 
@@ -9,13 +9,11 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
     events("list_events").at(paths, "get", "/v1/events");
     events("list_project_events").at(paths, "get", "/v1/projects/{project}/events");
     watch().at(paths, "get", "/v1/watch");
-    system("get_system", "Shows what answers here.").json_answer(200, "The system.", "System").at(
-        paths,
-        "get",
-        "/v1/system",
-    );
-    system("back_up_state", "Sends the whole state, with the key that opens its secrets.")
-        .describe("One file, checked and versioned, for `novacron state restore`. Keep it safe.")
+    system("get_system", "Shows the server's status.")
+        .json_answer(200, "The system.", "System")
+        .at(paths, "get", "/v1/system");
+    system("back_up_state", "Downloads a backup of the cluster state, including the data key.")
+        .describe("One checksummed, versioned file for `novacron state restore`. Keep it safe.")
         .answer(200, "The backup.", &[("application/octet-stream", Value::Null)])
         .problems(&[501])
         .at(paths, "get", "/v1/system/backup");
@@ -27,17 +25,17 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
         .json_answer(200, "The catalogue.", "Catalogue")
         .problems(&[406])
         .at(paths, "get", "/v1/catalogue");
-    Operation::new("members", "get_cluster", "Shows who belongs to the cluster and who leads it.")
+    Operation::new("members", "get_cluster", "Shows the cluster's members, leader and quorum.")
         .describe(
-            "As the node that answers sees it now. `summary` says in a sentence what may be lost, \
-             and what to do about it.",
+            "The responding node's current view. `summary` describes the failure tolerance and \
+             the recommended action.",
         )
         .json_answer(200, "The cluster.", "ClusterView")
         .problems(&[406])
         .at(paths, "get", "/v1/cluster");
-    Operation::new("members", "activate_cluster", "Activates the newest version of the cluster.")
-        .describe("Refused until every member knows it. Older programs take no part from then on.")
-        .json_answer(200, "It is active, or was already.", "ClusterVersion")
+    Operation::new("members", "activate_cluster", "Activates the newest cluster version.")
+        .describe("Fails until every member supports it. Older binaries can no longer take part.")
+        .json_answer(200, "The version is active.", "ClusterVersion")
         .problems(&[409])
         .at(paths, "post", "/v1/cluster/activate");
     data_key(paths);
@@ -45,12 +43,12 @@ pub(super) fn add(paths: &mut Map<String, Value>) {
 }
 
 fn data_key(paths: &mut Map<String, Value>) {
-    system("get_data_key", "Says which key seals secrets, and since when.")
-        .json_answer(200, "Nothing of the key itself.", "KeyStatus")
+    system("get_data_key", "Shows the id of the active data key and when it was activated.")
+        .json_answer(200, "The key's status, without key material.", "KeyStatus")
         .problems(&[406])
         .at(paths, "get", "/v1/cluster/key");
-    system("rotate_data_key", "Seals all secrets under a new key; everybody signs in again.")
-        .describe("Every member with a copy of the state must answer. Tokens stay valid.")
+    system("rotate_data_key", "Re-encrypts all secrets with a new key and ends all sessions.")
+        .describe("Every member with a replica must be reachable. API tokens stay valid.")
         .json_answer(200, "The new key is in use.", "KeyStatus")
         .problems(&[409])
         .at(paths, "post", "/v1/cluster/key/rotate");
@@ -69,7 +67,7 @@ fn events(id: &str) -> Operation {
     paging(Operation::new("events", id, "Lists events, newest first."))
         .query("object", &object, "Only events of this object (`vm/web`).")
         .query("level", &schema_ref("Level"), "Only events of this level or above.")
-        .query("watch", &json!({ "type": "boolean" }), "Stream what comes, as server-sent events.")
+        .query("watch", &json!({ "type": "boolean" }), "Stream as server-sent events.")
         .answer(200, "One page, newest first, or with `watch` a stream.", &content)
         .problems(&[404, 406, 422])
 }
@@ -81,11 +79,11 @@ fn watch() -> Operation {
              name, uid}`, `synced` after the first listing, `reset` when the listing starts over, \
              `live` with `{task, live}` for progress, `event` for events.",
         )
-        .query("project", &schema_ref("ProjectName"), "`default` unless said.")
+        .query("project", &schema_ref("ProjectName"), "Defaults to `default`.")
         .query(
             "kinds",
             &json!({ "type": "string", "pattern": "^[a-z-]+(,[a-z-]+)*$" }),
-            "Plural names of kinds, and `events`; all unless said.",
+            "Comma-separated plural names of kinds, and `events`. Default: all.",
         )
         .answer(200, "The stream.", &[("text/event-stream", json!({ "type": "string" }))])
         .problems(&[404])
@@ -93,16 +91,16 @@ fn watch() -> Operation {
 
 fn probes(paths: &mut Map<String, Value>) {
     let text = [("text/plain", json!({ "type": "string" }))];
-    system("healthz", "Says that the process lives.")
+    system("healthz", "Liveness probe.")
         .open()
-        .answer(200, "It lives.", &text)
+        .answer(200, "Alive.", &text)
         .at(paths, "get", "/healthz");
-    system("readyz", "Says whether the store is ready.")
+    system("readyz", "Readiness probe: reports whether the store is ready.")
         .open()
         .answer(200, "Ready.", &text)
         .at(paths, "get", "/readyz");
     let pem = [("application/x-pem-file", json!({ "type": "string" }))];
-    system("ca", "The certificate of the server's own CA, where it serves with TLS.")
+    system("ca", "The certificate of the server's own CA, if it serves TLS with it.")
         .open()
         .answer(200, "The certificate.", &pem)
         .problems(&[404])

@@ -1,5 +1,5 @@
-//! The components: the model's own schemas, and what is derived from them – objects, drafts,
-//! merge patches, pages.
+//! OpenAPI components: the model's schemas, and the objects, drafts, merge patches and pages
+//! derived from them.
 
 use std::collections::BTreeSet;
 
@@ -68,7 +68,7 @@ pub(crate) fn object_name(kind: &str) -> String {
     kind.split('-').map(word).collect()
 }
 
-/// What the creation of an object answers with: itself, or together with a secret.
+/// The response schema of a creation: the object, or the object with its secret.
 pub(crate) fn created_name(kind: &str) -> String {
     let object = object_name(kind);
     match kind {
@@ -198,7 +198,7 @@ fn page_of_objects(item: &Value) -> Value {
     page
 }
 
-/// An object whose records another version wrote.
+/// The schema of an object that this version cannot read.
 fn unreadable() -> Value {
     json!({
         "type": "object",
@@ -207,10 +207,10 @@ fn unreadable() -> Value {
     })
 }
 
-/// The forms of a secret that cross the wire; the sealed one never does.
+/// The forms of a secret in the API; the sealed form is never exposed.
 fn secret() -> Value {
     json!({
-        "description": "Goes in as text; shown as `{\"set\": true}`, which sent back keeps it.",
+        "description": "Sent as text, shown as `{\"set\": true}`. Sending that back keeps it.",
         "oneOf": [
             { "type": "string" },
             {
@@ -225,7 +225,7 @@ fn secret() -> Value {
 
 const LABEL: &str = "[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?";
 
-/// The schema of a draft's `meta`: kinds differ in what their names look like.
+/// The schema of a draft's `meta`, which depends on the kind's naming rule.
 fn draft_meta(row: &Row) -> &'static str {
     match row.names {
         NameRule::Owned => "OwnedDraftMeta",
@@ -236,21 +236,21 @@ fn draft_meta(row: &Row) -> &'static str {
     }
 }
 
-/// Says of what there are quotas.
+/// Restricts the keys of quota limits to the known resources.
 fn name_amounts(all: &mut Components) {
     let counted = json!({ "enum": Counted::ALL.map(Counted::as_str) });
     for schema in ["QuotaSpec", "QuotaSpecPatch"] {
         let Some(spec) = all.get_mut(schema) else { continue };
         for limits in ["hard", "soft"] {
             let field = &mut spec["properties"][limits];
-            // What a patch can take away may be null, too.
+            // In a patch, removable fields are nullable.
             let field = if field["anyOf"].is_array() { &mut field["anyOf"][0] } else { field };
             field["propertyNames"] = counted.clone();
         }
     }
 }
 
-/// Says what names and labels look like, which the types leave to validation.
+/// Adds the patterns for names and labels, which the Rust types leave to validation.
 fn name_drafts(all: &mut Components) {
     let Some(mut meta) = all.get("DraftMeta").cloned() else { return };
     let label = "[A-Za-z0-9._-]";
@@ -275,7 +275,7 @@ fn name_drafts(all: &mut Components) {
     }
 }
 
-/// The merge patch of a named schema: nothing is required, and null takes a field away.
+/// The merge patch of a named schema: no field is required, and null removes a field.
 fn patch_of(all: &mut Components, name: &str) -> Value {
     let patch = patch_name(name);
     if all.contains_key(&patch) {
@@ -308,7 +308,7 @@ fn required_of(schema: &Value) -> BTreeSet<String> {
     names.filter_map(|name| name.as_str().map(str::to_owned)).collect()
 }
 
-/// The schema that a property is, or may be beside null.
+/// The name of the schema that a possibly nullable property refers to.
 pub(crate) fn nested(property: &Value) -> Option<String> {
     let direct = property.get("$ref").and_then(Value::as_str);
     let parts =
@@ -326,7 +326,7 @@ fn nullable(property: &Value) -> Value {
     json!({ "anyOf": [property, { "type": "null" }] })
 }
 
-/// The wire's integers are 64 bits; the document says so, that nobody sends more.
+/// Gives every integer an explicit maximum; the API accepts at most 64 bits.
 fn bound_integers(schema: &mut Value) {
     match schema {
         Value::Array(parts) => parts.iter_mut().for_each(bound_integers),
@@ -394,7 +394,7 @@ fn references(schema: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// Unknown fields are refused inwards; the document says so.
+/// Forbids additional properties in a request schema, because the API rejects unknown fields.
 fn close(all: &mut Components, name: &str) {
     fn walk(schema: &mut Value) {
         match schema {

@@ -7,17 +7,17 @@ use serde_json::Value;
 
 use crate::problem::{Answer, Refusal};
 
-/// Decodes a body that a client sent.
+/// Decodes a request body.
 pub fn strict<T: Serialize + DeserializeOwned>(body: Value) -> Answer<T> {
     strict::decode(body).map_err(Refusal::malformed)
 }
 
-/// Decodes what a patch made of an object: well-formed, so what is wrong is its meaning.
+/// Decodes a patched object. The request was well-formed, so errors are semantic (422).
 pub fn strict_merged<T: Serialize + DeserializeOwned>(merged: Value) -> Answer<T> {
     strict::decode(merged).map_err(Refusal::from)
 }
 
-/// JSON knows no integers: `2.0` is the same number as `2`, and some clients write it so.
+/// Converts whole floats to integers: in JSON `2.0` equals `2`, and some clients send it.
 pub fn whole_numbers(value: &mut Value) {
     match value {
         Value::Array(items) => items.iter_mut().for_each(whole_numbers),

@@ -1,5 +1,5 @@
-//! From a request to a committed transaction: admit on a snapshot, commit, and when the world has
-//! moved meanwhile, admit again on a fresh one.
+//! Turns a request into a committed transaction: run admission on a snapshot, commit, and retry on
+//! a fresh snapshot if a precondition fails.
 
 use novacron_control::{Admitted, Request, admission, data_key, quota};
 use novacron_model::{Object, Project, Secret};
@@ -12,10 +12,11 @@ use crate::problem::Answer;
 use crate::state::Api;
 use crate::{edge, keys};
 
-/// How often a request is admitted anew before it gives up.
+/// Maximum number of admission attempts per request.
 const ATTEMPTS: usize = 16;
 
-/// Commits what `admit` decides, and the audit's entry with it. Its second value comes back with the task's name.
+/// Commits the transaction from `admit` together with its audit entry. Returns `admit`'s second
+/// value and the task's name.
 pub async fn admitted<T: Send>(
     api: &Api,
     caller: &Caller,
@@ -67,7 +68,7 @@ fn decide<T>(
         published: novacron_control::published::Published::default(),
     };
     let (mut admitted, value) = admit(&mut request)?;
-    // Who has no copy of the state sees no counters.
+    // A worker has no replica and therefore no quota counters.
     if api.config.upwards.is_none() {
         quota::charge(&at, &mut admitted.txn, now)?;
         data_key::keep_current(&at, &mut admitted.txn);

@@ -1,5 +1,5 @@
-//! `Idempotency-Key`: the answer to a creation is found again by its key for a day, also after a
-//! restart, because a record of it is committed with the creation itself.
+//! `Idempotency-Key`: a creation can be replayed by its key for a day, even across restarts,
+//! because its record is committed in the same transaction.
 
 use std::collections::BTreeMap;
 
@@ -15,20 +15,21 @@ use crate::problem::Answer;
 
 const PREFIX: &str = "idempotency/";
 const LIFETIME: Seconds = Seconds(24 * 60 * 60);
-/// How many of its neighbours a new record looks at, to take the outdated ones away. Keys are
-/// hashes, so every record is somebody's neighbour before long.
+/// Number of neighbouring records that a new record checks for expiry. Keys are hashes, so every
+/// record is checked eventually.
 const SWEEP: usize = 16;
 
-/// A key as a request presents it.
+/// The idempotency key of a request.
 #[derive(Debug, Clone)]
 pub struct Claim {
     /// The record's key: made from caller and `Idempotency-Key`.
     key: String,
-    /// Hash over what was asked for, salted with the key, which is not stored: a password in it cannot be guessed.
+    /// Hash of the request, salted with the key. The key is not stored, so a password in the
+    /// request cannot be guessed from the hash.
     request: String,
 }
 
-/// What an earlier request with the same key made.
+/// The result of an earlier request with the same key.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Earlier {
     request: String,
@@ -47,7 +48,7 @@ impl Claim {
     }
 }
 
-/// What the key stands for already. `Err` when it stands for another request.
+/// Looks up the key's earlier result. Fails if the key was used for a different request.
 pub fn earlier(at: &Snapshot, claim: &Claim, now: Time) -> Answer<Option<Earlier>> {
     let Some(record) = at.get(&claim.key) else { return Ok(None) };
     let earlier: Earlier = serde_json::from_str(record.value.get())
@@ -71,7 +72,7 @@ pub fn record(claim: &Claim, family: &str, admitted: &Admitted, now: Time) -> Ea
     }
 }
 
-/// Adds the record to the creation's transaction, and the sweep of outdated ones.
+/// Adds the record, and the deletion of expired ones, to the creation's transaction.
 pub fn remember(at: &Snapshot, claim: &Claim, record: &Earlier, txn: &mut Txn) -> Answer<()> {
     let key = Key::new(&claim.key);
     txn.preconditions.push(match at.get(&claim.key) {
@@ -81,7 +82,7 @@ pub fn remember(at: &Snapshot, claim: &Claim, record: &Earlier, txn: &mut Txn) -
     let value = to_raw_value(record).map_err(|error| Error::internal(error.to_string()))?;
     let neighbours = at.scan(PREFIX, &claim.key).chain(at.scan(PREFIX, PREFIX)).take(SWEEP);
     let old = neighbours.filter(|near| near.key != key && outdated(near, record.time));
-    // One that is claimed again meanwhile must stay.
+    // The precondition protects a record that is reused concurrently.
     let old: BTreeMap<_, _> = old.map(|old| (old.key.clone(), old.revision)).collect();
     for (key, revision) in old {
         txn.preconditions.push(Precondition::At(key.clone(), revision));

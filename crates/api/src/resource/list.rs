@@ -1,5 +1,6 @@
-//! Pages of objects. A page by name or by label reads only what it shows: the key order of records
-//! and of index rows is the order of names. Other orders gather keys first.
+//! Paginated object lists. A page sorted by name, with or without labels, reads only its own
+//! objects, because records and index rows are in name order. Other sort orders collect all keys
+//! first.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -21,7 +22,7 @@ use crate::table::Row;
 pub const LIMIT: usize = 100;
 pub const LIMIT_MAX: usize = 1000;
 
-/// What a list asks for.
+/// The parameters of a list request.
 #[derive(Debug, Clone, Default)]
 pub struct Query {
     /// Zero: [`LIMIT`].
@@ -48,7 +49,7 @@ pub enum Sort {
 impl Sort {
     pub fn parse(text: &str) -> Answer<Self> {
         serde_json::from_value(Value::from(text)).map_err(|_| {
-            let error = Error::invalid("sort", "that is no order of lists");
+            let error = Error::invalid("sort", "unknown sort order");
             Refusal::malformed(error.hint("write name, -name, created or -created"))
         })
     }
@@ -57,7 +58,7 @@ impl Sort {
 /// `KEY=VALUE`.
 pub fn parse_label(text: &str) -> Answer<(String, String)> {
     let bad = || {
-        let error = Error::invalid("label", "that is not a label selection");
+        let error = Error::invalid("label", "not a valid label selector");
         Refusal::malformed(error.hint("write KEY=VALUE"))
     };
     let (key, value) = text.split_once('=').ok_or_else(bad)?;
@@ -66,14 +67,14 @@ pub fn parse_label(text: &str) -> Answer<(String, String)> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// What a page token holds: where the former page ended, and in which list.
+/// The content of a page token: the list and the position where the previous page ended.
 #[derive(Debug, Serialize, Deserialize)]
 struct Position {
     /// The last object's sort key and name.
     after: (String, String),
     /// Hash over the list that it belongs to.
     list: String,
-    /// Revision of the first page, for whoever compares.
+    /// Revision of the first page, for comparison.
     revision: u64,
 }
 
@@ -95,7 +96,7 @@ struct Unreadable {
     reason: String,
 }
 
-/// Reads one page of what the caller sees.
+/// Reads one page of the objects visible to the caller.
 pub fn page(
     api: &Api,
     caller: &Caller,
@@ -136,7 +137,7 @@ pub fn page(
     Ok(Page { items, next_page_token: next.flatten(), revision: at.revision(), unreadable })
 }
 
-/// An object without what the caller has no use for.
+/// Redacts an object for the caller.
 fn spared(sight: Option<&Sight>, row: &Row, shown: Option<Shown>) -> Answer<Option<Shown>> {
     match (sight, shown) {
         (Some(sight), Some(shown)) => sight.spare(row.kind, shown).map(Some),
@@ -144,8 +145,8 @@ fn spared(sight: Option<&Sight>, row: &Row, shown: Option<Shown>) -> Answer<Opti
     }
 }
 
-/// Whether an order is that of names, and if so whether it runs down. Names of tasks are UUIDv7
-/// and sort by creation.
+/// `Some(descending)` if the sort order equals name order. Task names are UUIDv7 and so sort by
+/// creation time.
 fn by_name(row: &Row, sort: Sort) -> Option<bool> {
     match (sort, row.names) {
         (Sort::Name, _) | (Sort::Created, NameRule::Uid) => Some(false),
@@ -166,7 +167,7 @@ impl Entry {
     }
 }
 
-/// Sorts behind every key of the family and before the next family: `$` follows `#`.
+/// Sorts after every key of an object and before the next object: `$` follows `#`.
 const BEHIND_SECTIONS: char = '$';
 
 fn in_name_order(

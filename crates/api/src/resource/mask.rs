@@ -1,5 +1,4 @@
-//! Secrets on their way out and in: what the store holds sealed is shown as set, and the sealed
-//! form is never taken from a client.
+//! Secret masking: sealed values are returned as `{"set": true}` and never accepted from clients.
 
 use novacron_model::Error;
 use serde_json::{Value, json};
@@ -19,8 +18,7 @@ pub fn mask(spec: &mut Value) {
     }
 }
 
-/// Refuses a body whose spec has a secret in a form that clients may not send: sealed, or set
-/// where there is nothing to keep.
+/// Rejects a spec with a secret in sealed form, or in masked form when there is no value to keep.
 pub fn refuse_sealed(body: &Value) -> Answer<()> {
     match find(&body["spec"], "spec") {
         None => Ok(()),

@@ -8,10 +8,10 @@ use serde_json::{Map, Value, json};
 use super::{body, mask};
 use crate::problem::{Answer, Refusal};
 
-/// The object as the patch wants it. `Err` when the patch touches what cannot be written.
+/// Returns the patched object. Fails if the patch touches a read-only field.
 pub fn apply<K: Resource>(old: &Object<K>, patch: &Value) -> Answer<Object<K>> {
     let Value::Object(parts) = patch else {
-        return Err(Refusal::malformed(Error::invalid("", "a patch is a JSON object")));
+        return Err(Refusal::malformed(Error::invalid("", "a patch must be a JSON object")));
     };
     let mut new = old.clone();
     for (name, part) in parts {
@@ -32,7 +32,7 @@ struct Notes {
 
 fn patched_meta(old: &Meta, patch: &Value) -> Answer<Meta> {
     let Value::Object(fields) = patch else {
-        return Err(Refusal::malformed(Error::invalid("meta", "meta is a JSON object")));
+        return Err(Refusal::malformed(Error::invalid("meta", "meta must be a JSON object")));
     };
     let current = to_value(old)?;
     let mut notes = json!({ "labels": old.labels, "annotations": old.annotations });
@@ -49,7 +49,7 @@ fn patched_meta(old: &Meta, patch: &Value) -> Answer<Meta> {
         };
         if !(value.is_object() || value.is_null()) {
             let field = format!("meta.{name}");
-            let error = Error::invalid(field.clone(), format!("{field} is a JSON object"));
+            let error = Error::invalid(field.clone(), format!("{field} must be a JSON object"));
             return Err(Refusal::malformed(error));
         }
         merge(slot, value);
@@ -70,7 +70,7 @@ struct Wrapped<K: Resource> {
 
 fn patched_spec<K: Resource>(old: &K::Spec, patch: &Value) -> Answer<K::Spec> {
     if !patch.is_object() {
-        return Err(Refusal::malformed(Error::invalid("spec", "spec is a JSON object")));
+        return Err(Refusal::malformed(Error::invalid("spec", "spec must be a JSON object")));
     }
     let mut spec = to_value(old)?;
     merge(&mut spec, patch);
@@ -78,8 +78,8 @@ fn patched_spec<K: Resource>(old: &K::Spec, patch: &Value) -> Answer<K::Spec> {
     Ok(wrapped.spec)
 }
 
-/// Merges `patch` into `target`: null takes away, objects merge, the rest replaces. A secret sent
-/// back as it was shown stays.
+/// Merges `patch` into `target`: null removes, objects merge, other values replace. A secret sent
+/// back in masked form is kept.
 pub fn merge(target: &mut Value, patch: &Value) {
     if mask::is_set(patch) && mask::is_sealed(target) {
         return;

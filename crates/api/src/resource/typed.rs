@@ -23,7 +23,7 @@ use crate::forward;
 use crate::problem::{Answer, Refusal};
 use crate::state::Api;
 
-/// Stands for a kind.
+/// Implements `Operations` for kind `K`.
 pub struct Typed<K>(PhantomData<fn() -> K>);
 
 impl<K: Resource> Typed<K> {
@@ -119,8 +119,8 @@ impl<K: Resource> Operations for Typed<K> {
     }
 }
 
-/// The catalogue, if the body names an entry of it. Where it cannot be read, the node that imports
-/// says so.
+/// The catalogue, if the body names one of its entries. If it cannot be read, the importing node
+/// reports the error.
 async fn published(api: &Api, body: &Value) -> Option<Vec<CatalogueEntry>> {
     let spec = &body["spec"];
     let disks = spec["disks"].as_array().into_iter().flatten().map(|disk| &disk["image"]);
@@ -163,7 +163,7 @@ pub async fn create_from<K: Resource>(
         None => (key::object::<K>(super::scope_uid(&at, project)?, &name), task),
     };
     let object = object::by_key::<K>(&at, &family)?
-        .ok_or_else(|| Error::conflict("it was created and has been deleted since"))?;
+        .ok_or_else(|| Error::conflict("the object was created and has since been deleted"))?;
     Ok(Written { shown: shown(api, &at, object)?, task })
 }
 
@@ -192,7 +192,7 @@ fn shown<K: Resource>(api: &Api, at: &Snapshot, mut object: Object<K>) -> Answer
     Ok(shown)
 }
 
-/// How far a running task has come.
+/// The progress of a running task.
 pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
     let node = forward::at_work(&api.store.snapshot(), &task.target);
     let of = |uid| match &node {
@@ -200,7 +200,7 @@ pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
         None => api.gateway.live(uid),
     };
     let own = of(task.target.uid).map(|live| task.place(live));
-    // Of an image or a disk that it waits for, the progress is its own.
+    // A task that waits for an image or disk shows that object's progress.
     let awaited = || of(coming::awaited_by(&api.store.snapshot(), task)?);
     match own {
         Some(own) if own.step == step::WAIT_FOR_DISKS => {

@@ -1,4 +1,4 @@
-//! What every handler wants to know of a request but its body.
+//! The request context for handlers: everything except the body.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,7 +41,7 @@ impl Call {
         Target { project: self.project(), name: &self.name }
     }
 
-    /// Refuses clients that do not take `media`.
+    /// Rejects clients that do not accept `media`.
     pub fn accepts(&self, media: &str) -> Answer<()> {
         let mut lines = self.headers.get_all(header::ACCEPT).iter().peekable();
         let family = media.split('/').next().unwrap_or_default();
@@ -58,7 +58,8 @@ impl Call {
         Err(Refusal::new(axum::http::StatusCode::NOT_ACCEPTABLE, error))
     }
 
-    /// What is no `ETag` of an object matches none (RFC 9110, section 13.1.1).
+    /// Parses `If-Match`. A value that is not an object's `ETag` matches nothing (RFC 9110, section
+    /// 13.1.1).
     pub fn if_match(&self) -> IfMatch {
         let mut revisions = Vec::new();
         let mut lines = self.headers.get_all(header::IF_MATCH).iter().peekable();
@@ -75,7 +76,7 @@ impl Call {
         IfMatch::Revision(revisions)
     }
 
-    /// The `Idempotency-Key`, bound to what this request asks for.
+    /// The `Idempotency-Key`, bound to this request's path and body.
     pub fn claim(&self, body: &serde_json::Value) -> Answer<Option<Claim>> {
         let Some(key) = self.headers.get("idempotency-key") else { return Ok(None) };
         let key = key.to_str().ok().filter(|key| {
@@ -83,14 +84,14 @@ impl Call {
         });
         let key = key.ok_or_else(|| {
             let error = Error::invalid("Idempotency-Key", "a key is 1 to 128 visible characters");
-            Refusal::malformed(error.hint("a UUID does well"))
+            Refusal::malformed(error.hint("use a UUID, for example"))
         })?;
         Ok(Some(Claim::new(&self.caller.actor, key, &self.path, body)))
     }
 }
 
-/// Whether a read asks for the newest state in place of this node's copy. What else stands there, and
-/// whether it may, the handler says.
+/// Whether a read requests the latest state instead of this node's replica. The handler validates
+/// the parameter.
 fn is_consistent(query: Option<&str>) -> bool {
     let mut pairs = form_urlencoded::parse(query.unwrap_or_default().as_bytes());
     pairs.any(|(name, value)| name == "consistent" && value != "false")
@@ -108,8 +109,8 @@ impl FromRequestParts<Arc<Api>> for Call {
         let caller = caller.ok_or_else(Refusal::unauthenticated)?;
         if is_consistent(parts.uri.query()) && !api.config.cluster.catch_up().await {
             let error =
-                Error::unavailable("nobody can say what the newest state is: no node leads");
-            return Err(error.hint("leave `consistent` out to read what this node knows").into());
+                Error::unavailable("a consistent read is not possible: the cluster has no leader");
+            return Err(error.hint("omit `consistent` to read this node's replica").into());
         }
         Ok(Self {
             api: api.clone(),

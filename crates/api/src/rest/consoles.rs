@@ -29,10 +29,10 @@ const REPLAY_MAX: u64 = 1 << 20;
 /// Largest frame that a client may send.
 const FRAME_MAX: usize = 1 << 20;
 
-/// As of RFC 6455: the server goes, and the client may come again.
+/// RFC 6455 close code: the server is going away and the client may reconnect.
 const GOING_AWAY: u16 = 1001;
-/// The same as an answer 401, in the range that RFC 6455 leaves to applications; GraphQL's protocol
-/// over WebSockets has this number, too.
+/// The equivalent of HTTP 401 in RFC 6455's application range; GraphQL over WebSocket uses the same
+/// code.
 const UNAUTHENTICATED: u16 = 4401;
 
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
@@ -89,7 +89,8 @@ fn open(upgrade: WebSocketUpgrade, call: Call, line: Box<dyn Duplex>) -> Respons
         .on_upgrade(move |socket| bridge(socket, call.api, call.caller, line))
 }
 
-/// Carries bytes both ways until either side or the caller's credential ends.
+/// Copies bytes in both directions until either side closes or the caller's credential becomes
+/// invalid.
 async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, line: Box<dyn Duplex>) {
     let (mut to_client, mut from_client) = socket.split();
     let (mut from_guest, mut to_guest) = tokio::io::split(line);
@@ -126,10 +127,10 @@ async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, line: Box<dyn 
 
 fn farewell(ended: Ended) -> CloseFrame {
     let (code, reason) = match ended {
-        Ended::Closing => (GOING_AWAY, "the server is ending"),
+        Ended::Closing => (GOING_AWAY, "the server is shutting down"),
         Ended::Expired => (UNAUTHENTICATED, "the token has expired"),
         Ended::Revoked => (UNAUTHENTICATED, "the token was revoked"),
-        Ended::Changed => (GOING_AWAY, "your rights have changed"),
+        Ended::Changed => (GOING_AWAY, "your permissions have changed"),
     };
     CloseFrame { code, reason: reason.into() }
 }

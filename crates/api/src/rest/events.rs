@@ -1,4 +1,4 @@
-//! Events: pages of the store's stream, newest first, and the stream as it grows.
+//! Events: pages of the store's stream, newest first, and live streaming.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -15,27 +15,27 @@ use crate::state::Api;
 use crate::watch::feed::{Feed, Wanted};
 use crate::watch::sse::{self, Form};
 
-/// Which events are meant, in a list as in a stream.
+/// Selects events, for both lists and streams.
 #[derive(Debug, Clone, Default)]
 pub struct Filter {
     /// About objects of this project; without one, about all.
     pub project: Option<String>,
-    /// Beside those of the project, also what belongs to none.
+    /// Also include events that belong to no project.
     pub cluster: bool,
     /// (kind, name)
     pub object: Option<(String, String)>,
     /// This level or above.
     pub level: Option<Level>,
-    /// Not before: a project that is gone may have had the name of this one.
+    /// Earliest time; excludes the events of a deleted project with the same name.
     pub since: Option<Time>,
 }
 
 impl Filter {
-    /// Those that are about the project which has the name now.
+    /// Restricts the filter to the project that currently has the name.
     pub fn at(self, at: &Snapshot) -> Self {
         let since = self.project.as_deref().map(|name| {
             let project = object::get::<Project>(at, None, name).ok().flatten();
-            // Of one that is gone nobody is told anything.
+            // A deleted project matches no events.
             project.map_or(Time(i64::MAX), |project| project.meta.created)
         });
         Self { since, ..self }

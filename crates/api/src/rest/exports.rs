@@ -1,4 +1,4 @@
-//! Exports, through the gateway: files that browsers save and the command line writes.
+//! Volume and VM exports, streamed through the gateway as file downloads.
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -45,7 +45,7 @@ fn snapshot(params: &Params) -> Answer<Option<&str>> {
     Ok(Some(name))
 }
 
-/// What a browser calls the file: `data.qcow2`, `data-before.qcow2`.
+/// The download file name: `data.qcow2`, `data-before.qcow2`.
 fn named(name: &str, snapshot: Option<&str>, end: &str) -> String {
     match snapshot.and_then(|snapshot| snapshot.rsplit('.').next()) {
         Some(snapshot) => format!("{name}-{snapshot}.{end}"),
@@ -57,7 +57,7 @@ fn file(call: &Call, content: Content, name: &str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_LENGTH, content.size.to_string()),
-        // Names are labels: nothing in them is to be quoted.
+        // Names are DNS labels and need no escaping.
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];

@@ -1,4 +1,4 @@
-//! Figures of VMs and nodes.
+//! VM and node metrics.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};

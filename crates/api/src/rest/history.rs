@@ -1,4 +1,4 @@
-//! What was: pages of a stream's history, newest first, all of it as lines of JSON, and whether it is whole.
+//! Stream history: pages (newest first), export as JSON Lines, and hash chain verification.
 
 use axum::Json;
 use axum::http::header;
@@ -70,7 +70,7 @@ pub async fn page(api: &Api, stream: Stream, query: &Query) -> Answer<Value> {
     let mut filter = query.filter.clone();
     if let Some(name) = &filter.project {
         resource::project_uid(&at, name)?;
-        // Of another project that had this name it tells nothing.
+        // Exclude entries of an earlier project with the same name.
         let created = object::expect::<Project>(&at, None, name)?.meta.created;
         filter.since = filter.since.max(Some(created));
     }
@@ -93,7 +93,7 @@ pub async fn page(api: &Api, stream: Stream, query: &Query) -> Answer<Value> {
     Ok(page)
 }
 
-/// Tasks are shown as they are elsewhere; other entries say which they are.
+/// Tasks keep their usual form; other entries get their sequence number.
 fn shown(stream: Stream, line: &Line) -> Option<Value> {
     let mut entry: Value = serde_json::from_str(line.entry.get()).ok()?;
     if stream != Stream::Tasks {

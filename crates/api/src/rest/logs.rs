@@ -1,4 +1,4 @@
-//! Logs of VMs and nodes, through the gateway: their end, and what comes.
+//! VM and node logs through the gateway: tail and follow.
 
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
@@ -35,7 +35,7 @@ pub async fn of_node(call: Call) -> Answer<Response> {
     Ok(plain(&call, log))
 }
 
-/// How many of the newest bytes, and whether to go on.
+/// The number of trailing bytes, and whether to follow.
 fn extent(params: &Params) -> Answer<(u64, bool)> {
     Ok((params.number("tail", 0..=TAIL_MAX)?.unwrap_or(TAIL), params.flag("follow")?))
 }

@@ -21,7 +21,7 @@ pub async fn list(row: Row, call: Call) -> Answer<Response> {
     let known = ["limit", "page_token", "label", "sort", "watch", "from", "consistent"];
     let params = call.params(&known)?;
     let query = list_query(&params)?;
-    // What it asks for was waited for with `Call`.
+    // `Call` has already waited for a consistent read.
     params.flag("consistent")?;
     params.number("from", FROM)?;
     if params.flag("watch")? {
@@ -59,7 +59,7 @@ async fn watch(
 
 const FROM: std::ops::RangeInclusive<u64> = 0..=i64::MAX as u64;
 
-/// The revision that a stream goes on from: what a browser saw last wins.
+/// The revision to resume a stream from; `Last-Event-ID` takes precedence over `from`.
 pub fn resume(call: &Call, params: &Params) -> Answer<Option<u64>> {
     let last = call.headers.get("last-event-id").and_then(|id| id.to_str().ok());
     match last.filter(|id| !id.is_empty()) {
@@ -144,7 +144,7 @@ pub fn task(api: &Api, project: Option<&str>, name: &str) -> Answer<Shown> {
     resource::get(api, &api.store.snapshot(), &row, Target { project, name })
 }
 
-/// An object with the task that makes it real, where there is one.
+/// Responds with an object and its task, if there is one.
 fn written(status: StatusCode, written: &Written) -> Response {
     let mut response = object(status, &written.shown);
     if let Some(task) = written.task.and_then(|task| task.to_string().parse().ok()) {

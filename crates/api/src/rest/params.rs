@@ -21,10 +21,10 @@ impl Params {
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             if !known.contains(&name.as_ref()) {
                 let name: String = name.chars().filter(|c| !c.is_control()).take(64).collect();
-                let message = format!("there is no parameter \"{name}\" here");
+                let message = format!("unknown parameter \"{name}\"");
                 let hint = match known {
-                    [] => "this path takes none".to_owned(),
-                    _ => format!("known are {}", known.join(", ")),
+                    [] => "this path takes no parameters".to_owned(),
+                    _ => format!("supported parameters: {}", known.join(", ")),
                 };
                 return Err(Refusal::malformed(Error::invalid(name, message).hint(hint)));
             }
@@ -66,7 +66,7 @@ impl Params {
         time.map_err(|error| bad(name, &error.message))
     }
 
-    /// One of the words of an enumeration.
+    /// Parses a parameter as an enum value.
     pub fn word<T: DeserializeOwned>(&self, name: &str) -> Answer<Option<T>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         serde_json::from_value(Value::from(text))

@@ -1,5 +1,5 @@
-//! JSON bodies: of a bounded size, within a bounded time, of a content type that browsers do not
-//! send across origins without asking.
+//! JSON request bodies, limited in size and time. The required content type forces a CORS preflight
+//! on cross-origin requests.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use crate::resource::body;
 use crate::state::Api;
 
 const BYTES_MAX: usize = 1 << 20;
-/// Of those who are not signed in: a sign-in code is all that they have to send.
+/// The limit for unauthenticated clients, which only need to send sign-in data.
 const STRANGERS_BYTES_MAX: usize = 4 << 10;
-/// Of a body that is too large so much more is read and dropped: a client that is still sending when
-/// the connection closes never sees the answer.
+/// Extra bytes to read and discard from an oversized body: a client that is still sending when the
+/// connection closes never sees the response.
 const DROPPED_MAX: usize = 16 << 20;
 const TIME_MAX: Duration = Duration::from_secs(30);
 
@@ -33,7 +33,7 @@ pub struct Payload(Option<Value>);
 impl Payload {
     pub fn required(self) -> Answer<Value> {
         self.0.ok_or_else(|| {
-            Refusal::malformed(Error::new(Code::Invalid, "the request needs a body of JSON"))
+            Refusal::malformed(Error::new(Code::Invalid, "the request needs a JSON body"))
         })
     }
 
@@ -85,7 +85,7 @@ impl FromRequest<Arc<Api>> for Payload {
     }
 }
 
-/// A body of at most `max` bytes; of a larger one up to `dropped` more are read, and there is none.
+/// Reads at most `max` bytes. For a larger body, discards up to `dropped` more and returns `None`.
 async fn read(mut body: Body, max: usize, dropped: usize) -> Result<Option<Bytes>, axum::Error> {
     let (mut bytes, mut size) = (BytesMut::new(), 0);
     while size <= max + dropped

@@ -1,4 +1,4 @@
-//! Where VMs go, and why.
+//! Placement explanations, dry runs and balancing.
 
 use axum::Json;
 use axum::http::StatusCode;
@@ -51,7 +51,7 @@ pub async fn apply_balance(call: Call, body: Payload) -> Answer<Response> {
     Ok(objects::object(StatusCode::ACCEPTED, &task))
 }
 
-/// Why a VM is where it is, or nowhere.
+/// Explains a VM's placement, or why it has no node.
 pub fn explanation(api: &Api, target: Target<'_>) -> Answer<Explanation> {
     Typed::<Vm>::OPERATIONS.check_name(target.name)?;
     let at = api.store.snapshot();
@@ -74,13 +74,13 @@ pub fn drain(api: &Api, node: &str) -> Answer<Rehearsal> {
     Ok(maintenance::rehearse(&at, &node, edge::now())?)
 }
 
-/// Moves that would bring nodes closer together. `gain`: in percentage points.
+/// Proposes migrations that even out node load. `gain` is in percentage points.
 pub fn proposal(api: &Api, gain: Option<u64>) -> Answer<Balance> {
     let gain = gain.map(|gain| u32::try_from(gain).unwrap_or(u32::MAX));
     Ok(balances::propose(&api.store.snapshot(), &BalanceRequest { gain }, edge::now())?)
 }
 
-/// Has such moves made; gives the task.
+/// Starts these migrations and returns the task.
 pub async fn rebalance(api: &Api, caller: &Caller, body: &BalanceRequest) -> Answer<Shown> {
     let home = Some(project::DEFAULT);
     let admit =

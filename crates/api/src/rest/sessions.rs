@@ -1,5 +1,5 @@
-//! Signing in and out, and looking after one's own account. Browsers get cookies, others tokens if they ask
-//! for them.
+//! Sign-in, sign-out and account self-service. Browsers get cookies; other clients can request
+//! tokens.
 
 use std::sync::Arc;
 
@@ -110,7 +110,7 @@ fn set_cookies(response: &mut Response, lines: [String; 2]) -> Answer<()> {
     Ok(())
 }
 
-/// With what nobody may keep.
+/// Marks a response as not cacheable.
 fn private(mut response: Response) -> Response {
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response

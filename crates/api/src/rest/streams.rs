@@ -1,4 +1,4 @@
-//! Bodies that stream: what clients send, and what is sent to them.
+//! Streaming request and response bodies.
 
 use std::time::Duration;
 
@@ -16,8 +16,8 @@ use crate::gateway::ByteStream;
 /// How long a client may pause in the middle of a file.
 const IDLE_MAX: Duration = Duration::from_mins(1);
 
-/// What a reader who holds a place takes in each minute that is spent waiting for it. Far below the
-/// slowest line over which anybody fetches a disk, and enough that a place is free again some day.
+/// Minimum bytes that a reader must consume per minute of waiting for it. Far below any realistic
+/// link speed, but it ensures that an export slot is eventually freed.
 const READ_LEAST: u64 = 1 << 20;
 const READ_WITHIN: Duration = Duration::from_mins(1);
 
@@ -27,7 +27,7 @@ pub fn inward(body: Body) -> ByteStream {
     futures::stream::unfold(Some(chunks), |chunks| async {
         let mut chunks = chunks?;
         let broken = || Error::new(Code::Invalid, "the body could not be read to its end");
-        let idle = || Error::new(Code::Timeout, "the body stopped coming");
+        let idle = || Error::new(Code::Timeout, "timed out waiting for the request body");
         let chunk: Result<Bytes, Error> = match timeout(IDLE_MAX, chunks.next()).await {
             Err(_) => Err(idle()),
             Ok(None) => return None,
@@ -39,14 +39,14 @@ pub fn inward(body: Body) -> ByteStream {
     .boxed()
 }
 
-/// A body that streams out until the caller's credential ends.
+/// A response body that streams until the caller's credential becomes invalid.
 pub fn outward(call: &Call, content: ByteStream) -> Body {
     let ended = Box::pin(watchdog::ended(call.api.clone(), call.caller.clone()));
     Body::from_stream(content.take_until(ended).map_err(std::io::Error::other))
 }
 
-/// Lets go of what holds room or a turn somewhere, once its reader has stopped reading or reads so
-/// slowly that it only keeps the place; the reader then sees fewer bytes than it was promised.
+/// Drops `content`, and the space or slot that it holds, when the reader stalls or falls below the
+/// minimum rate. The reader then gets a truncated body.
 pub fn while_read(mut content: ByteStream) -> ByteStream {
     let (mut reader, chunks) = mpsc::channel(0);
     tokio::spawn(async move {
@@ -57,14 +57,14 @@ pub fn while_read(mut content: ByteStream) -> ByteStream {
             match timeout(pace.left(), reader.send(chunk)).await {
                 Ok(Ok(())) => pace.took(size, asked.elapsed()),
                 Ok(Err(_)) => return,
-                Err(_) => return tracing::info!("a file is not read on: it is let go"),
+                Err(_) => return tracing::info!("download aborted: the client stopped reading"),
             }
         }
     });
     chunks.boxed()
 }
 
-/// How a reader goes on. What the content itself takes to come is not the reader's time.
+/// Tracks a reader's throughput. Time spent producing the content does not count against it.
 #[derive(Default)]
 struct Pace {
     taken: u64,
@@ -72,7 +72,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// How long the reader may still be waited for.
+    /// The remaining time to wait for the reader.
     fn left(&self) -> Duration {
         READ_WITHIN.saturating_sub(self.waited)
     }
@@ -94,7 +94,7 @@ mod tests {
 
     use super::*;
 
-    /// Chunks of `size` without end, and what tells whether they still exist.
+    /// An endless stream of `size`-byte chunks, and a handle that shows whether it was dropped.
     fn endless(size: u64) -> (ByteStream, std::sync::Weak<()>) {
         let held = Arc::new(());
         let weak = Arc::downgrade(&held);

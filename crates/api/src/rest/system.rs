@@ -1,4 +1,4 @@
-//! What belongs to no kind: the system itself, probes, this API's description.
+//! System endpoints: status, probes and the OpenAPI document.
 
 use std::sync::{Arc, OnceLock};
 
@@ -34,7 +34,7 @@ pub async fn cluster(call: Call) -> Answer<Response> {
     Ok(Json(call.api.config.cluster.view().await).into_response())
 }
 
-/// What `GET /v1/system` says.
+/// The response of `GET /v1/system`.
 pub fn describe(api: &Api) -> System {
     let (store_free, store_full) = (api.config.store_space)();
     System {
@@ -48,7 +48,7 @@ pub fn describe(api: &Api) -> System {
     }
 }
 
-/// The whole state, for `novacron state restore`. Whoever may ask may do anything.
+/// A backup of the whole state, for `novacron state restore`. Access to it amounts to full access.
 pub async fn backup(call: Call) -> Answer<Response> {
     call.params(&[])?;
     let content = (call.api.config.backup)()?;
@@ -77,7 +77,7 @@ pub async fn readyz(State(api): State<Arc<Api>>) -> Answer<&'static str> {
     Err(Error::unavailable("the store is not ready yet").hint("try again").into())
 }
 
-/// The own CA's certificate, where there is one.
+/// The certificate of the server's own CA, if it has one.
 pub async fn ca(State(api): State<Arc<Api>>) -> Answer<Response> {
     let none = || Error::new(Code::NotFound, "this server has no certificate authority of its own");
     let authority = api.authority.as_ref().ok_or_else(none)?;

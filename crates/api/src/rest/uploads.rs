@@ -1,5 +1,5 @@
-//! The content of an image, streamed to the node that imports it: whole, or in parts that go on
-//! where the former ended. A client on this machine may hand over the open file in place of its bytes.
+//! Image uploads, streamed to the importing node whole or in resumable parts. A local client may
+//! pass an open file descriptor instead of the bytes.
 
 use std::fs::File;
 
@@ -22,7 +22,7 @@ use crate::server::handed::Handed;
 
 /// Where a part begins, as in the IETF's draft of resumable uploads.
 pub const OFFSET: HeaderName = HeaderName::from_static("upload-offset");
-/// Bytes of the whole.
+/// Total size of the upload in bytes.
 pub const LENGTH: HeaderName = HeaderName::from_static("upload-length");
 
 /// Says that an open file came with the request, in place of a body.
@@ -52,16 +52,16 @@ pub async fn upload(call: Call, handed: Option<Extension<Handed>>, body: Body) -
 
 fn file(from: &HeaderValue, handed: Option<File>) -> Answer<File> {
     if from.as_bytes() != DESCRIPTOR {
-        let error = Error::invalid("Upload-From", "this is `descriptor`, or left out");
+        let error = Error::invalid("Upload-From", "the header must be `descriptor` or absent");
         return Err(Refusal::malformed(error));
     }
     handed.ok_or_else(|| {
         let error = Error::invalid("Upload-From", "no open file came with the request");
-        error.hint("hand one over on the unix socket, or send the content").into()
+        error.hint("pass a file descriptor over the unix socket, or send the content").into()
     })
 }
 
-/// How far the upload has come.
+/// Returns the upload's progress.
 pub async fn uploaded(call: Call) -> Answer<Response> {
     call.params(&[])?;
     let uploaded = call.api.gateway.uploaded(&image(&call)?).await?;
@@ -70,8 +70,8 @@ pub async fn uploaded(call: Call) -> Answer<Response> {
 
 async fn part(call: &Call, image: &Object<Image>, offset: u64, body: Body) -> Answer<Response> {
     let total = number(call, &LENGTH)?.ok_or_else(|| {
-        let error = Error::invalid("Upload-Length", "a part tells the length of the whole");
-        Refusal::malformed(error.hint("send Upload-Length beside Upload-Offset"))
+        let error = Error::invalid("Upload-Length", "a partial upload needs the total length");
+        Refusal::malformed(error.hint("send Upload-Length with Upload-Offset"))
     })?;
     let uploaded = call.api.gateway.upload_part(image, offset, total, inward(body)).await?;
     if uploaded.complete { accepted(call, image) } else { Ok(progress(uploaded)) }
@@ -100,7 +100,7 @@ fn number(call: &Call, name: &HeaderName) -> Answer<Option<u64>> {
     let Some(value) = call.headers.get(name) else { return Ok(None) };
     let number = value.to_str().ok().and_then(|text| text.parse().ok());
     let shown = if *name == OFFSET { "Upload-Offset" } else { "Upload-Length" };
-    let bad = || Refusal::malformed(Error::invalid(shown, "this is a number of bytes"));
+    let bad = || Refusal::malformed(Error::invalid(shown, "must be a number of bytes"));
     number.map(Some).ok_or_else(bad)
 }
 

@@ -1,4 +1,4 @@
-//! Reports of what projects have used: the metering's history and the hour that runs, added up; as JSON or CSV.
+//! Project usage reports as JSON or CSV: the metering history plus the current hour.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ const ROWS_MAX: usize = 100_000;
 
 #[derive(Debug, Clone)]
 pub struct Query {
-    /// Absent: all, also those that are gone.
+    /// If absent, all projects, including deleted ones.
     pub project: Option<String>,
     pub since: Option<Time>,
     pub until: Option<Time>,
@@ -66,7 +66,7 @@ pub async fn report(api: &Api, query: &Query) -> Answer<UsageReport> {
         (since..until).contains(&entry.time) && uid.is_none_or(|uid| uid == entry.uid)
     };
     let (mut sums, mut total) = (BTreeMap::new(), Consumption::default());
-    // Both of one state, so that an hour which ends meanwhile counts once.
+    // Read both from one snapshot, so that an hour that ends meanwhile is counted once.
     let (mut entries, mut before) = (metering::pending(&at, now), at.stream_next(STREAM));
     loop {
         for entry in entries.into_iter().filter(meant) {
@@ -74,15 +74,15 @@ pub async fn report(api: &Api, query: &Query) -> Answer<UsageReport> {
             *sums.entry((query.by.start(entry.time), entry.project)).or_default() += entry.used;
         }
         if sums.len() > ROWS_MAX {
-            let error = Error::invalid("by", format!("that would be more than {ROWS_MAX} rows"));
-            return Err(error.hint("ask by day or by month, or for a shorter time").into());
+            let error = Error::invalid("by", format!("the report exceeds {ROWS_MAX} rows"));
+            return Err(error.hint("group by day or month, or choose a shorter period").into());
         }
         let lines = api.history.newest(Stream::Metering, &filter, before, BATCH).await?;
         let Some(last) = lines.last() else { break };
         before = last.sequence;
         let read = lines.iter().map(|line| serde_json::from_str(line.entry.get()));
         entries = read.collect::<Result<_, _>>().map_err(|error| {
-            Error::internal(format!("an hour cannot be read: {error}"))
+            Error::internal(format!("cannot read a metering entry: {error}"))
                 .hint("see `novacron db verify`")
         })?;
     }
@@ -90,19 +90,19 @@ pub async fn report(api: &Api, query: &Query) -> Answer<UsageReport> {
     Ok(UsageReport { since, until, rows: rows.collect(), total })
 }
 
-/// Both ends go back to the full hour, so that reports which meet count each hour once.
+/// Rounds both ends down to the hour, so that adjacent reports count each hour once.
 fn hours(query: &Query, now: Time) -> Answer<(Time, Time)> {
     let until = UsagePeriod::Hour.start(query.until.unwrap_or(now.plus(HOUR)));
     let month = UsagePeriod::Month.start(now.min(Time(until.0 - 1)));
     let since = UsagePeriod::Hour.start(query.since.unwrap_or(month));
     if since >= until {
-        let error = Error::invalid("since", format!("no hour lies between {since} and {until}"));
-        return Err(error.hint("begin earlier, or end later").into());
+        let error = Error::invalid("since", format!("the range {since} to {until} is empty"));
+        return Err(error.hint("choose an earlier start or a later end").into());
     }
     Ok((since, until))
 }
 
-/// RFC 4180. No name needs quotes, or can begin as a spreadsheet's formula does.
+/// RFC 4180. Names never need quoting and cannot start like a spreadsheet formula.
 fn csv(report: &UsageReport) -> String {
     let head = "start,organization,project,vcpu_hours,memory_gib_hours,storage_gib_hours\r\n";
     let rows = report.rows.iter().map(|UsageRow { start, project, used }| {

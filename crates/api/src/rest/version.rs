@@ -1,4 +1,4 @@
-//! The activation of a newer version of the cluster.
+//! Activation of a newer cluster version.
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
@@ -19,7 +19,7 @@ pub async fn activate(call: Call) -> Answer<Response> {
     Ok(Json(activated(&call.api, &call.caller).await?).into_response())
 }
 
-/// Activates what every member knows; gives how the cluster stands then.
+/// Activates the newest version that all members support and returns the resulting status.
 pub async fn activated(api: &Api, caller: &Caller) -> Answer<ClusterVersion> {
     let admit = |request: &mut Request<'_>| Ok(version::activate(request)?);
     let deed = Deed { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };

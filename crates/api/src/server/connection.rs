@@ -1,6 +1,5 @@
-//! Accepting and serving connections. Each runs by itself, so a slow client holds up nobody: TLS
-//! handshakes, request heads and unread answers have deadlines, and there is a limit to their
-//! number.
+//! Accepts and serves connections. Each has its own task, so a slow client blocks no others. TLS
+//! handshakes, request headers and unread responses have timeouts, and connections are limited.
 
 use std::io;
 use std::sync::Arc;
@@ -23,17 +22,17 @@ use super::unix;
 use crate::auth::Peer;
 
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-/// Time for a request's head, also the first one of a connection.
+/// Timeout for reading request headers, including a connection's first request.
 const HEAD_MAX: Duration = Duration::from_secs(20);
-/// How long a client may leave unread what it was sent.
+/// How long a client may leave a response unread.
 const UNREAD_MAX: Duration = Duration::from_mins(1);
 /// Connections per listener, if the process may have that many files open.
 const CONNECTIONS_MAX: usize = 8192;
-/// Pause after accepting failed, mostly for want of file descriptors.
+/// Pause after a failed accept, usually caused by a lack of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// A quarter of the files that this process may have open: strangers who hold connections must
-/// not keep the store from its log, nor the agent from its guests.
+/// At most a quarter of the open file limit, so that clients cannot starve the store and the agent
+/// of file descriptors.
 fn connections_max() -> usize {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
     let files = files.and_then(|files| usize::try_from(files).ok()).unwrap_or(usize::MAX);
@@ -75,8 +74,8 @@ impl Serving {
         }
     }
 
-    /// Serves the socket to root, to the daemon's own user and, where there is a group for it, to
-    /// whomever the kernel lets connect.
+    /// Serves the socket to root and the daemon's user or, if a group is configured, to anyone whom
+    /// the file mode lets connect.
     pub async fn unix(self, listener: UnixListener, grouped: bool) {
         let limit = Arc::new(Semaphore::new(connections_max()));
         loop {
@@ -88,7 +87,7 @@ impl Serving {
             let Ok(permit) = limit.clone().try_acquire_owned() else { continue };
             let Some(uid) = stream.peer_cred().ok().map(|peer| peer.uid()) else { continue };
             if !grouped && !unix::is_trusted(uid) {
-                tracing::warn!(uid, "a user without rights tried the unix socket");
+                tracing::warn!(uid, "rejected an unauthorized user on the unix socket");
                 continue;
             }
             let serving = self.clone();
@@ -120,7 +119,7 @@ impl Serving {
         self.http(stream, peer, handed).await;
     }
 
-    /// `handed`: where the connection's descriptors are put.
+    /// `handed` receives the file descriptors passed on the connection.
     async fn http<S>(self, stream: S, peer: Peer, handed: Option<Handed>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -147,11 +146,11 @@ impl Serving {
     }
 }
 
-/// Sets what only makes a connection better, so that a failure is none of the client's business.
+/// Sets optional socket options; failures are ignored.
 fn prepare(stream: &TcpStream, unread_max: Duration) {
-    // Without it small answers wait for the client's acknowledgements.
+    // Otherwise small responses wait for the client's acknowledgements.
     let _ = stream.set_nodelay(true);
-    // Without it a client that reads no more holds its connection for ever: tcp(7).
+    // Otherwise a client that stops reading holds its connection forever; see tcp(7).
     let millis = u32::try_from(unread_max.as_millis()).unwrap_or(u32::MAX);
     let _ = rustix::net::sockopt::set_tcp_user_timeout(stream, millis);
 }

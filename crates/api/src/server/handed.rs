@@ -1,9 +1,9 @@
-//! Open files that a client hands over on the unix socket, beside the bytes of a request: `SCM_RIGHTS`
-//! of unix(7).
+//! File descriptors that a client passes over the unix socket with a request (`SCM_RIGHTS`, see
+//! unix(7)).
 //!
-//! A descriptor comes with a byte of the request's head, so it is here before the request is read.
-//! It belongs to that connection and to the next request on it, and is closed when another one
-//! comes or the connection ends. Nobody gains a right by it: the client had opened the file.
+//! A descriptor arrives with a byte of the request headers, so it is available before the request
+//! is parsed. It belongs to the next request on that connection and is closed when another
+//! descriptor arrives or the connection ends. It grants no privileges: the client opened the file.
 
 use std::fs::File;
 use std::io::{self, IoSliceMut};
@@ -18,10 +18,10 @@ use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg}
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::UnixStream;
 
-/// Bytes that are read at once. They are cleared before, which is cheap for few.
+/// Maximum bytes per read. The buffer is zeroed first, which is cheap only if it is small.
 const READ_MAX: usize = 64 << 10;
 
-/// What came last on a connection and was not taken yet.
+/// The last descriptor received on a connection and not yet taken.
 #[derive(Debug, Clone, Default)]
 pub struct Handed(Arc<Mutex<Option<OwnedFd>>>);
 
@@ -35,7 +35,7 @@ impl Handed {
     }
 }
 
-/// A connection that takes descriptors.
+/// A connection that receives file descriptors.
 pub(super) struct Taking {
     stream: UnixStream,
     handed: Handed,
@@ -47,7 +47,7 @@ impl Taking {
         (Self { stream, handed: handed.clone() }, handed)
     }
 
-    /// One descriptor is taken at a time; the kernel closes what finds no room.
+    /// Receives at most one descriptor; the kernel closes any that do not fit.
     fn receive(&self, bytes: &mut [u8]) -> io::Result<usize> {
         let mut space = [MaybeUninit::uninit(); cmsg_space!(ScmRights(1))];
         let mut beside = RecvAncillaryBuffer::new(&mut space);

@@ -1,10 +1,10 @@
-//! Under which names and addresses this machine is reached.
+//! The host names and addresses of this server.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use crate::config::ApiConfig;
 
-/// Names that a `Host` header may carry beside addresses and `localhost`.
+/// Names allowed in a `Host` header in addition to addresses and `localhost`.
 pub fn of_this_machine(config: &ApiConfig) -> Vec<String> {
     let mut names = config.hosts.clone();
     names.extend(config.public_url.as_deref().and_then(host_of));
@@ -14,7 +14,7 @@ pub fn of_this_machine(config: &ApiConfig) -> Vec<String> {
     names
 }
 
-/// Where browsers find the console: the first address, with a name in place of "any".
+/// The console's URL: the first listen address, with a host name in place of a wildcard.
 pub fn base_url(config: &ApiConfig, addresses: &[SocketAddr]) -> String {
     if let Some(url) = &config.public_url {
         return url.trim_end_matches('/').to_owned();
@@ -45,7 +45,7 @@ pub fn for_certificate(config: &ApiConfig, addresses: &[SocketAddr]) -> Vec<Stri
     names
 }
 
-/// Whether links can begin with it: scheme, host, maybe a port.
+/// Whether the URL is a valid base for links: scheme, host and optional port.
 pub fn is_public_url(url: &str) -> bool {
     host_of(url).is_some()
 }

@@ -1,8 +1,8 @@
-//! TLS for every address that is not loopback: with a given certificate, or one that the cluster's
-//! own CA signs. The CA lives in `<data>/tls`; server certificates are made anew at each start.
+//! TLS for all non-loopback addresses, with a configured certificate or one signed by the cluster's
+//! CA. The CA is stored in `<data>/tls`; server certificates are reissued at each start.
 //!
-//! A worker has a CA for itself alone, in `<data>/worker-tls`: if the cluster's signed for the names that a worker
-//! claims, that could pass for a voter.
+//! A worker has its own CA in `<data>/worker-tls`: if the cluster's CA signed the names that a
+//! worker claims, the worker could impersonate a voter.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -23,7 +23,7 @@ use crate::config::{ApiConfig, TlsFiles};
 /// Clients refuse server certificates that live longer than 825 days.
 const LASTS: Duration = Duration::from_hours(800 * 24);
 
-/// The own CA, as clients see it.
+/// The public part of the server's own CA.
 #[derive(Debug, Clone)]
 pub struct Authority {
     pub ca_pem: String,
@@ -38,7 +38,7 @@ pub(super) struct Tls {
     pub authority: Option<Authority>,
 }
 
-/// Nothing when every address is loopback.
+/// Sets up TLS, unless every address is loopback.
 pub(super) fn setup(config: &ApiConfig, addresses: &[SocketAddr]) -> Result<Tls> {
     if addresses.iter().all(|address| address.ip().is_loopback()) {
         return Ok(Tls::default());

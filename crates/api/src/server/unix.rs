@@ -1,9 +1,8 @@
-//! The unix socket in the data directory, also under paths longer than the 108 bytes that a socket
-//! address holds.
+//! The unix socket in the data directory. Supports paths longer than the 108-byte limit of a socket
+//! address.
 //!
-//! Who may connect is the kernel's to say: mode 0600, or 0660 where a group may use it. The socket
-//! is made in a private directory and moved to its place once its mode is right, so nobody slips
-//! in before.
+//! The file mode controls access: 0600, or 0660 with a group. The socket is created in a private
+//! directory and moved into place after its mode is set, so nobody can connect earlier.
 
 use std::fs::{self, DirBuilder, Permissions};
 use std::io;
@@ -46,7 +45,7 @@ fn listen(private: &Path, group: Option<u32>) -> io::Result<UnixListener> {
     Ok(listener)
 }
 
-/// Lets a group pass through the data directory to the socket, and no further.
+/// Lets a group traverse the data directory to reach the socket, but not its subdirectories.
 fn open_way(data_dir: &Path, group: Option<u32>) -> io::Result<()> {
     let Some(group) = group else { return Ok(()) };
     for entry in fs::read_dir(data_dir)? {
@@ -59,7 +58,7 @@ fn open_way(data_dir: &Path, group: Option<u32>) -> io::Result<()> {
     fs::set_permissions(data_dir, Permissions::from_mode(0o710))
 }
 
-/// The number of a group of this host, wherever its groups are kept.
+/// Resolves a group name or number to its id, through NSS.
 fn group_id(name: &str) -> Result<u32> {
     if let Ok(number) = name.parse() {
         return Ok(number);
@@ -83,7 +82,7 @@ fn discard(dir: &Path) -> io::Result<()> {
     }
 }
 
-/// Whether a user may use the socket where no group may: root and the daemon's own.
+/// Whether a user may use the socket when no group is configured: root and the daemon's user.
 pub(super) fn is_trusted(uid: u32) -> bool {
     uid == 0 || uid == rustix::process::geteuid().as_raw()
 }

@@ -1,4 +1,4 @@
-//! One live view of some kinds of objects, of events and of progress.
+//! A watch over object kinds, events and task progress.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ use crate::table::Row;
 #[derive(Debug, Clone, Default)]
 pub struct Wanted {
     pub rows: Vec<Row>,
-    /// For kinds that live in one.
+    /// Set for project-scoped kinds.
     pub project: Option<String>,
     pub labels: Vec<(String, String)>,
     /// Start after this revision in place of a listing.
     pub from: Option<Revision>,
     pub events: Option<events::Filter>,
-    /// Tell the progress of running tasks.
+    /// Report the progress of running tasks.
     pub live: bool,
 }
 
@@ -43,7 +43,7 @@ pub(super) struct Part {
     pub prefix: String,
 }
 
-/// Progress is told at most this often.
+/// Minimum interval between progress reports.
 const LIVE_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct Feed {
@@ -54,26 +54,25 @@ pub struct Feed {
     listing: Option<Listing>,
     objects: Watch,
     events: Option<Watch>,
-    /// Which of them are told.
+    /// Selects the events to send.
     filter: events::Filter,
     live: Option<watch::Receiver<u64>>,
     live_due: Option<Instant>,
     queue: VecDeque<Told>,
-    /// Objects that were told, by family: their uid when they are gone.
+    /// Uids of the objects sent so far, by object key, for their `gone` notices.
     known: BTreeMap<String, Uuid>,
-    /// Running tasks that were told: what they work on, and the progress told last.
+    /// Running tasks sent so far: their spec and last reported progress.
     running: BTreeMap<String, (TaskSpec, Value)>,
 }
 
 impl Feed {
-    /// A watcher who has seen more, at another node, than this one has yet, waits here until it has that: time
-    /// does not go back for him. What he may not read is left out.
+    /// Opens a feed, omitting anything that the caller may not read. If `from` is ahead of this
+    /// node, waits for the node to catch up, so that the watcher never sees older state.
     pub async fn open(api: &Arc<Api>, caller: &Caller, wanted: Wanted) -> Answer<Self> {
         let ahead = wanted.from.is_some_and(|from| from > api.store.snapshot().revision());
         if ahead && !api.config.cluster.catch_up().await {
-            let error =
-                Error::unavailable("this node does not know yet what you have seen elsewhere");
-            return Err(error.hint("try again once a node leads, or without `from`").into());
+            let error = Error::unavailable("this node has not yet reached the requested revision");
+            return Err(error.hint("try again once there is a leader, or omit `from`").into());
         }
         let at = api.store.snapshot();
         let sight = Sight::of(&at, caller);
@@ -88,8 +87,8 @@ impl Feed {
             };
             parts.push(Part { row, prefix: row.ops.prefix(scope) });
         }
-        // Still beyond the present: the store was made anew. And of what concerns only some, nobody can say whom
-        // it did that has gone since.
+        // A revision that is still ahead means that the store was recreated. Tenant-owned kinds
+        // cannot resume either: it is unknown who could see an object that has since been deleted.
         let concerns = |part: &Part| sight.is_some() && OF_TENANTS.contains(&part.row.kind);
         let anew = parts.iter().any(concerns);
         let from = wanted.from.filter(|from| *from <= at.revision() && !anew);
@@ -118,7 +117,7 @@ impl Feed {
         })
     }
 
-    /// What comes next; `None` once the store has shut down. Cancel-safe.
+    /// The next notice; `None` once the store has shut down. Cancel-safe.
     pub async fn next(&mut self) -> Option<Told> {
         loop {
             if let Some(told) = self.queue.pop_front() {
@@ -180,7 +179,7 @@ impl Feed {
     fn changed(&mut self, changes: &[Change]) {
         let at = self.api.store.snapshot();
         for (index, change) in changes.iter().enumerate() {
-            // Only after the last change of a transaction has all of it been told.
+            // A revision is safe to resume from only after the last change of its transaction.
             let more = changes.get(index + 1).map(Change::revision);
             let whole = (more != Some(change.revision())).then(|| change.revision());
             let events_seen = self.events.as_ref().map(Watch::seen);
@@ -236,7 +235,7 @@ impl Feed {
         self.queue.push_back(Told { notice, id });
     }
 
-    /// An object as far as it concerns the watcher.
+    /// The object redacted for the watcher; `None` if it is not visible.
     fn seen(&self, row: &Row, shown: Shown) -> Option<Shown> {
         let Some(sight) = &self.sight else { return Some(shown) };
         let at = self.api.store.snapshot();
@@ -286,7 +285,7 @@ impl Feed {
     }
 }
 
-/// Without what somebody may not read.
+/// Removes the kinds and events that the caller may not read.
 fn narrowed(mut wanted: Wanted, sight: &Sight) -> Wanted {
     let project = wanted.project.as_deref();
     wanted.rows.retain(|row| sight.reads(row, project));
@@ -316,7 +315,7 @@ async fn next_of(watch: Option<&mut Watch>) -> Option<Result<Vec<Change>, Compac
 }
 
 enum Pace {
-    /// Progress was made; it is told after a pause.
+    /// Progress changed; it is reported after a pause.
     Moved,
     /// The pause is over.
     Due,

@@ -1,4 +1,4 @@
-//! The first part of a feed: what there is at one snapshot, a few objects at a time.
+//! The initial listing of a feed: all objects in one snapshot, read in batches.
 
 use novacron_model::key;
 use novacron_store::Snapshot;
@@ -25,7 +25,7 @@ impl Listing {
         Self { at, part: 0, after: String::new() }
     }
 
-    /// The next objects with their family; `None` when all have been read.
+    /// The next objects with their keys; `None` when all have been read.
     pub fn step(
         &mut self,
         api: &Api,

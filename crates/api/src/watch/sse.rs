@@ -16,7 +16,7 @@ use crate::state::Api;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// How objects stand in `data`.
+/// The format of objects in `data`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Form {
     /// The object itself.
@@ -25,7 +25,8 @@ pub enum Form {
     Named,
 }
 
-/// A feed until the client goes, the caller's credential ends or the server shuts down.
+/// Streams a feed until the client disconnects, the credential becomes invalid or the server shuts
+/// down.
 pub fn respond(
     api: Arc<Api>,
     caller: Caller,

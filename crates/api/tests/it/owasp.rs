@@ -29,7 +29,7 @@ const REQUESTS: &[(u8, &str, &str, &str, u16, &str)] = &[
     (3, "val", "GET /v1/projects/own/vms/web", "", 200, r#""password":{"set":true}"#),
     // Unrestricted resource consumption; rates have tests of their own
     (4, "ana", "GET /v1/projects/own/vms?limit=1000000", "", 400, "limit"),
-    (4, "ana", "POST /graphql", r#"[{"query": "{ __typename }"}]"#, 400, "batches"),
+    (4, "ana", "POST /graphql", r#"[{"query": "{ __typename }"}]"#, 400, "batched"),
     // Broken function level authorization
     (5, "val", "POST /v1/projects/own/vms/web/start", "", 403, "vm:start"),
     (5, "ana", "POST /v1/grants", r#"{"meta": {}, "spec": {"role": "admin", "user": {"name": "ana"}}}"#, 403, "grant:create"),
@@ -48,10 +48,10 @@ const REQUESTS: &[(u8, &str, &str, &str, u16, &str)] = &[
     (9, "ana", "GET /v0/projects", "", 404, "nothing"),
     (9, "ana", "GET /v1/debug", "", 404, "nothing"),
     // Unsafe consumption of APIs
-    (10, "", "POST /v1/session/attempts", r#"{"provider": "moved"}"#, 503, "answers 307"),
+    (10, "", "POST /v1/session/attempts", r#"{"provider": "moved"}"#, 503, "returned 307"),
     (10, "", "POST /v1/session/attempts", r#"{"provider": "endless"}"#, 503, "bytes"),
-    (10, "", "POST /v1/session/attempts", r#"{"provider": "script"}"#, 503, "no URL with https"),
-    (10, "", "POST /v1/session/attempts", r#"{"provider": "impostor"}"#, 503, "calls itself"),
+    (10, "", "POST /v1/session/attempts", r#"{"provider": "script"}"#, 503, "not an https URL"),
+    (10, "", "POST /v1/session/attempts", r#"{"provider": "impostor"}"#, 503, "its issuer is"),
 ];
 
 async fn create(server: &Server, kind: &str, name: &str, spec: Value) {

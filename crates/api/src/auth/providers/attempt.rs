@@ -1,5 +1,5 @@
-//! What is to be remembered while a user is at the provider. The client keeps it, sealed: a code is worth something
-//! only to who has begun.
+//! The state of a sign-in while the user is at the provider. The client holds it encrypted, so an
+//! authorization code is useful only to the client that began the sign-in.
 
 use novacron_model::{DataKey, Error, Result, Secret, Time};
 use serde::{Deserialize, Serialize};
@@ -26,11 +26,11 @@ pub enum Flow {
 #[derive(Serialize, Deserialize)]
 pub struct Browser {
     pub redirect_uri: String,
-    /// Comes back with the browser,
+    /// Returned in the browser's redirect.
     pub state: String,
-    /// in the ID token,
+    /// Returned in the ID token.
     pub nonce: String,
-    /// and goes to the provider with the code (PKCE).
+    /// Sent to the provider with the code (PKCE).
     pub verifier: String,
 }
 
@@ -50,19 +50,19 @@ impl Attempt {
         }
     }
 
-    /// Refuses what is not ours, is too old, or was begun with another provider.
+    /// Decrypts an attempt; rejects one that is forged, expired or for another provider.
     pub fn open(key: &DataKey, sealed: &str, provider: Uuid, now: Time) -> Result<Flow> {
         let plain = own(key).open(&Secret::Sealed { sealed: sealed.to_owned() }).ok();
         match plain.and_then(|plain| serde_json::from_str::<Self>(&plain).ok()) {
-            None => Err(refused("this sign-in was not begun here")),
+            None => Err(refused("this sign-in was not started on this cluster")),
             Some(attempt) if attempt.expires <= now => Err(refused("this sign-in took too long")),
             Some(attempt) if attempt.provider == provider => Ok(attempt.flow),
-            Some(_) => Err(refused("this sign-in was begun with another provider")),
+            Some(_) => Err(refused("this sign-in was started with another provider")),
         }
     }
 }
 
-/// Not the key of the store's secrets, whose text users choose.
+/// A key separate from the one for stored secrets, whose plain text users control.
 fn own(key: &DataKey) -> DataKey {
     let mut bytes = [0; 32];
     bytes.copy_from_slice(derived(key, "sign-in attempts").as_ref());

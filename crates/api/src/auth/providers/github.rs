@@ -1,4 +1,5 @@
-//! GitHub gives people no ID tokens: who they are, and in which organizations and teams, its REST API says.
+//! GitHub sign-in. GitHub issues no ID tokens to users, so identity, organizations and teams come
+//! from its REST API.
 
 use novacron_control::provider::sign_in::Profile;
 use novacron_model::Result;
@@ -49,7 +50,7 @@ pub async fn profile(site: &str, tokens: &Tokens) -> Result<Profile> {
     let teams = all::<Team>(&format!("{url}/teams"), tokens).await?;
     let teams = teams.iter().map(|team| format!("{}/{}", team.organization.login, team.slug));
     Ok(Profile {
-        // A login that is given up can be taken by anybody.
+        // Use the id: anyone can claim a login name after it is released.
         subject: user.id.to_string(),
         login: user.login,
         full_name: user.name.unwrap_or_default(),

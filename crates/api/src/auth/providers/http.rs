@@ -1,5 +1,5 @@
-//! Questions to a provider. Strangers can have them asked, so they are bounded in number, time and size; and they
-//! follow no redirect.
+//! HTTP requests to a provider. Unauthenticated clients can trigger them, so they are limited in
+//! number, time and size, and do not follow redirects.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -16,16 +16,16 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 
 static PLACES: Semaphore = Semaphore::const_new(256);
-/// Trusts the authorities that the machine does.
+/// Trusts the host's CA certificates.
 static CLIENT: LazyLock<reqwest::Result<Client>> = LazyLock::new(|| {
     let client = Client::builder().redirect(Policy::none()).timeout(PATIENCE);
     client.user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION"))).build()
 });
 
-/// One that secrets, and browsers, may be sent to.
+/// Parses a URL that is safe for secrets and browser redirects.
 pub fn url(text: &str) -> Result<Url> {
     let url = Url::parse(text).ok().filter(|url| is_confidential(url.as_str()));
-    url.ok_or_else(|| unusable(format!("{text:?} is no URL with https")))
+    url.ok_or_else(|| unusable(format!("{text:?} is not an https URL")))
 }
 
 pub fn request(method: Method, to: &str) -> Result<RequestBuilder> {
@@ -33,39 +33,39 @@ pub fn request(method: Method, to: &str) -> Result<RequestBuilder> {
     Ok(client.request(method, url(to)?).header(header::ACCEPT, "application/json"))
 }
 
-/// The document at a URL, for the holder of an access token or for anybody.
+/// Fetches a JSON document, optionally with an access token.
 pub async fn get<T: DeserializeOwned>(url: &str, token: Option<&str>) -> Result<T> {
     let request = token.into_iter().fold(request(Method::GET, url)?, RequestBuilder::bearer_auth);
     read(url, send(request).await?)
 }
 
-/// Status and body; null where that is no JSON.
+/// Returns status and body; the body is null if it is not JSON.
 pub async fn send(request: RequestBuilder) -> Result<(StatusCode, Value)> {
-    let busy = |_| Error::unavailable("too many sign in at the same time").hint("try again");
+    let busy = |_| Error::unavailable("too many concurrent sign-ins").hint("try again");
     let _place = PLACES.try_acquire().map_err(busy)?;
     let mut answer = request.send().await.map_err(|error| unreachable(&error))?;
     let mut body = Vec::new();
     while let Some(piece) = answer.chunk().await.map_err(|error| unreachable(&error))? {
         body.extend(piece);
         if body.len() > ANSWER_BYTES_MAX {
-            return Err(unusable(format!("its answer has more than {ANSWER_BYTES_MAX} bytes")));
+            return Err(unusable(format!("its response exceeds {ANSWER_BYTES_MAX} bytes")));
         }
     }
     Ok((answer.status(), serde_json::from_slice(&body).unwrap_or_default()))
 }
 
-/// Errors repeat nothing of the body: it may hold tokens.
+/// Decodes a response. Errors never quote the body, which may hold tokens.
 pub fn read<T: DeserializeOwned>(url: &str, (status, body): (StatusCode, Value)) -> Result<T> {
     if !status.is_success() {
-        return Err(unusable(format!("{url} answers {status}")));
+        return Err(unusable(format!("{url} returned {status}")));
     }
     serde_json::from_value(body)
-        .map_err(|_| unusable(format!("{url} does not answer as it should")))
+        .map_err(|_| unusable(format!("{url} returned an unexpected response")))
 }
 
 pub fn unusable(why: impl std::fmt::Display) -> Error {
     Error::unavailable(format!("the identity provider cannot be used: {why}"))
-        .hint("try again; an administrator compares `novacron provider show` with its settings")
+        .hint("try again, or ask an administrator to check `novacron provider show`")
 }
 
 fn unreachable(error: &reqwest::Error) -> Error {

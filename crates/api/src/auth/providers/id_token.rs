@@ -1,4 +1,4 @@
-//! Whether an ID token is to be believed: OpenID Connect Core 1.0, section 3.1.3.7, and RFC 8725.
+//! ID token validation: OpenID Connect Core 1.0, section 3.1.3.7, and RFC 8725.
 
 use jsonwebtoken::jwk::Jwk;
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Validation};
@@ -11,13 +11,13 @@ use super::refused;
 pub struct Expected<'a> {
     pub issuer: &'a str,
     pub client: &'a str,
-    /// Devices have none.
+    /// `None` in the device flow.
     pub nonce: Option<&'a str>,
 }
 
 impl Expected<'_> {
-    /// The claims of a token that one of the provider's `keys` (a JWK set) has signed. Keys that the token itself
-    /// brings or points at are not looked at.
+    /// Returns the claims of a token signed by one of the provider's `keys` (a JWK set). Keys
+    /// embedded in or referenced by the token are ignored.
     pub fn verify(&self, token: &str, keys: &Value) -> Result<Value> {
         self.claims(token, keys).map_err(|why| refused(format!("the ID token is not valid: {why}")))
     }
@@ -49,7 +49,7 @@ impl Expected<'_> {
             return Err("it was issued to another client".into());
         }
         if self.nonce.is_some_and(|nonce| claims["nonce"] != nonce) {
-            return Err("its nonce is that of another sign-in".into());
+            return Err("its nonce belongs to another sign-in".into());
         }
         Ok(claims)
     }
@@ -77,7 +77,7 @@ mod tests {
         json!({"kty": "OKP", "crv": "Ed25519", "kid": "k", "x": BASE64.encode(pair(of).public_key())})
     }
 
-    /// Whether a good token is still taken with these changes to its header and claims.
+    /// Whether a valid token is still accepted after these changes to its header and claims.
     fn taken(change: &Value, sign: impl Fn(&[u8]) -> Vec<u8>) -> bool {
         let mut token = json!({
             "header": {"alg": "EdDSA", "kid": "k"},

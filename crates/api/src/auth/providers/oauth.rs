@@ -1,4 +1,4 @@
-//! A client of OAuth 2: how a user's consent becomes tokens. Who that user is, others find out.
+//! An OAuth 2 client that exchanges a user's consent for tokens. Other modules identify the user.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -15,10 +15,10 @@ use super::{http, refused};
 /// The secret goes in the form, not in a header.
 pub const SECRET_IN_FORM: &str = "client_secret_post";
 const SECRET_IN_HEADER: &str = "client_secret_basic";
-/// Offers both, and documents the form alone.
+/// Google advertises both methods but documents only the form.
 const GOOGLE: &str = "https://accounts.google.com";
 
-/// What a provider says of itself (RFC 8414).
+/// Authorization server metadata (RFC 8414).
 #[derive(Default, Deserialize)]
 pub struct Server {
     pub issuer: String,
@@ -80,17 +80,21 @@ impl Client {
         Ok(url.into())
     }
 
-    /// Trades the code that a browser came back with, if that answers what this browser was sent with.
+    /// Exchanges the authorization code for tokens, after checking that the response matches this
+    /// sign-in.
     pub async fn redeem(&self, browser: &Browser, answer: &ProviderAnswer) -> Result<Tokens> {
         if answer.state.as_ref() != Some(&browser.state) {
-            return Err(refused("the provider's answer is for another sign-in"));
+            return Err(refused("the provider's response belongs to another sign-in"));
         }
         // RFC 9207, section 2.4.
         let must_tell = self.server.authorization_response_iss_parameter_supported;
         if answer.iss.as_ref().map_or(must_tell, |issuer| *issuer != self.server.issuer) {
-            return Err(refused("the answer is not from the provider that was asked"));
+            return Err(refused("the response is not from the expected provider"));
         }
-        let code = answer.code.as_deref().ok_or_else(|| refused("the provider gave no code"))?;
+        let code = answer
+            .code
+            .as_deref()
+            .ok_or_else(|| refused("the provider returned no authorization code"))?;
         let form = [
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -102,13 +106,13 @@ impl Client {
 
     pub async fn authorize_device(&self) -> Result<DeviceAuthorization> {
         let endpoint = self.server.device_authorization_endpoint.as_ref().ok_or_else(|| {
-            Error::conflict("this provider signs in browsers alone")
-                .hint("sign in to the console, and make a token there")
+            Error::conflict("this provider supports only browser sign-in")
+                .hint("sign in to the console and create a token there")
         })?;
         self.post(endpoint, &[("scope", &self.scope)]).await
     }
 
-    /// Asks once whether the user has agreed; a conflict: not yet.
+    /// Polls once for the user's approval; a conflict error means that it is still pending.
     pub async fn poll(&self, device_code: &str) -> Result<Tokens> {
         let grant = ("grant_type", "urn:ietf:params:oauth:grant-type:device_code");
         self.post(&self.server.token_endpoint, &[grant, ("device_code", device_code)]).await
@@ -126,14 +130,14 @@ impl Client {
             Some(secret) => request = request.basic_auth(encoded(&self.id), Some(encoded(secret))),
             None => fields.extend(self.secret.as_deref().map(|secret| ("client_secret", secret))),
         }
-        // Beside the header, some token endpoints take it for a second credential.
+        // Some token endpoints treat `client_id` next to the header as a second credential.
         if in_header.is_none() || url != self.server.token_endpoint {
             fields.push(("client_id", &self.id));
         }
         let form = form_urlencoded::Serializer::new(String::new()).extend_pairs(fields).finish();
         let request = request.header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
         let (status, body) = http::send(request.body(form)).await?;
-        // Whatever the status: GitHub refuses with 200.
+        // Ignore the status: GitHub reports errors with 200.
         match body["error"].as_str() {
             None => http::read(url, (status, body)),
             Some(error) => Err(failure(error, body["error_description"].as_str())),
@@ -149,11 +153,11 @@ fn encoded(text: &str) -> String {
 fn failure(error: &str, description: Option<&str>) -> Error {
     let said = description.map_or_else(|| error.to_owned(), |more| format!("{error} ({more})"));
     let said: String = said.chars().filter(|letter| !letter.is_control()).take(300).collect();
-    let waits = Error::conflict("nobody has agreed to this sign-in yet");
+    let waits = Error::conflict("this sign-in has not been approved yet");
     match error {
-        "authorization_pending" => waits.at(PENDING).hint("ask again after the interval"),
+        "authorization_pending" => waits.at(PENDING).hint("poll again after the interval"),
         "slow_down" => waits.at(SLOW_DOWN).hint("add five seconds to the interval"),
         "invalid_client" | "unauthorized_client" | "invalid_scope" => http::unusable(said),
-        _ => refused(format!("the provider says {said}")),
+        _ => refused(format!("the provider reported {said}")),
     }
 }

@@ -16,26 +16,29 @@ pub async fn discover(issuer: &str) -> Result<Server> {
     let url = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
     let server: Server = http::get(&url, None).await?;
     if server.issuer != issuer {
-        return Err(http::unusable(format!("it calls itself {:?}, not {issuer:?}", server.issuer)));
+        return Err(http::unusable(format!("its issuer is {:?}, not {issuer:?}", server.issuer)));
     }
     Ok(server)
 }
 
-/// Whom the tokens are for. What the ID token leaves out is asked for.
+/// Builds the user's profile from the ID token; missing claims are fetched from the userinfo
+/// endpoint.
 pub async fn profile(
     client: &Client,
     spec: &ProviderSpec,
     tokens: &Tokens,
     nonce: Option<&str>,
 ) -> Result<Profile> {
-    let token = tokens.id_token.as_ref().ok_or_else(|| http::unusable("it gave no ID token"))?;
+    let token =
+        tokens.id_token.as_ref().ok_or_else(|| http::unusable("it returned no ID token"))?;
     let keys = http::get(&client.server.jwks_uri, None).await?;
     let proven =
         Expected { issuer: &spec.issuer, client: &client.id, nonce }.verify(token, &keys)?;
     let groups_claim = spec.groups_claim.as_deref().unwrap_or("groups");
-    // As Entra does beyond 200 groups. Taken for none, the user would lose roles and tokens.
+    // Entra omits groups beyond 200. Treating that as no groups would revoke the user's roles and
+    // tokens.
     if proven["_claim_names"].get(groups_claim).is_some() {
-        return Err(http::unusable("it leaves out your groups, as they are too many"));
+        return Err(http::unusable("it omitted your groups because there are too many"));
     }
     let mut more = Value::Null;
     if let Some(url) = &client.server.userinfo_endpoint
@@ -43,7 +46,7 @@ pub async fn profile(
     {
         more = http::get(url, Some(&tokens.access_token)).await?;
         if more["sub"] != proven["sub"] {
-            return Err(refused("the provider tells of somebody else than its ID token does"));
+            return Err(refused("the provider's userinfo and ID token name different users"));
         }
     }
     let either = |name| claim(&proven, name).or_else(|| claim(&more, name));
@@ -61,9 +64,9 @@ fn login(claims: &Value) -> Option<&str> {
     claims["preferred_username"].as_str().or(claims["email"].as_str())
 }
 
-/// By its name, which may be a URL, or by a path with dots.
+/// Finds a claim by its name, which may be a URL, or by a dotted path.
 fn claim<'a>(claims: &'a Value, name: &str) -> Option<&'a Value> {
-    // Anybody can type any address.
+    // An unverified email address cannot be trusted.
     if name == "email" && claims["email_verified"] != true {
         return None;
     }
