@@ -1,5 +1,5 @@
-//! The contract that every [`Store`] keeps: one function for each property, and a macro that makes
-//! a test of each.
+//! The contract test suite for every [`Store`]: one function per property, and a macro that
+//! generates a test for each.
 //!
 //! ```ignore
 //! novacron_store::contract_tests!(make_my_store);   // async fn make_my_store() -> impl Fixture
@@ -23,7 +23,7 @@ pub use streams::*;
 pub use watches::*;
 pub use writers::*;
 
-/// A store under test, with what it needs to live.
+/// A store under test, with the resources it needs.
 pub trait Fixture: Send + Sync + 'static {
     fn store(&self) -> Arc<dyn Store>;
     /// Shuts the store down.
@@ -41,8 +41,8 @@ impl Fixture for Arc<crate::MemStore> {
     }
 }
 
-/// Makes a test of each property, or of those that are named; `$make` is a function whose future is a
-/// [`Fixture`].
+/// Generates a test for every property, or only for the named ones. `$make` is an async function
+/// that returns a [`Fixture`].
 #[macro_export]
 macro_rules! contract_tests {
     ($make:path) => {
@@ -91,7 +91,7 @@ macro_rules! contract_tests {
     };
 }
 
-/// Commits, which must succeed.
+/// Commits the transaction; panics if it is rejected.
 async fn commit(store: &dyn Store, txn: crate::Txn) -> Revision {
     store.commit(txn).await.expect("commits")
 }
@@ -105,7 +105,7 @@ fn put(key: &str, value: u64, rows: &[(&str, &str)]) -> crate::Txn {
     crate::Txn { puts: vec![put], ..crate::Txn::new() }
 }
 
-/// What [`put`] wrote.
+/// Reads the value that [`put`] wrote.
 fn value_of(at: &Snapshot, key: &str) -> Option<u64> {
     let record = at.get(key)?;
     let value: serde_json::Value = serde_json::from_str(record.value.get()).expect("is JSON");

@@ -1,11 +1,11 @@
-//! Events as entries of their stream.
+//! Appends events to the event stream.
 
 use novacron_model::event::{KEEP, STREAM};
 use novacron_model::{Event, Result};
 
 use crate::Txn;
 
-/// Tells of what the transaction does, if it is done.
+/// Adds an event to the transaction. It is recorded only if the transaction commits.
 pub fn append(txn: &mut Txn, event: &Event) -> Result<()> {
     txn.tell(STREAM, KEEP, event)
 }

@@ -14,11 +14,13 @@ use crate::watch::{Change, Compacted, Selection, Watch};
 /// How many transactions are kept for watches that start in the past or fall behind.
 const HISTORY: usize = 4096;
 
-/// How many bytes of records and entries the kept transactions may have written, roughly.
+/// Approximate limit on the bytes of records and stream entries written by the retained
+/// transactions.
 const HISTORY_BYTES: usize = 4 << 20;
 
-/// How many records their families may have in all. Those that were not written share their content with the state,
-/// and a family may have one for each of a thousand nodes, which all write at once.
+/// Limit on the total number of records in the objects those transactions touched. Unwritten
+/// records share their content with the state, so they are limited by count: an object may have one
+/// record for each of a thousand nodes, all writing at once.
 const HISTORY_RECORDS: usize = 1 << 20;
 
 /// What one transaction touched.
@@ -30,11 +32,11 @@ pub struct Touched {
     pub entries: Vec<(String, StreamEntry)>,
 }
 
-/// A family before and after a transaction.
+/// The change that one transaction made to one object.
 #[derive(Debug, Clone)]
 pub struct FamilyChange {
     pub family: Key,
-    /// After; empty when the family is gone.
+    /// The object's records after the transaction; empty if the object was deleted.
     pub records: Arc<[Record]>,
     /// Index rows of the records that were replaced or deleted.
     pub lost: Vec<(String, String)>,
@@ -47,7 +49,7 @@ pub struct Hub {
     head: watch::Sender<Head>,
 }
 
-/// What watches wait on.
+/// The latest published revision, which watches wait on.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Head {
     pub(crate) revision: Revision,
@@ -87,9 +89,9 @@ impl Touched {
         self.families.iter().flat_map(|change| change.records.iter())
     }
 
-    /// What it has written, roughly.
+    /// Approximate number of bytes that the transaction wrote.
     fn bytes(&self) -> usize {
-        // Not by its own revision: a worker takes several transactions over as one.
+        // Do not compare with `self.revision`: a worker applies several transactions as one patch.
         let records = self.families.iter().flat_map(|change| {
             let newest = change.records.iter().map(|record| record.revision).max();
             change.records.iter().filter(move |record| Some(record.revision) == newest)
@@ -114,7 +116,7 @@ impl Hub {
         Arc::new(Self { history, head })
     }
 
-    /// Adds transactions that were applied together; revisions must rise.
+    /// Publishes a batch of applied transactions. Revisions must increase.
     pub fn publish(&self, touched: impl IntoIterator<Item = Touched>) {
         let mut newest = None;
         let mut history = self.lock();
@@ -128,7 +130,7 @@ impl Hub {
         }
     }
 
-    /// Forgets all history: the state was replaced as a whole at `revision`.
+    /// Discards all history, because the whole state was replaced at `revision`.
     pub fn reset(&self, revision: Revision) {
         let mut history = self.lock();
         history.oldest = revision;
@@ -139,14 +141,14 @@ impl Hub {
         self.head.send_modify(|head| head.revision = revision);
     }
 
-    /// Waits until a revision has been published; `false`: the hub was closed before.
+    /// Waits until `revision` is published. Returns `false` if the hub is closed first.
     pub async fn reached(&self, revision: Revision) -> bool {
         let mut head = self.head.subscribe();
         let there = head.wait_for(|head| head.revision >= revision || head.closed).await;
         there.is_ok_and(|head| head.revision >= revision)
     }
 
-    /// Ends all watches once they have delivered what is already here.
+    /// Ends all watches after they have delivered the changes already published.
     pub fn close(&self) {
         self.head.send_modify(|head| head.closed = true);
     }

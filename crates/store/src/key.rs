@@ -1,7 +1,9 @@
-//! Keys: opaque text in byte order. What stands before the first `#` is a record's *family*:
-//! records that belong to one object, that index rows select together and that watches deliver
-//! together. For a family's records to lie side by side, no key holds a byte below `#` (space,
-//! `!`, `"`, control characters).
+//! Record keys: opaque strings, sorted in byte order.
+//!
+//! The part before the first `#` is the object key, called the *family* in identifiers. Records
+//! with the same object key belong to one object: index lookups select them together and watches
+//! deliver them together. To keep an object's records adjacent, no key may contain a byte below `#`
+//! (space, `!`, `"`, control characters).
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -24,12 +26,12 @@ impl Key {
         &self.0
     }
 
-    /// The part before `#`: itself for a record that is no section.
+    /// The object key: the part before `#`, or the whole key if it has no section.
     pub fn family(&self) -> &str {
         self.0.split_once(SECTION_MARK).map_or(&self.0, |(family, _)| family)
     }
 
-    /// The part after `#`.
+    /// The section name: the part after `#`.
     pub fn section(&self) -> Option<&str> {
         self.0.split_once(SECTION_MARK).map(|(_, section)| section)
     }

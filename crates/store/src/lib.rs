@@ -1,21 +1,21 @@
-//! The store: what the cluster knows, behind three verbs.
+//! The transactional key-value store that holds the cluster state. It has three operations.
 //!
 //! ```text
-//!   snapshot() ─▶ Snapshot    immutable, O(1), at a revision
-//!   watch(..)  ─▶ Watch       ordered and gap-free from a revision, or Compacted
-//!   commit(..) ─▶ Revision    a transaction under preconditions, whole or not at all
+//!  snapshot() ─▶ Snapshot    immutable, O(1), at a revision
+//!  watch(..)  ─▶ Watch       ordered and gap-free from a revision, or Compacted
+//!  commit(..) ─▶ Revision    an atomic transaction with preconditions
 //! ```
 //!
-//! Records are opaque bytes under opaque keys; the store knows no noun of the domain. [`State`] is
-//! the pure, deterministic state machine that every implementation shares; [`Hub`] turns applied
-//! transactions into watches. [`MemStore`] is the smallest implementation, and the yardstick of
-//! the contract suite (`contract`, behind the feature of that name).
+//! Records are opaque bytes under opaque keys; the store knows no domain types. [`State`] is the
+//! pure, deterministic state machine that all implementations share; [`Hub`] feeds applied
+//! transactions to watches. [`MemStore`] is the smallest implementation and the reference for the
+//! contract test suite (`contract`, behind the feature of that name).
 //!
-//! Who has no copy of a whole store follows a part of it: [`RemoteStore`], fed by the [`Shares`] of one
-//! that has.
+//! A node without a replica uses a [`RemoteStore`]: a partial view, streamed by the [`Shares`] of a
+//! node that has a replica.
 //!
-//! [`object`] reads and writes typed objects on top: it assembles an object from its spec record
-//! and status sections, and writes differences so that unknown fields survive.
+//! [`object`] is the typed layer on top. It assembles an object from its spec record and status
+//! sections, and writes only differences, so unknown fields are preserved.
 
 pub mod events;
 pub mod hub;
@@ -45,16 +45,16 @@ pub use state::{State, StreamEntry};
 pub use txn::{CommitError, CounterAdd, Precondition, Put, Txn};
 pub use watch::{Change, Compacted, Selection, Watch};
 
-/// Position in the store's history: how many transactions have been committed. Every committed
-/// transaction has its own; refused ones have none. Zero is the empty store.
+/// Position in the store's history: the number of committed transactions. Each committed
+/// transaction has its own revision; rejected ones have none. Zero is the empty store.
 pub type Revision = u64;
 
-/// What every implementation offers.
+/// The interface of every store implementation.
 pub trait Store: Send + Sync + 'static {
-    /// The state after the newest transaction applied here.
+    /// The state after the latest transaction applied on this node.
     fn snapshot(&self) -> Snapshot;
 
-    /// Everything that touches `what` after revision `from`, in order, without gaps.
+    /// Watches all changes to `what` after revision `from`, in order and without gaps.
     fn watch(&self, what: Selection, from: Revision) -> Watch;
 
     /// Commits a transaction; when it returns `Ok`, the transaction is durable and visible in

@@ -1,4 +1,4 @@
-//! The smallest store: in memory, gone with the process. For tests and simulations.
+//! A non-persistent, in-memory store for tests and simulations.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -1,9 +1,9 @@
 //! Typed objects on top of opaque records.
 //!
-//! An object is a family: the record `meta + spec` under the object's key, and one record for each
-//! status section behind `#`. Reading assembles them. Writing applies the *difference* between
-//! what the writer read and what it wants to the stored document, so fields that this version does
-//! not know survive at any depth.
+//! An object consists of a `meta + spec` record under the object key and one record per status
+//! section, under `KEY#SECTION`. A read assembles them. A write applies the *difference* between
+//! the value read and the desired value to the stored document, so fields unknown to this version
+//! are preserved at any depth.
 
 use std::collections::BTreeMap;
 
@@ -25,8 +25,8 @@ struct Stored<K: Kind> {
     spec: K::Spec,
 }
 
-/// Assembles an object from the records of its family. `None`: there is no spec record.
-/// `Err`: a record cannot be decoded by this version.
+/// Assembles an object from its records. Returns `None` if there is no spec record, and an error if
+/// this version cannot decode a record.
 pub fn assemble<K: Kind>(records: &[&Record]) -> Result<Option<Object<K>>> {
     let Some(own) = records.iter().find(|record| record.key.section().is_none()) else {
         return Ok(None);
@@ -39,8 +39,8 @@ pub fn assemble<K: Kind>(records: &[&Record]) -> Result<Option<Object<K>>> {
     Ok(Some(Object { meta, spec, status }))
 }
 
-/// The status as one JSON object, with a field for each section. Sections with a `/` in their name,
-/// `LIST/ITEM`, are the items of a list, which has a writer for each.
+/// Builds the status as one JSON object with a field per section. A section named `LIST/ITEM`
+/// becomes an item of the list `LIST`; each item has its own writer.
 fn joined_sections(records: &[&Record]) -> String {
     let mut fields: Vec<String> = Vec::new();
     let mut lists: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
@@ -63,7 +63,7 @@ fn undecodable(key: &Key, error: &serde_json::Error) -> Error {
     Error::internal(format!("record {key} cannot be read by this version: {error}"))
 }
 
-/// Reads one object by name. `project` is the project's uid for kinds that live in one.
+/// Reads one object by name. `project` is the project's uid for project-scoped kinds.
 pub fn get<K: Kind>(at: &Snapshot, project: Option<Uuid>, name: &str) -> Result<Option<Object<K>>> {
     assemble(&at.family(&key::object::<K>(project, name)))
 }
@@ -73,12 +73,12 @@ pub fn expect<K: Kind>(at: &Snapshot, project: Option<Uuid>, name: &str) -> Resu
     get(at, project, name)?.ok_or_else(|| Error::not_found(K::KIND, name))
 }
 
-/// The object behind a family key.
+/// Reads one object by its object key.
 pub fn by_key<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
     assemble(&at.family(family))
 }
 
-/// Likewise without its status sections, of which a pool has one for each node.
+/// Like [`by_key`], but skips the status sections (a pool has one per node).
 pub fn bare<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
     assemble(at.get(family).as_slice())
 }
@@ -122,7 +122,7 @@ pub fn label_rows(meta: &Meta) -> Vec<(String, String)> {
     meta.labels.iter().map(|(name, value)| (key::label_index(name), value.clone())).collect()
 }
 
-/// Adds the creation of an object: refused if the name is taken.
+/// Adds the creation of an object to `txn`. The commit fails if the name is taken.
 pub fn create<K: Kind>(
     txn: &mut Txn,
     project: Option<Uuid>,
@@ -135,8 +135,8 @@ pub fn create<K: Kind>(
     put_value(txn, key, &stored, index)
 }
 
-/// Adds an update of an object's meta and spec. The write is refused if the record has changed
-/// since `old` was read. `generation` rises when the spec differs.
+/// Adds an update of an object's meta and spec. The commit fails if the record has changed since
+/// `old` was read. Increments `generation` if the spec differs.
 pub fn update<K: Kind>(
     txn: &mut Txn,
     at: &Snapshot,
@@ -160,7 +160,7 @@ pub fn update<K: Kind>(
     put_value(txn, key, &stored, index)
 }
 
-/// Adds a write of a status section, without a precondition: sections have one writer.
+/// Adds a write of a status section. No precondition is needed: each section has one writer.
 pub fn put_section<T: Serialize + DeserializeOwned>(
     txn: &mut Txn,
     at: &Snapshot,
@@ -183,14 +183,15 @@ pub fn put_section<T: Serialize + DeserializeOwned>(
     put_value(txn, key, &stored, index)
 }
 
-/// Adds the deletion of an object with all its sections, if the spec is still as it was read.
+/// Adds the deletion of an object and all its sections. The commit fails if the spec record has
+/// changed since it was read.
 pub fn remove<K: Kind>(txn: &mut Txn, at: &Snapshot, project: Option<Uuid>, object: &Object<K>) {
     let key = key::object::<K>(project, &object.meta.name);
     txn.preconditions.push(Precondition::At(Key::new(&key), object.meta.revision));
     txn.deletes.extend(at.family(&key).into_iter().map(|record| record.key.clone()));
 }
 
-/// Marks an object for deletion; its owners clean up and the last one removes it.
+/// Marks an object for deletion. Its controllers then clean up, and the last one removes it.
 pub fn mark_deleting<K: Kind>(object: &Object<K>, now: Time) -> Object<K> {
     let mut marked = object.clone();
     if marked.meta.deleting.is_none() {

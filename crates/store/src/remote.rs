@@ -1,8 +1,9 @@
-//! The store of a node that has no copy: the part that concerns the node, kept up by somebody who has the whole.
+//! The store of a worker: a partial view of the state, streamed from a node with a replica.
 //!
-//! It reads like any other store, at the revisions of the whole. It holds no counters and no streams, and a watch
-//! may leave out states that were overwritten before they came here. When the one that feeds it is lost, another
-//! goes on from what is here, and what has vanished meanwhile vanishes then.
+//! It reads like any other store and uses the revisions of the full state. It has no counters and
+//! no streams, and a watch may skip values that were overwritten before they arrived. If the source
+//! node fails, another replica resumes from the local revision and also sends the deletions that
+//! happened in between.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -18,16 +19,16 @@ use crate::txn::{CommitError, Txn};
 use crate::watch::{Selection, Watch};
 use crate::{Revision, Store};
 
-/// The way to those who have a copy of the whole.
+/// The connection to the nodes that have a replica.
 pub trait Voters: Send + Sync + 'static {
-    /// What has changed since, and whatever changes from then on. Returns once somebody gives it; the stream ends
-    /// when that one is lost.
+    /// Streams all changes since `known`, then all later ones. Returns once a replica accepts the
+    /// request; the stream ends when the connection to that replica is lost.
     fn follow(&self, known: Known) -> BoxFuture<'_, BoxStream<'static, Patch>>;
 
-    /// Has a transaction committed that was decided on revision `since`.
+    /// Commits a transaction that was planned at revision `since`.
     fn commit(&self, since: Revision, txn: Txn) -> BoxFuture<'_, Committed>;
 
-    /// For how long a writer waits until what was committed has come here.
+    /// The timeout for a committed transaction to appear in the local view.
     fn patience(&self) -> BoxFuture<'static, ()>;
 }
 
@@ -38,12 +39,12 @@ pub struct RemoteStore {
 }
 
 impl RemoteStore {
-    /// Empty until [`RemoteStore::run`] has found somebody.
+    /// Creates a store that is empty until [`RemoteStore::run`] has connected to a replica.
     pub fn new(voters: Arc<dyn Voters>) -> Arc<Self> {
         Arc::new(Self { state: Mutex::default(), hub: Hub::new(0), voters })
     }
 
-    /// Follows the whole, from one that has it to the next.
+    /// Keeps the view up to date, failing over from one replica to the next.
     pub async fn run(&self) {
         loop {
             let mut patches = self.voters.follow(self.known()).await;
@@ -55,7 +56,7 @@ impl RemoteStore {
         }
     }
 
-    /// Returns once there is anything here.
+    /// Waits until the first data has arrived.
     pub async fn filled(&self) {
         self.hub.reached(1).await;
     }
@@ -71,7 +72,7 @@ impl RemoteStore {
         Known { revision: at.revision(), records: records.collect() }
     }
 
-    /// `false`: it comes from somebody who knows less than this does.
+    /// Applies a patch. Returns `false` if it comes from a replica that is behind this view.
     fn take(&self, patch: Patch) -> bool {
         let mut slot = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         if patch.revision <= slot.revision() {
@@ -98,13 +99,13 @@ impl Store for RemoteStore {
         async move {
             let since = self.snapshot().revision();
             let Committed { outcome, revision } = self.voters.commit(since, txn).await;
-            // Also who was refused must not decide again on the same state.
+            // Wait after a rejection too, so that the caller does not retry on the same state.
             let here = tokio::select! {
                 here = self.hub.reached(revision) => here,
                 () = self.voters.patience() => false,
             };
             if outcome.is_ok() && !here {
-                let why = "it was committed, but this node has not heard of it yet";
+                let why = "it was committed, but this node has not received it yet";
                 return Err(CommitError::Unknown(why.to_owned()));
             }
             outcome

@@ -1,17 +1,17 @@
-//! Parts of a store for nodes that have no copy of it: what each may see, and what it may write.
+//! Serves partial views of the store to nodes without a replica, and authorizes their writes.
 //!
 //! ```text
-//!  store ──changes──▶ run ──wakes──▶ follower: looks at what its node may see ── patch ──▶ node
+//!  store ──changes──▶ run ──wakes──▶ follower: recomputes the view of its node ── patch ──▶ node
 //!    ▲                                                                                      │
-//!    └───── commit, if the rules allow it and as long as they do ◀──────── transaction ─────┘
+//!    └───── commit, if the rules allow it and still do when applied ◀───── transaction ─────┘
 //! ```
 //!
-//! A follower sends differences between what the node has and what it should have. So a node that comes from
-//! another copy, with whatever it knows, hears of everything that has changed since and of all that is gone.
-//! States that were overwritten before they were sent are left out. Where the whole state was replaced by another
-//! the follower ends, and its node begins anew.
+//! A follower sends the difference between the records that the node has and the records it should
+//! have. A node that reconnects from another replica therefore receives every change and deletion
+//! it missed. Values that were overwritten before they were sent are skipped. If the whole state is
+//! replaced, the follower ends and its node reconnects.
 //!
-//! What a record means, and so who may see it, is the business of the [`Rules`].
+//! The [`Rules`] interpret the records and decide which node may read and write them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -28,13 +28,13 @@ use crate::txn::{CommitError, Precondition, Txn};
 use crate::watch::{Change, Selection};
 use crate::{Revision, Store};
 
-/// What has changed in a part since an earlier revision.
+/// The changes to a node's view since an earlier revision.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Patch {
     pub revision: Revision,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub records: Vec<Record>,
-    /// Deleted, or not to be seen any more.
+    /// Keys that were deleted or are no longer visible to the node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub gone: Vec<Key>,
 }
@@ -45,66 +45,68 @@ impl Patch {
     }
 }
 
-/// What a node has of its part.
+/// The contents of a node's current view, which patches are computed against.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Known {
     pub revision: Revision,
-    /// Revisions of its records.
+    /// The revision of each record in the view.
     #[serde(default)]
     pub records: BTreeMap<Key, Revision>,
 }
 
-/// What came of a node's transaction.
+/// The result of a node's transaction.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Committed {
     pub outcome: Result<Revision, CommitError>,
-    /// How far the copy was when it answered: the node is to have this before it decides anew.
+    /// The replica's revision when it responded. The node must reach it before it plans again.
     pub revision: Revision,
 }
 
-/// Who may see and write what.
+/// The policy for which node may read and write which records.
 pub trait Rules: Send + Sync + 'static {
-    /// Begins anew from a state.
+    /// Rebuilds the rules' cached data from a snapshot.
     fn begin(&self, at: &Snapshot);
 
-    /// Hears of all changes, in order; `at` has them, and may have more. Returns whether every node has to look
-    /// again.
+    /// Receives all changes in order. `at` includes them and may be newer. Returns whether the view
+    /// of every node must be recomputed.
     fn hear(&self, at: &Snapshot, changes: &[Change]) -> bool;
 
-    /// What a node sees; `guests` are the uids of those that run there, whoever has them by now.
+    /// Creates the view of a node. `guests` are the uids of the guests running there, even if their
+    /// VMs are now assigned to other nodes.
     fn outlook(&self, node: &str, guests: Vec<String>) -> Box<dyn Outlook>;
 
-    /// What must stay true for the node to have the right to this transaction; or why it has none.
+    /// Authorizes a node's transaction. Returns the preconditions that the permission depends on,
+    /// or the reason for denying it.
     fn check(&self, at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String>;
 }
 
-/// What one node sees.
+/// Computes the view of one node.
 pub trait Outlook: Send {
     fn look(&mut self, at: &Snapshot) -> Sight;
 }
 
-/// What a node sees in one state, and what could change that.
+/// A node's view of one snapshot: the visible records, and the triggers that invalidate it.
 #[derive(Debug, Default)]
 pub struct Sight {
     records: BTreeMap<Key, Record>,
     cues: BTreeSet<Cue>,
 }
 
-/// Something that makes a node look again.
+/// A trigger for recomputing a node's view.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Cue {
-    /// Any record of the family was written or deleted.
+    /// Any record of this object was written or deleted.
     Family(Key),
-    /// This one was.
+    /// This record was written or deleted.
     Record(Key),
     /// A record that carries the index row was written.
     Row(String, String),
-    /// The node has written something.
+    /// This node submitted a transaction.
     Own(String),
 }
 
 impl Sight {
-    /// Adds a family, whether it is there or comes later.
+    /// Adds an object to the view, even if it does not exist yet.
     pub fn see(&mut self, at: &Snapshot, family: &str) {
         if self.cues.insert(Cue::Family(Key::new(family))) {
             let records = at.family(family).into_iter();
@@ -112,7 +114,7 @@ impl Sight {
         }
     }
 
-    /// Adds one record, and not its family.
+    /// Adds one record to the view, without the rest of its object.
     pub fn see_record(&mut self, at: &Snapshot, key: &str) {
         if self.cues.insert(Cue::Record(Key::new(key)))
             && let Some(record) = at.get(key)
@@ -121,25 +123,26 @@ impl Sight {
         }
     }
 
-    /// All that the node sees, in order.
+    /// All visible records, in key order.
     pub fn records(&self) -> impl Iterator<Item = &Record> {
         self.records.values()
     }
 
-    /// Has the node look again when a record comes that carries the row.
+    /// Recomputes the view whenever a record with this index row is written.
     pub fn mind(&mut self, name: &str, value: &str) {
         self.cues.insert(Cue::Row(name.to_owned(), value.to_owned()));
     }
 }
 
-/// Gives parts of a store to nodes that have no copy.
+/// Serves partial views of a store to nodes without a replica.
 pub struct Shares {
     store: Arc<dyn Store>,
     rules: Arc<dyn Rules>,
     followers: Mutex<Followers>,
-    /// How far the rules have heard.
+    /// The last revision that the rules have processed.
     heard: watch::Sender<Revision>,
-    /// How often more has happened than the store remembers, as when it takes over another state.
+    /// How often the watch fell behind the retained history, for example because the whole state
+    /// was replaced.
     leaps: AtomicU64,
 }
 
@@ -168,7 +171,7 @@ impl Followers {
         self.wake(&Cue::Family(family.clone()));
         let mut written = records.iter().filter(|record| record.revision == revision).peekable();
         if written.peek().is_none() {
-            // Something was deleted; which record, nobody says.
+            // A record was deleted, but the change does not say which one.
             let from = Bound::Included(Cue::Record(family.clone()));
             let of_family =
                 |cue: &Cue| matches!(cue, Cue::Record(key) if key.family() == family.as_str());
@@ -184,7 +187,7 @@ impl Followers {
         }
     }
 
-    /// Has a follower mind other things than before.
+    /// Replaces the triggers of a follower.
     fn turn(&mut self, number: u64, before: &BTreeSet<Cue>, now: &BTreeSet<Cue>) {
         for cue in before.difference(now) {
             if let Some(minding) = self.minding.get_mut(cue) {
@@ -201,7 +204,7 @@ impl Followers {
 }
 
 impl Shares {
-    /// Nobody sees anything before [`Shares::run`] does.
+    /// Creates the service. Followers receive nothing until [`Shares::run`] is running.
     pub fn new(store: Arc<dyn Store>, rules: Arc<dyn Rules>) -> Arc<Self> {
         let (followers, heard) = (Mutex::default(), watch::Sender::new(0));
         Arc::new(Self { store, rules, followers, heard, leaps: AtomicU64::new(0) })
@@ -247,8 +250,9 @@ impl Shares {
         }
     }
 
-    /// What the node does not know yet, then whatever changes of what it sees. The first patch comes in any case.
-    /// Ends when the store takes over another state: whose the node's guests are in that is to be asked anew.
+    /// Streams the changes that the node is missing, then every later change to its view. The first
+    /// patch is always sent, even if empty. The stream ends when the whole state is replaced,
+    /// because the owners of the node's guests must then be looked up again.
     pub fn follow(
         self: &Arc<Self>,
         node: &str,
@@ -256,7 +260,7 @@ impl Shares {
         guests: Vec<String>,
     ) -> impl Stream<Item = Patch> + Send + use<> {
         let wake = Arc::new(Notify::new());
-        // The first look is due at once.
+        // Compute the first view immediately.
         wake.notify_one();
         let own = Cue::Own(node.to_owned());
         let number = {
@@ -284,12 +288,12 @@ impl Shares {
         })
     }
 
-    /// Commits what a node has the right to; `since` is the revision on which it has decided.
+    /// Authorizes and commits a node's transaction, which was planned at revision `since`.
     pub async fn commit(&self, node: &str, since: Revision, mut txn: Txn) -> Committed {
         self.reached(since).await;
         let at = self.store.snapshot();
         let outcome = match self.rules.check(&at, node, &txn) {
-            // It may have had the right on that revision: then it is to look again.
+            // The write may have been allowed at `since`, so let the node plan again.
             Err(_) if has_moved(&at, since, &txn) => Err(CommitError::Precondition { index: 0 }),
             Err(why) => Err(CommitError::Refused(why)),
             Ok(still) => {
@@ -298,13 +302,13 @@ impl Shares {
             }
         };
         let revision = self.store.snapshot().revision();
-        // It waits for this revision, also if it sees nothing of what was written.
+        // The node waits for this revision, even if the write is outside its view.
         self.lock().wake(&Cue::Own(node.to_owned()));
         Committed { outcome, revision }
     }
 
     async fn reached(&self, revision: Revision) {
-        // Only with this does its sender go.
+        // Cannot fail: `self` owns the sender.
         let _ = self.heard.subscribe().wait_for(|heard| *heard >= revision).await;
     }
 
@@ -313,7 +317,7 @@ impl Shares {
     }
 }
 
-/// Whether anything that a transaction writes is another than it was on a revision, or gone.
+/// Whether any object that the transaction writes has changed after `since` or does not exist.
 fn has_moved(at: &Snapshot, since: Revision, txn: &Txn) -> bool {
     let written = txn.puts.iter().map(|put| &put.key).chain(&txn.deletes);
     let mut families = written.map(|key| at.family(key.family()));
@@ -321,7 +325,7 @@ fn has_moved(at: &Snapshot, since: Revision, txn: &Txn) -> bool {
         .any(|records| records.is_empty() || records.iter().any(|record| record.revision > since))
 }
 
-/// Keeps one node up to date until it is dropped.
+/// Keeps one node's view up to date until dropped.
 struct Follower {
     shares: Arc<Shares>,
     number: u64,
@@ -330,19 +334,19 @@ struct Follower {
     cues: BTreeSet<Cue>,
     own: Cue,
     known: Known,
-    /// As of its beginning.
+    /// The value of `Shares::leaps` when this follower started.
     leaps: u64,
     begun: bool,
 }
 
 impl Follower {
     async fn next(&mut self) -> Option<Patch> {
-        // The node may come from a copy that was ahead of this one.
+        // The node may have reconnected from a replica that is ahead of this one.
         self.shares.reached(self.known.revision).await;
         loop {
             self.wake.notified().await;
             let at = self.shares.store.snapshot();
-            // The rules know at least what is seen.
+            // The rules must be at least as recent as the snapshot.
             self.shares.reached(at.revision()).await;
             if self.shares.leaps.load(Ordering::Acquire) != self.leaps {
                 return None;
@@ -356,13 +360,13 @@ impl Follower {
             if cues != self.cues {
                 self.shares.lock().turn(self.number, &self.cues, &cues);
                 self.cues = cues;
-                // What has happened since `at` woke nobody who did not mind it yet.
+                // Changes since `at` that match only the new triggers did not wake this follower.
                 self.wake.notify_one();
             }
             self.begun = true;
             if is_known {
-                // Another copy may have shown more or less of this state. The next patch says so: a node takes
-                // none that leaves it on the same revision.
+                // Another replica may have sent a different view of this revision. The next patch
+                // corrects that: a node rejects changes that do not advance its revision.
                 return Some(Patch { revision: at.revision(), ..Patch::default() });
             }
             return Some(self.difference(at.revision(), records));

@@ -17,7 +17,7 @@ pub struct Record {
     pub key: Key,
     /// JSON.
     pub value: Arc<RawValue>,
-    /// The revision that wrote it last.
+    /// The revision of the last write.
     pub revision: Revision,
     pub index: Arc<[(String, String)]>,
 }
@@ -41,7 +41,7 @@ impl Snapshot {
         self.state.records().get(key).map(Arc::as_ref)
     }
 
-    /// Records whose key starts with `prefix`, in key order, from `start` (itself included) on.
+    /// Records whose key starts with `prefix`, in key order, beginning at `start` (inclusive).
     pub fn scan<'a>(&'a self, prefix: &str, start: &str) -> impl Iterator<Item = &'a Record> {
         let start = start.max(prefix);
         self.state
@@ -51,23 +51,23 @@ impl Snapshot {
             .take_while(move |record| record.key.as_str().starts_with(prefix))
     }
 
-    /// What a record holds, if there is one. `Err`: this version cannot read it.
+    /// Decodes a record, if it exists. Fails if this version cannot decode it.
     pub fn read<T: DeserializeOwned>(&self, key: &str) -> novacron_model::Result<Option<T>> {
         self.get(key).map(crate::object::decode).transpose()
     }
 
-    /// All records of a family.
+    /// All records of the object with this key.
     pub fn family(&self, family: &str) -> Vec<&Record> {
         self.state.family(family)
     }
 
-    /// Families (each once, in order) that carry the index row, after family `after`.
+    /// Keys of the objects that have the index row, in order and without duplicates, starting after
+    /// the object key `after`.
     pub fn indexed(&self, name: &str, value: &str, after: &str) -> Vec<Key> {
         self.state.indexed(name, value, after)
     }
 
-    /// Keys of records that carry the index row, in order, from key `start` on; read as they are
-    /// asked for.
+    /// Lazily iterates the keys of records that have the index row, in order, beginning at `start`.
     pub fn index_keys<'a>(
         &'a self,
         name: &'a str,
@@ -91,7 +91,7 @@ impl Snapshot {
         self.state.stream(name, from)
     }
 
-    /// Entries of a stream after a sequence number, with what proves their place.
+    /// Entries of a stream after a sequence number, with the hashes that verify the chain.
     pub fn lines(&self, name: &str, after: u64) -> impl Iterator<Item = Line> {
         let mut before = (0, Hash::default());
         let lines = self.stream(name, after).map(move |entry| {
@@ -103,13 +103,13 @@ impl Snapshot {
         lines.skip_while(move |line| line.sequence <= after)
     }
 
-    /// Sequence number that a stream's next entry gets; what lies below the first kept entry has
+    /// The sequence number of a stream's next entry. Entries before the first retained one have
     /// been dropped.
     pub fn stream_next(&self, name: &str) -> u64 {
         self.state.stream_next(name)
     }
 
-    /// As it would be after a transaction, which nobody else hears of: for rehearsals.
+    /// Applies a transaction to a private copy of this snapshot, for dry runs.
     pub fn after(&self, txn: &Txn) -> Result<Self, CommitError> {
         let mut state = State::clone(&self.state);
         state.apply(txn)?;

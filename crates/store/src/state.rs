@@ -21,7 +21,7 @@ use crate::txn::{Append, CommitError, CounterAdd, Precondition, Put, Txn};
 #[derive(Debug, Clone, Default)]
 pub struct State {
     revision: Revision,
-    /// Behind pointers, because a write copies its neighbours in the map.
+    /// Records are behind `Arc` because a write clones the neighbouring map entries.
     records: OrdMap<Key, Arc<Record>>,
     /// (name, value, key), in order.
     index: OrdSet<(String, String, Key)>,
@@ -33,7 +33,7 @@ pub struct State {
 struct Stream {
     /// Sequence number of the next entry; the first is 1.
     next: u64,
-    /// Hash over all entries so far, kept ones and dropped ones.
+    /// Chained hash of all entries so far, including dropped ones.
     hash: Hash,
     entries: OrdMap<u64, StreamEntry>,
 }
@@ -59,7 +59,8 @@ pub enum Item {
     Entry(String, StreamEntry),
 }
 
-/// The families that a transaction touches, each with the index rows of the records that it has replaced or deleted.
+/// The objects that a transaction touches, each with the index rows of its replaced or deleted
+/// records.
 type Lost = BTreeMap<Key, Vec<(String, String)>>;
 
 impl State {
@@ -88,7 +89,7 @@ impl State {
         entries.into_iter().flatten().map(|(_, entry)| entry)
     }
 
-    /// Sequence number that a stream's next entry gets; what lies below the first kept entry has
+    /// The sequence number of a stream's next entry. Entries before the first retained one have
     /// been dropped.
     pub fn stream_next(&self, name: &str) -> u64 {
         self.streams.get(name).map_or(1, |stream| stream.next.max(1))
@@ -99,7 +100,7 @@ impl State {
         side_by_side.take_while(|record| record.key.family() == family).collect()
     }
 
-    /// Families that carry the index row, in order, after family `after`.
+    /// Keys of the objects that have the index row, in order, after the object key `after`.
     pub fn indexed(&self, name: &str, value: &str, after: &str) -> Vec<Key> {
         let mut families: Vec<Key> = Vec::new();
         for key in self.rows(name, value, after) {
@@ -145,7 +146,7 @@ impl State {
         Ok(Touched { revision, families: self.changes(lost), entries })
     }
 
-    /// Takes over a part of another state, as that is at the patch's revision.
+    /// Applies a patch from a replica and advances to the patch's revision.
     pub fn adopt(&mut self, patch: Patch) -> Touched {
         let mut lost = Lost::new();
         for key in &patch.gone {
@@ -213,13 +214,13 @@ impl State {
 
     fn put(&mut self, record: Record, lost: &mut Lost) {
         let lost = lost.entry(family_of(&record.key)).or_default();
-        // Rows that came and went in one transaction nobody has seen.
+        // Skip rows added and removed in the same transaction: no watcher has seen them.
         if let Some(former) = self.insert(record).filter(|it| it.revision <= self.revision) {
             lost.extend_from_slice(&former.index);
         }
     }
 
-    /// Gives the record that was there.
+    /// Inserts a record and returns the one it replaces.
     fn insert(&mut self, record: Record) -> Option<Arc<Record>> {
         let (key, index) = (record.key.clone(), record.index.clone());
         let former = self.records.insert(key.clone(), Arc::new(record));
@@ -259,7 +260,7 @@ impl State {
         (append.stream.clone(), entry)
     }
 
-    /// Everything, item by item, in an order that [`State::load`] takes.
+    /// Iterates the whole state, in an order that [`State::load`] accepts.
     pub fn dump(&self) -> impl Iterator<Item = Item> + '_ {
         let records = self.records.values().map(|record| Item::Record(Record::clone(record)));
         let counters = self.counters.iter().map(|(name, n)| Item::Counter(name.clone(), *n));
@@ -271,7 +272,7 @@ impl State {
         records.chain(counters).chain(streams)
     }
 
-    /// Rebuilds a state from what [`State::dump`] gave.
+    /// Rebuilds a state from the output of [`State::dump`].
     pub fn load(revision: Revision, items: impl IntoIterator<Item = Item>) -> Self {
         let mut state = Self { revision, ..Self::default() };
         for item in items {

@@ -1,4 +1,4 @@
-//! Transactions: preconditions, puts, deletes, counter adds, stream appends; whole or not at all.
+//! Atomic transactions: preconditions, puts, deletes, counter updates and stream appends.
 
 use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
@@ -20,13 +20,13 @@ pub struct Txn {
     pub counters: Vec<CounterAdd>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub appends: Vec<Append>,
-    /// A step of a deletion: taken also when only the store's reserve is left, although it writes.
-    /// Whoever sets it promises that what it leads to frees more than it takes.
+    /// Marks a step of a deletion. It is accepted even when only the store's disk reserve is left,
+    /// although it writes. The caller guarantees that the deletion frees more space than it uses.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub frees: bool,
 }
 
-/// What must hold when the transaction is applied.
+/// A condition that must hold when the transaction is applied.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Precondition {
@@ -36,11 +36,11 @@ pub enum Precondition {
     Present(Key),
     /// No record carries this index row.
     NoIndex(String, String),
-    /// No record beside those of this family carries the index row.
+    /// No record outside this object has the index row.
     NoIndexBeside(String, String, Key),
 }
 
-/// Writes a record; its former index rows are replaced by these.
+/// Writes a record and replaces its index rows.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Put {
     pub key: Key,
@@ -58,8 +58,8 @@ impl Put {
     }
 }
 
-/// Adds to a counter within limits that are checked when applied. Absent counters are zero; a
-/// counter that returns to zero is forgotten.
+/// Adds to a counter; the limits are checked when the transaction is applied. An absent counter is
+/// zero, and a counter that returns to zero is removed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CounterAdd {
     pub name: String,
@@ -102,20 +102,20 @@ impl Txn {
         self
     }
 
-    /// Tells a stream of what the transaction does, if it is done. `keep`: see [`Append::keep`].
+    /// Appends an entry to a stream if the transaction commits. For `keep`, see [`Append::keep`].
     pub fn tell<T: Serialize>(&mut self, stream: &str, keep: u64, entry: &T) -> Result<()> {
         let value = to_raw_value(entry).map_err(|error| Error::internal(error.to_string()))?;
         self.appends.push(Append { stream: stream.to_owned(), value, keep });
         Ok(())
     }
 
-    /// Marks it as a step of a deletion: see [`Txn::frees`].
+    /// Marks the transaction as a step of a deletion; see [`Txn::frees`].
     pub fn freeing(mut self) -> Self {
         self.frees = true;
         self
     }
 
-    /// Adds all of `other` behind what is here.
+    /// Appends all operations of `other` to this transaction.
     pub fn merge(&mut self, other: Self) {
         self.preconditions.extend(other.preconditions);
         self.puts.extend(other.puts);
@@ -132,7 +132,8 @@ impl Txn {
             && self.appends.is_empty()
     }
 
-    /// Whether it is taken when the disk is full: it only deletes, or is a step of a deletion.
+    /// Whether the transaction is accepted on a full disk: it only deletes, or is a step of a
+    /// deletion.
     pub fn only_frees(&self) -> bool {
         self.frees || (self.puts.is_empty() && self.appends.is_empty())
     }
@@ -141,7 +142,7 @@ impl Txn {
 /// Why a transaction was not committed.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum CommitError {
-    /// A precondition did not hold: read again, then decide.
+    /// A precondition failed. Take a new snapshot and plan again.
     #[error("precondition {index} did not hold")]
     Precondition {
         /// Position in [`Txn::preconditions`].
@@ -149,19 +150,19 @@ pub enum CommitError {
     },
     #[error("counter {name} would become {would_be}, beyond its limit {limit}")]
     Limit { name: String, would_be: i64, limit: i64 },
-    /// Only the reserve is left on the store's disk: nothing but deletes is taken.
-    #[error("the disk of the store is full")]
+    /// Only the reserve is left on the store's disk, so only deletions are accepted.
+    #[error("the store's disk is full")]
     StorageFull,
     /// The transaction is too large to be replicated.
-    #[error("the transaction has {bytes} bytes; {max} are the limit")]
+    #[error("the transaction is {bytes} bytes; the limit is {max}")]
     TooLarge { bytes: usize, max: usize },
-    /// Nothing was done: whoever asked may not write this.
+    /// Not committed: the caller is not allowed to write this.
     #[error("{0}")]
     Refused(String),
-    /// Nothing was done: no node leads, or the leader cannot be reached.
-    #[error("no node leads the cluster")]
+    /// Not committed: there is no leader, or it is unreachable.
+    #[error("the cluster has no leader")]
     NoLeader,
-    /// Not known whether it was or will be committed (shutting down, lost contact).
+    /// The transaction may or may not be committed (shutdown, lost connection).
     #[error("the outcome is unknown: {0}")]
     Unknown(String),
 }

@@ -1,4 +1,4 @@
-//! Watches: what changed, in order, from a revision on.
+//! Watches: ordered change notifications, starting at a revision.
 
 use std::sync::Arc;
 
@@ -10,12 +10,12 @@ use crate::key::Key;
 use crate::snapshot::Record;
 use crate::state::StreamEntry;
 
-/// What a watch delivers.
+/// Selects the changes that a watch delivers.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Selection {
-    /// Families whose key starts with this.
+    /// Objects whose key starts with this prefix.
     Prefix(String),
-    /// Families under `prefix` of which a record carries the index row.
+    /// Objects under `prefix` that have a record with the index row.
     Index {
         prefix: String,
         name: String,
@@ -24,17 +24,17 @@ pub enum Selection {
     Stream(String),
 }
 
-/// One change. A transaction that touches several families yields one change for each, all with
-/// the same revision.
+/// One change. A transaction that touches several objects yields one change for each, all with the
+/// same revision.
 #[derive(Debug, Clone)]
 pub enum Change {
-    /// The family as it is after the revision.
+    /// The object's records after this revision.
     Family {
         revision: Revision,
         family: Key,
         records: Arc<[Record]>,
     },
-    /// The family was deleted, or left the selection.
+    /// The object was deleted or no longer matches the selection.
     Gone {
         revision: Revision,
         family: Key,
@@ -55,7 +55,8 @@ impl Change {
     }
 }
 
-/// The history asked for is no longer kept: list, synthesise deletes, watch from there.
+/// The requested history is no longer retained. The caller must list again, synthesise the missed
+/// deletes, and watch from the new revision.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("history up to revision {oldest} is no longer kept")]
 pub struct Compacted {
@@ -63,7 +64,7 @@ pub struct Compacted {
     pub oldest: Revision,
 }
 
-/// A running watch. Dropping it ends it; a watcher that falls behind the kept history gets
+/// A running watch; drop it to end it. A watcher that falls behind the retained history gets
 /// [`Compacted`], never a gap.
 pub struct Watch {
     hub: Arc<Hub>,
@@ -93,7 +94,8 @@ impl Watch {
         }
     }
 
-    /// Like [`Watch::next`], but returns without a change, too, when only other things have happened.
+    /// Like [`Watch::next`], but returns an empty list if only changes outside the selection were
+    /// committed.
     pub async fn step(&mut self) -> Option<Result<Vec<Change>, Compacted>> {
         loop {
             let Head { revision, closed } = *self.head.borrow_and_update();

@@ -1,4 +1,4 @@
-//! Streams: sequence numbers, the hash chain, the bound.
+//! Contract tests for streams: sequence numbers, the hash chain and the retention limit.
 
 use novacron_model::chain::Hash;
 use serde_json::value::RawValue;

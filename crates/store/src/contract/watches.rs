@@ -1,4 +1,5 @@
-//! Watches: ordered, gap-free, from the past, or told that they cannot.
+//! Contract tests for watches: they are ordered and gap-free, and either replay history or report
+//! that it was compacted.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::{Fixture, commit, put};
 use crate::txn::Append;
 use crate::{Change, Selection, Txn, Watch};
 
-/// Long enough for any machine; waiting this long means that nothing comes.
+/// Long enough for any machine; a timeout means that no change will arrive.
 const DEADLINE: Duration = Duration::from_mins(1);
 
 fn prefix(text: &str) -> Selection {
@@ -20,7 +21,7 @@ async fn next(watch: &mut Watch) -> Vec<String> {
     next.expect("store is open").expect("history is kept").iter().map(shown).collect()
 }
 
-/// The next `count` changes, however they arrive.
+/// The next `count` changes, however they are batched.
 async fn take(watch: &mut Watch, count: usize) -> Vec<String> {
     let mut changes = Vec::new();
     while changes.len() < count {

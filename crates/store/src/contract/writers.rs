@@ -1,4 +1,4 @@
-//! Many writers at once.
+//! Contract tests for concurrent writers.
 
 use std::collections::BTreeSet;
 
