@@ -1,14 +1,14 @@
-//! Drives the planners: hears of changes, asks for plans, commits them.
+//! The control loop: watches for changes, runs the planners and commits their plans.
 //!
 //! ```text
-//!  changes, timers ─▶ queue ─▶ sweep ─▶ round: one snapshot, many plans ─▶ many commits at once
+//!  changes, timers ─▶ queue ─▶ sweep ─▶ round: one snapshot, many plans ─▶ concurrent commits
 //!                       ▲                                                        │
-//!                       └──────── whatever was committed or refused ─────────────┘
+//!                       └──────── objects of committed or rejected plans ────────┘
 //! ```
 //!
-//! A round is large, because its commits share the store's fdatasync, and ends, so that what has
-//! changed meanwhile is heard of. Holds nothing that matters: after a crash the first sweep looks at
-//! everything again.
+//! A round is large so that its commits share one fdatasync, and bounded so that new changes are
+//! picked up. The loop has no durable state: after a crash, the first sweep reconciles every
+//! object.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use novacron_store::{Change, CommitError, Key, Revision, Selection, Snapshot, St
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// How many families are looked at in one state.
+/// Maximum number of objects reconciled against one snapshot.
 const ROUND: usize = 1024;
-/// Pause before a plan that could not be committed is tried again.
+/// Delay before a plan that could not be committed is retried.
 const PAUSE_MS: i64 = 1000;
 
-/// Runs until `end`. Plans for everything first, then for what changes.
+/// Runs until `end` is cancelled. Reconciles every object first, then those that change.
 pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
     let mut driver = Driver {
         store,
@@ -45,13 +45,13 @@ struct Driver {
     store: Arc<dyn Store>,
     clock: Arc<dyn Clock>,
     planners: Planners,
-    /// Families to look at, each once.
+    /// Keys of the objects to reconcile, without duplicates.
     queue: BTreeSet<Key>,
-    /// What is left of the former queue: all of it comes before anything of the next.
+    /// The rest of the previous queue. It is drained before anything in `queue`.
     sweep: VecDeque<Key>,
-    /// Families to look at again at a time.
+    /// Objects to reconcile again at a given time.
     timers: BTreeMap<Time, BTreeSet<Key>>,
-    /// When they were looked at last.
+    /// When the timers were last checked.
     rung: Time,
 }
 
@@ -70,7 +70,7 @@ impl Driver {
                     biased;
                     changes = watch.next() => match changes {
                         None => return,
-                        // Too much has happened: look at everything again.
+                        // The watch fell behind the retained history: reconcile everything again.
                         Some(Err(_)) => break,
                         Some(Ok(changes)) => self.hear(&changes),
                     },
@@ -80,7 +80,7 @@ impl Driver {
         }
     }
 
-    /// Compares counters with objects when it is time; returns when to do so again.
+    /// Checks the counters against the objects if the audit is due. Returns the next due time.
     async fn audit(&mut self, due: Time) -> Time {
         let now = self.clock.now();
         if now < due {
@@ -90,7 +90,7 @@ impl Driver {
         if let Some(txn) = plan.txn
             && let Err(error) = self.store.commit(txn).await
         {
-            warn!(%error, "the audit's findings were not stored");
+            warn!(%error, "cannot store the results of the counter audit");
         }
         plan.wake.unwrap_or(Time(i64::MAX))
     }
@@ -109,7 +109,7 @@ impl Driver {
         self.queue.insert(family.clone());
     }
 
-    /// One round.
+    /// Runs one round of planning and commits the plans.
     async fn look(&mut self) {
         if self.sweep.is_empty() {
             self.sweep.extend(std::mem::take(&mut self.queue));
@@ -128,17 +128,17 @@ impl Driver {
         self.settle(&round, outcomes);
     }
 
-    /// Sees to it that those are looked at again who may want more. Where a plan has come to nothing,
-    /// that is the whole round: the others reckoned with it.
+    /// Requeues the objects that may need another step. If a plan was not committed, requeues the
+    /// whole round, because the other plans assumed that it would be.
     fn settle(&mut self, round: &[Key], outcomes: Vec<(&Key, Result<Revision, CommitError>)>) {
         let (mut refused, mut failed) = (false, false);
         for (family, outcome) in outcomes {
             match outcome {
-                // A plan is one step, and need not have changed its own family: there may be more.
+                // A plan is one step and may not have changed its own object, so requeue it.
                 Ok(_) => drop(self.queue.insert(family.clone())),
                 Err(CommitError::Precondition { .. } | CommitError::Limit { .. }) => refused = true,
                 Err(error) => {
-                    warn!(%family, %error, "a plan was not committed");
+                    warn!(%family, %error, "cannot commit a plan");
                     failed = true;
                 }
             }
@@ -151,7 +151,7 @@ impl Driver {
         }
     }
 
-    /// When to look at something again; now, if something is left in the queue.
+    /// When to wake up next; now if any object is still queued.
     fn next_timer(&self) -> Time {
         if !(self.queue.is_empty() && self.sweep.is_empty()) {
             return self.clock.now();
@@ -161,7 +161,7 @@ impl Driver {
 
     fn ring(&mut self) {
         let now = self.clock.now();
-        // After a clock was set back, what was to wait for a second would wait for as long as that.
+        // Fire all timers if the clock was set back, or they would be late by that amount.
         if now < std::mem::replace(&mut self.rung, now) {
             self.queue.extend(std::mem::take(&mut self.timers).into_values().flatten());
         }
@@ -171,7 +171,7 @@ impl Driver {
     }
 }
 
-/// Sleeps in short stretches, so that a clock that was set takes effect soon.
+/// Sleeps for at most 10 s at a time, so that a clock change takes effect soon.
 async fn sleep_until(clock: &dyn Clock, time: Time) {
     let millis = time.since(clock.now()).min(10_000);
     tokio::time::sleep(Duration::from_millis(millis)).await;

@@ -1,5 +1,5 @@
-//! Leases, from both ends. This node asks whoever leads for a further one; while it leads itself, it
-//! answers, and says of the others whether they are there.
+//! Both sides of the node lease protocol. Every node renews its lease with the leader. The leader
+//! grants renewals and records the health of the other nodes.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -15,31 +15,32 @@ use serde::{Deserialize, Serialize};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-/// How often the leader looks who has fallen silent.
+/// How often the leader checks for nodes that have stopped renewing.
 const LOOK: Duration = Duration::from_millis(250);
 
-/// What a member is told that asks for a further lease.
+/// The response to a lease renewal request.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Told {
-    /// The number under which it has its rights; absent: it gets no lease, or not here.
+    /// The number that the lease is granted under (the node's loss count). `None` if the renewal is
+    /// denied or this member cannot grant it.
     pub granted: Option<u64>,
-    /// Who leads, as far as this member knows.
+    /// The current leader, as far as the responding member knows.
     #[serde(default)]
     pub leader: Option<u64>,
 }
 
-/// The wall clock, and the one by which leases are counted.
+/// The wall clock, plus the monotonic clock that leases are measured with.
 pub trait Clocks: Clock {
-    /// Time that never jumps, from any moment on.
+    /// Monotonic time since an arbitrary origin.
     fn steady(&self) -> Duration;
 }
 
-/// One member's part in leases.
+/// One member's side of the lease protocol.
 pub struct Leases {
-    /// Its node.
+    /// The name of this node.
     own: Name,
     pub(crate) clocks: Arc<dyn Clocks>,
-    /// What it knows of the others' leases; nothing while it does not lead.
+    /// The lease state of all nodes; `None` unless this member is the leader.
     roster: Mutex<Option<Roster>>,
 }
 
@@ -48,7 +49,8 @@ impl Leases {
         Arc::new(Self { own, clocks, roster: Mutex::default() })
     }
 
-    /// Asks for a further lease of this node. Where another member leads, `ask` brings its [`Leases::answer`].
+    /// Renews this node's lease. If another member is the leader, `ask` calls [`Leases::answer`] on
+    /// that member.
     pub async fn renew<F: Future<Output = Option<Told>>>(
         &self,
         store: &RaftStore,
@@ -68,7 +70,7 @@ impl Leases {
         };
         let told = tokio::select! {
             told = asked => told,
-            // The former one may never answer.
+            // The previous leader may never respond.
             _ = leader.changed() => None,
         };
         told.and_then(|told| told.granted).map_or(Answer::Refused, Answer::Granted)
@@ -78,7 +80,8 @@ impl Leases {
         self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Answers as the leader. Who was deposed finds out before it says anything.
+    /// Handles a renewal request as the leader. Confirms leadership with a quorum first, so a
+    /// deposed leader grants nothing.
     pub async fn answer(&self, store: &RaftStore, node: &str) -> Told {
         let leader = *store.leader().borrow();
         let nothing = Told { granted: None, leader };
@@ -86,7 +89,7 @@ impl Leases {
         if !begun || !store.confirm_leading().await {
             return nothing;
         }
-        // What is stored is read under the lock: nobody is called lost in between.
+        // Read the store under the lock, so that the node cannot be declared lost in between.
         let mut roster = self.lock();
         let Some(roster) = roster.as_mut() else { return nothing };
         Told { granted: roster.ask(&store.snapshot(), node, self.clocks.steady()), leader }
@@ -98,14 +101,14 @@ impl Leases {
         roster.judge(&store.snapshot(), self.own.as_str(), self.clocks.steady(), self.clocks.now())
     }
 
-    /// Whether what this node knows is still of the newest tenure.
+    /// Whether the in-memory lease state belongs to the latest leader tenure.
     fn is_current(&self, store: &RaftStore) -> bool {
         let roster = self.lock();
         roster.as_ref().is_some_and(|it| health::is_current(&store.snapshot(), it.tenure()))
     }
 }
 
-/// Says who is there, for as long as this node leads.
+/// Records the health of all nodes for as long as this node is the leader.
 pub async fn watch_nodes(leases: Arc<Leases>, store: Arc<RaftStore>, term: CancellationToken) {
     term.run_until_cancelled(keep_looking(&leases, &store)).await;
     *leases.lock() = None;
@@ -133,16 +136,20 @@ async fn look(leases: &Leases, store: &RaftStore) {
                     roster.stored(verdict);
                 }
             }
-            // Decided anew.
+            // The next check decides again.
             None | Some(Err(CommitError::Precondition { .. })) => {}
-            Some(Err(error)) => warn!(%error, node = verdict.node, "a verdict was not stored"),
+            Some(Err(error)) => {
+                warn!(%error, node = verdict.node, "cannot store a node's health state")
+            }
         }
     }
 }
 
 async fn begin(leases: &Leases, store: &RaftStore) -> Option<Revision> {
     let txn = health::begin(leases.own.as_str(), leases.clocks.now());
-    let txn = txn.inspect_err(|error| warn!(%error, "no tenure begins")).ok()?;
+    let txn = txn
+        .inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure"))
+        .ok()?;
     let begun = store.commit_leading(txn).await?;
-    begun.inspect_err(|error| warn!(%error, "no tenure begins")).ok()
+    begun.inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure")).ok()
 }

@@ -1,14 +1,14 @@
-//! What the leader does for the cluster, and no one else.
+//! Services that run only on the Raft leader.
 //!
 //! ```text
-//!  lead ─▶ for each term ─┬─▶ control_loop: commits what planners want
-//!                         ├─▶ leases: answers nodes, and says which of them are there
-//!                         ├─▶ meters: counts what projects use
-//!                         └─▶ steward: makes those members and voters who should be
+//!  lead ─▶ for each term ─┬─▶ control_loop: commits the planners' plans
+//!                         ├─▶ leases: grants node leases and records node health
+//!                         ├─▶ meters: records the resource usage of projects
+//!                         └─▶ steward: reconciles Raft members and voters
 //! ```
 //!
-//! Decisions are `control`'s. Clocks, and the way from a node to its leader, are given from outside: the daemon and
-//! simulated clusters run the same code.
+//! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so
+//! the daemon and simulated clusters run the same code.
 
 pub mod control_loop;
 mod leases;

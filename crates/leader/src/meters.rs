@@ -1,4 +1,4 @@
-//! Keeps the projects' meters going. What they count is [`metering`]'s.
+//! Periodically updates the usage meters of projects. [`metering`] computes the values.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use novacron_model::Result;
 use novacron_store::{CommitError, Store};
 use tokio_util::sync::CancellationToken;
 
-/// Runs until `end`. What is not written at one look is made good for at the next.
+/// Runs until `end` is cancelled. If an update fails, the next one catches up.
 pub async fn keep(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
     let looks = async {
         let mut fails = false;
@@ -17,7 +17,7 @@ pub async fn keep(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: Cancellatio
             tokio::time::sleep(Duration::from_secs(metering::LOOK_EVERY.0)).await;
             let looked = look(&*store, &*clock).await;
             if let (Err(error), false) = (&looked, fails) {
-                tracing::warn!(%error, "the meters fall behind");
+                tracing::warn!(%error, "cannot update the usage meters");
             }
             fails = looked.is_err();
         }
@@ -27,7 +27,8 @@ pub async fn keep(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: Cancellatio
 
 async fn look(store: &dyn Store, clock: &dyn Clock) -> Result<()> {
     for txn in metering::plan(&store.snapshot(), clock.now())? {
-        // After a long pause there are more hours than the stream keeps: the history must be able to follow.
+        // After a long gap there are more hourly entries than the stream retains, so pace the
+        // commits to let the history database keep up.
         let pause = Duration::from_millis(txn.appends.len() as u64);
         match store.commit(txn).await {
             Ok(_) | Err(CommitError::Precondition { .. }) => tokio::time::sleep(pause).await,

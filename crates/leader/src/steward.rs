@@ -1,4 +1,5 @@
-//! Takes Raft's membership to what the store says it should be. Who should vote is `control`'s to say.
+//! The membership reconciler: moves Raft's membership towards the members in the store. `control`
+//! chooses the voters.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,13 +15,14 @@ use tracing::warn;
 
 use crate::leases::Clocks;
 
-/// How often it is looked whether members or voters have to change.
+/// How often the membership is reconciled.
 const LOOK: Duration = Duration::from_millis(500);
-/// How long one change may take; a majority may be out of reach.
+/// Timeout for one membership change; a quorum may be unreachable.
 const CHANGE_PATIENCE: Duration = Duration::from_secs(30);
 
-/// Whether a member listens to what Raft says on another one with a copy of the state: to all but those that it knows
-/// to be removed. Who has joined, or got its copy, while it was away may lead by now, and alone can tell it so.
+/// Whether this member accepts Raft messages from replica `number`. It accepts them from every
+/// member that it does not know to be removed: a member that joined or became a replica while this
+/// one was offline may be the leader now, and only that leader can report the change.
 pub fn listens_to(store: &RaftStore, number: u64) -> bool {
     if store.may_be_member(number) {
         return true;
@@ -30,15 +32,15 @@ pub fn listens_to(store: &RaftStore, number: u64) -> bool {
     !was_given(&at, number) || object::list::<Member>(&at, None).iter().any(is_it)
 }
 
-/// Brings members and voters to what they should be, step by step.
+/// Reconciles Raft members and voters, one step at a time.
 pub async fn tend(store: Arc<RaftStore>, clocks: Arc<dyn Clocks>, term: CancellationToken) {
     while term.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_some() {
         let step = tokio::time::timeout(CHANGE_PATIENCE, step(&store, clocks.now()));
         match term.run_until_cancelled(step).await {
             None | Some(Ok(Ok(_))) => {}
-            Some(Ok(Err(why))) => warn!(%why, "the members were not changed"),
+            Some(Ok(Err(why))) => warn!(%why, "cannot change the Raft membership"),
             Some(Err(_)) => {
-                warn!("a change of members takes long: is a majority of the voters there?");
+                warn!("membership change timed out; check that a quorum is reachable");
             }
         }
     }
@@ -51,12 +53,12 @@ async fn step(store: &RaftStore, now: Time) -> std::result::Result<bool, String>
     match reinforce(store, &at, now, &members).await {
         Ok(true) => return Ok(true),
         Ok(false) => {}
-        Err(error) => warn!(%error, "a member that is to vote got no copy of the state"),
+        Err(error) => warn!(%error, "cannot add a future voter as a replica"),
     }
     store.step_towards(&wanted(&at, &seen, members)).await
 }
 
-/// Gives a copy to a member that needs one; whether there was one.
+/// Makes one future voter a replica, if any needs it. Returns whether it did.
 async fn reinforce(
     store: &RaftStore,
     at: &Snapshot,
@@ -71,7 +73,7 @@ async fn reinforce(
 }
 
 fn wanted(at: &Snapshot, seen: &[Seen], mut members: Vec<Object<Member>>) -> Wanted {
-    // The others have no log that Raft could send them.
+    // Members without a replica have no Raft log.
     members.retain(|member| member.spec.replica);
     let current: BTreeSet<u64> =
         seen.iter().filter(|member| member.voter).map(|member| member.number).collect();

@@ -1,4 +1,5 @@
-//! Begins the leader's work when this member is elected, and ends it when another one is.
+//! Starts the leader's services when this member is elected and stops them when it loses
+//! leadership.
 
 use std::sync::Arc;
 
@@ -13,8 +14,8 @@ use crate::leases::{Leases, watch_nodes};
 use crate::steward::tend;
 use crate::{control_loop, meters};
 
-/// Does the leader's work whenever this node leads. Should the control loop ever end by itself,
-/// everything ends: a server that answers but plans nothing would look well.
+/// Runs the leader's services whenever this node is the leader. If the control loop exits on its
+/// own, the whole server shuts down: a server that responds but plans nothing would look healthy.
 pub async fn lead(
     leases: Arc<Leases>,
     store: Arc<RaftStore>,
@@ -26,7 +27,7 @@ pub async fn lead(
         if end.run_until_cancelled(leads).await.is_none_or(|leads| leads.is_err()) {
             return Ok(());
         }
-        info!("this node leads the cluster");
+        info!("this node is now the leader");
         let term = end.child_token();
         let shared: Arc<dyn Store> = store.clone();
         let planning = control_loop::run(shared, leases.clocks.clone(), term.clone());
@@ -42,15 +43,15 @@ pub async fn lead(
             () = end.cancelled() => None,
         };
         term.cancel();
-        tending.await.map_err(failed("the care of members has failed"))?;
-        watching.await.map_err(failed("the watch over nodes has failed"))?;
+        tending.await.map_err(failed("the membership reconciler failed"))?;
+        watching.await.map_err(failed("the node health monitor failed"))?;
         metering.await.map_err(failed("metering has failed"))?;
         match ended {
-            None => planning.await.map_err(failed("the control loop has failed"))?,
+            None => planning.await.map_err(failed("the control loop failed"))?,
             Some(_) if end.is_cancelled() => {}
             Some(ended) => {
                 end.cancel();
-                return ended.map_err(failed("the control loop has ended"));
+                return ended.map_err(failed("the control loop exited"));
             }
         }
     }
