@@ -1,4 +1,4 @@
-//! What every resource's admission shares.
+//! Types and checks shared by the admission of all resource kinds.
 
 use novacron_model::meta::{check_labels, check_name};
 use novacron_model::request::{DeletePreview, Draft, DraftMeta};
@@ -15,31 +15,31 @@ use crate::journal::{self, Note, called};
 use crate::published::Published;
 use crate::quota;
 
-/// A request on its way into the store.
+/// The context of a request that is being admitted.
 pub struct Request<'a> {
     pub at: &'a Snapshot,
     pub now: Time,
-    /// Who asks, as events show it.
+    /// The caller, as shown in events.
     pub actor: &'a str,
-    /// Whose it is what comes to be: the user's for whom the actor is at work, or the actor's.
+    /// The owner of new objects: the user that the actor acts for, or the actor itself.
     pub owner: &'a str,
-    /// A fresh UUIDv7 with every call.
+    /// Returns a new UUIDv7 on every call.
     pub fresh_uid: &'a mut (dyn FnMut() -> Uuid + Send),
-    /// Seals a plain secret under the cluster's data key.
+    /// Encrypts a plaintext secret with the cluster's data key.
     pub seal: &'a (dyn Fn(&Secret) -> Result<Secret> + Sync),
-    /// The project that the request names; absent for kinds of the whole cluster.
+    /// The project named in the request; `None` for cluster-scoped kinds.
     pub project: Option<&'a Object<Project>>,
-    /// What it knows of the catalogue of images.
+    /// The image catalogue data available to this request.
     pub published: Published,
 }
 
-/// What admission decided.
+/// The result of admission.
 #[derive(Debug, Clone)]
 pub struct Admitted {
-    /// To be committed as it is; when a precondition fails, admit again on a fresh snapshot.
-    /// Empty when nothing is left to do.
+    /// The transaction to commit. If a precondition fails, admit the request again on a new
+    /// snapshot. Empty if there is nothing to do.
     pub txn: Txn,
-    /// Name (uid) of the task that was created, where the request takes time.
+    /// The name (uid) of the created task, if the request is asynchronous.
     pub task: Option<Uuid>,
 }
 
@@ -55,23 +55,24 @@ impl Admitted {
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DeleteOptions {
-    /// End a running VM with it.
+    /// Delete a VM even if it is running.
     pub force: bool,
-    /// Delete what is protected, too.
+    /// Delete the object even if it is protected.
     pub unprotect: bool,
 }
 
-/// Admission of one kind. Each function checks its input first and reads nothing but the snapshot.
+/// Admission for one resource kind. Each function validates its input first and reads only the
+/// snapshot.
 pub trait Resource: Kind {
-    /// Fills what a draft leaves out and takes from other objects. Only as JSON it still tells what
-    /// was left out from what happens to be the default.
+    /// Fills omitted fields of a draft from other objects. Works on JSON, the only form in which an
+    /// omitted field differs from one set to its default.
     fn fill_draft(_request: &Request<'_>, _draft: &mut Value) -> Result<()> {
         Ok(())
     }
 
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted>;
 
-    /// Refuses what may not be, or may not become of an object.
+    /// Rejects an invalid object or a forbidden change.
     fn check_change(_old: &Object<Self>, _new: &Object<Self>) -> Result<()> {
         Ok(())
     }
@@ -98,16 +99,16 @@ pub trait Resource: Kind {
         Ok(Admitted::done(txn))
     }
 
-    /// What [`Resource::delete`] would take along, and what of the object's parts it would leave.
+    /// Lists the dependent objects that [`Resource::delete`] would delete and those it would keep.
     fn preview_delete(_at: &Snapshot, _object: &Object<Self>) -> DeletePreview {
         DeletePreview::default()
     }
 
-    /// Fills what is not stored with the object but derived from the rest of the store.
+    /// Fills the fields that are derived from other records rather than stored with the object.
     fn complete(_at: &Snapshot, _object: &mut Object<Self>) {}
 }
 
-/// The project that a request works in.
+/// A project reference: the uid and name of the project that a request or object belongs to.
 #[derive(Debug, Clone)]
 pub(crate) struct Home {
     pub uid: Uuid,
@@ -115,7 +116,7 @@ pub(crate) struct Home {
 }
 
 impl Home {
-    /// Of an object that lives in a project.
+    /// The project of a project-scoped object.
     pub fn of<K: Kind>(at: &Snapshot, object: &Object<K>) -> Result<Self> {
         let missing = || Error::internal(format!("{} has no project", called(&object.reference())));
         let name = object.meta.project.clone().ok_or_else(missing)?;
@@ -125,7 +126,8 @@ impl Home {
 }
 
 impl<'a> Request<'a> {
-    /// Of a controller, which asks for what users could ask for, too. It has no secrets to seal.
+    /// A request made by a controller, which uses the same admission as users. Controllers have no
+    /// secrets to encrypt.
     pub(crate) fn by(
         actor: &'a str,
         at: &'a Snapshot,
@@ -142,11 +144,11 @@ impl<'a> Request<'a> {
 impl Request<'_> {
     /// The project of the request.
     pub(crate) fn home(&self) -> Result<Home> {
-        let project = self.project.ok_or_else(|| Error::internal("a request without project"))?;
+        let project = self.project.ok_or_else(|| Error::internal("the request has no project"))?;
         Ok(Home { uid: project.meta.uid, name: ProjectName::new(project.name())? })
     }
 
-    /// The uid under which objects of a kind are keyed: the project's, or none.
+    /// The scope in the keys of kind `K`: the project's uid, or `None` for cluster-scoped kinds.
     pub(crate) fn scope<K: Kind>(&self) -> Option<Uuid> {
         match K::SCOPE {
             novacron_model::Scope::Project => self.project.map(|project| project.meta.uid),
@@ -154,8 +156,8 @@ impl Request<'_> {
         }
     }
 
-    /// Checks a draft's name, labels and annotations, and gives the object its identity. The
-    /// project, if any, must not change until the transaction is applied.
+    /// Validates a draft's name, labels and annotations and builds the new object's metadata.
+    /// Requires that the project, if any, is unchanged at commit.
     pub(crate) fn new_meta<K: Kind>(&mut self, txn: &mut Txn, draft: DraftMeta) -> Result<Meta> {
         check_name::<K>(&draft.name)?;
         let project = match K::SCOPE {
@@ -168,7 +170,7 @@ impl Request<'_> {
             return Err(Error::conflict(format!("{kind} \"{}\" exists already", draft.name))
                 .at("meta.name"));
         }
-        // What was written after an object of this name had gone is not the new one's.
+        // Remove sections that were written after an earlier object of this name was deleted.
         txn.deletes.extend(self.at.family(&family).into_iter().map(|left| left.key.clone()));
         if let (Some(_), Some(owner)) = (&project, self.project) {
             unchanged(txn, None, owner);
@@ -189,7 +191,8 @@ impl Request<'_> {
         Ok(meta)
     }
 
-    /// A secret as it is to be stored: what a client has written, sealed, or the one that is `kept`.
+    /// Returns the secret to store: the client's new value, encrypted, or the existing one in
+    /// `kept`.
     pub(crate) fn secret(
         &self,
         field: &str,
@@ -200,13 +203,13 @@ impl Request<'_> {
         let message = match new {
             None | Some(Secret::Set { set: false }) => return Ok(None),
             Some(Secret::Set { .. }) if kept.is_some() => return Ok(kept),
-            Some(Secret::Set { .. }) => format!("there is no {what} yet that could be kept"),
+            Some(Secret::Set { .. }) => format!("there is no existing {what} to keep"),
             Some(Secret::Plain(plain)) if plain.is_empty() || plain.len() > SECRET_BYTES_MAX => {
-                format!("a {what} has between 1 and {SECRET_BYTES_MAX} bytes")
+                format!("the {what} must be 1 to {SECRET_BYTES_MAX} bytes long")
             }
             Some(plain @ Secret::Plain(_)) => return (self.seal)(&plain).map(Some),
             sealed if sealed == kept => return Ok(kept),
-            Some(Secret::Sealed { .. }) => format!("write the {what} itself, or leave it out"),
+            Some(Secret::Sealed { .. }) => format!("give the {what} in plain text, or omit it"),
         };
         Err(Error::invalid(field, message))
     }
@@ -223,7 +226,7 @@ impl Request<'_> {
         journal::note(txn, self.now, Note { actor: self.actor, level, kind, object, text })
     }
 
-    /// Creates an object that nothing has to be done for: record and event.
+    /// Writes a new object and its creation event, without a task.
     pub(crate) fn put_new<K: Kind>(
         &self,
         txn: &mut Txn,
@@ -242,8 +245,8 @@ impl Request<'_> {
         )
     }
 
-    /// Writes changed labels, annotations and spec, with an event if anything differs. Rows other
-    /// than the labels' are kept unless `rows` replaces them.
+    /// Writes changed labels, annotations and spec, with an event if anything differs. Index rows
+    /// other than label rows are kept unless `rows` replaces them.
     pub(crate) fn put_changed<K: Kind>(
         &self,
         txn: &mut Txn,
@@ -266,7 +269,7 @@ impl Request<'_> {
         )
     }
 
-    /// Removes an object that nobody has to clean up for.
+    /// Removes an object that needs no cleanup.
     pub(crate) fn remove<K: Kind>(&self, txn: &mut Txn, old: &Object<K>) -> Result<()> {
         txn.frees = true;
         object::remove(txn, self.at, self.scope::<K>(), old);
@@ -280,7 +283,8 @@ impl Request<'_> {
     }
 }
 
-/// Writes an object's spec record; index rows that are not labels stay unless given.
+/// Writes an object's spec record. Index rows other than label rows are kept unless `rows` replaces
+/// them.
 pub(crate) fn rewrite<K: Kind>(
     txn: &mut Txn,
     at: &Snapshot,
@@ -300,7 +304,7 @@ pub(crate) fn rewrite<K: Kind>(
     object::update(txn, at, scope, old, new, index)
 }
 
-/// The transaction holds only if the object's spec record stays as it was read.
+/// Adds the precondition that the object's spec record is unchanged.
 pub(crate) fn unchanged<K: Kind>(txn: &mut Txn, scope: Option<Uuid>, object: &Object<K>) {
     let key = Key::from(key::object::<K>(scope, object.name()));
     let precondition = Precondition::At(key, object.meta.revision);
@@ -309,7 +313,7 @@ pub(crate) fn unchanged<K: Kind>(txn: &mut Txn, scope: Option<Uuid>, object: &Ob
     }
 }
 
-/// The transaction holds only if a record stays as the snapshot has it, also if that is absent.
+/// Adds the precondition that a record is unchanged since the snapshot, or still absent.
 pub(crate) fn unchanged_record(txn: &mut Txn, at: &Snapshot, key: &str) {
     txn.preconditions.push(match at.get(key) {
         Some(record) => Precondition::At(record.key.clone(), record.revision),
@@ -317,12 +321,12 @@ pub(crate) fn unchanged_record(txn: &mut Txn, at: &Snapshot, key: &str) {
     });
 }
 
-/// The rows of an object that keeps its project from being deleted.
+/// The index row that blocks the deletion of an object's project.
 pub(crate) fn kept_by_project(home: &Home) -> Row {
     row(index::PROJECT, &home.uid)
 }
 
-/// An object that is going takes no changes.
+/// Rejects changes to an object that is being deleted.
 pub(crate) fn check_alive<K: Kind>(object: &Object<K>) -> Result<()> {
     if object.meta.deleting.is_some() {
         return Err(Error::conflict(format!("{} is being deleted", called(&object.reference()))));
@@ -347,7 +351,7 @@ fn check_identity<K: Kind>(old: &Object<K>, new: &Object<K>) -> Result<()> {
     }
 }
 
-/// The error for a change of a field that never changes.
+/// The error for an attempt to change an immutable field.
 pub(crate) fn fixed(field: &str) -> Error {
     Error::invalid(field, format!("{field} cannot be changed"))
 }
@@ -361,13 +365,13 @@ pub(crate) fn check_notes(meta: &Meta) -> Result<()> {
     if bytes > ANNOTATIONS_BYTES_MAX {
         return Err(Error::invalid(
             "meta.annotations",
-            format!("annotations have {bytes} bytes; {ANNOTATIONS_BYTES_MAX} are the limit"),
+            format!("annotations are {bytes} bytes; the limit is {ANNOTATIONS_BYTES_MAX}"),
         ));
     }
     Ok(())
 }
 
-/// `VM "a", volume "b" and 3 more`: for refusals that name who is in the way.
+/// Formats the objects that block a request: `VM "a", volume "b" and 3 more`.
 pub(crate) fn named(families: &[Key]) -> String {
     const SHOWN: usize = 5;
     let name = |family: &Key| {
@@ -382,34 +386,34 @@ pub(crate) fn named(families: &[Key]) -> String {
     }
 }
 
-/// What a client is told when a commit was refused for good. A failed precondition is not: admit
-/// again on a fresh snapshot.
+/// Converts a final commit failure into a client error. A failed precondition is normally not
+/// final: the caller should admit the request again on a new snapshot.
 pub fn refusal(error: &CommitError) -> Error {
     match error {
         CommitError::Precondition { .. } => {
-            Error::new(Code::PreconditionFailed, "the world changed while the request was decided")
+            Error::new(Code::PreconditionFailed, "the request conflicted with a concurrent change")
                 .hint("try again")
         }
         CommitError::Limit { name, limit, .. } => {
             quota::refusal(name, *limit).unwrap_or_else(|| crate::capacity::exhausted(name))
         }
         CommitError::StorageFull => {
-            Error::new(Code::StorageFull, "the disk of the store is full; only deletions are taken")
+            Error::new(Code::StorageFull, "the store's disk is full; only deletions are accepted")
                 .hint("free space on the disk of the data directory")
         }
         CommitError::TooLarge { bytes, max } => Error::new(
             Code::TooLarge,
-            format!("the request makes a record of {bytes} bytes; {max} are the limit"),
+            format!("the request would write a record of {bytes} bytes; the limit is {max}"),
         ),
         CommitError::Refused(why) => Error::new(Code::Denied, why.clone())
-            .hint("a user's token lets this node ask for it: set NOVACRON_TOKEN"),
+            .hint("to make this request from this node, set NOVACRON_TOKEN to a user's token"),
         CommitError::NoLeader => Error::unavailable(
-            "no node leads the cluster, so nothing can be changed; nothing was done",
+            "the cluster has no leader and cannot accept changes; nothing was changed",
         )
-        .hint("a majority of the voters must run and reach each other: `novacron cluster status`"),
+        .hint("a quorum of voters must be running and connected; see `novacron cluster status`"),
         CommitError::Unknown(why) => Error::unavailable(format!(
             "it is not known whether the request was carried out: {why}"
         ))
-        .hint("look, then try again"),
+        .hint("check whether the change was applied before you retry"),
     }
 }

@@ -1,13 +1,13 @@
-//! Balance between nodes: which few moves bring them closer together, and their way there.
+//! Load balancing: finds a few migrations that even out the load of the nodes, and runs them.
 //!
 //! ```text
-//!  propose ─▶ a list of moves, which changes nothing ─▶ apply ─▶ a task makes them, a few at a time,
-//!                                                                then says what came of it
+//!  propose ─▶ a list of moves (changes nothing) ─▶ apply ─▶ a task runs them, a few at a time,
+//!                                                           and reports the result
 //! ```
 //!
-//! A move is one that a user could ask for: each is rehearsed in a copy of the state in which those before
-//! it are made, so that groups, zones and pools hold. VMs of projects that fill one node after the other
-//! stay, as do those that would lose a place that they prefer.
+//! Every move is a migration that a user could request. Each is dry-run on a copy of the state that
+//! includes the earlier moves, so group, zone and pool constraints hold. VMs of bin-packing
+//! projects are not moved, nor are VMs that would lose a preferred placement.
 
 use novacron_model::balance::{Balance, Move};
 use novacron_model::project::PlacementPolicy;
@@ -26,17 +26,17 @@ mod follow;
 pub use follow::apply;
 pub(crate) use follow::plan;
 
-/// What a single move has to gain, in thousandths, to be worth it.
+/// Minimum reduction of the imbalance, in thousandths, that justifies a move.
 const WORTH: u32 = 5;
-/// Moves of one proposal.
+/// Maximum number of moves in one proposal.
 const MOVES_MAX: usize = 32;
-/// Promising moves that are looked at closely before one gives up.
+/// Maximum number of candidate moves that are dry-run in one step.
 const TRIES: usize = 32;
 
-/// Moves, each the best one at its time, until what is asked for is gained, or nothing more can be.
+/// Greedily picks the best move until the requested gain is reached or no move helps.
 pub fn propose(at: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Balance> {
     if body.gain.is_some_and(|gain| !(1..=100).contains(&gain)) {
-        return Err(Error::invalid("gain", "the gain lies between 1 and 100 percentage points"));
+        return Err(Error::invalid("gain", "the gain must be between 1 and 100 percentage points"));
     }
     let gain = body.gain.map(|gain| gain * 10);
     let mut scene = Scene::of(at);
@@ -59,16 +59,16 @@ fn summary(moves: usize, before: u32, after: u32, reached: bool) -> String {
         1 => "1 move brings".to_owned(),
         count => format!("{count} moves bring"),
     };
-    let less = if reached { "" } else { "; more cannot be gained" };
+    let less = if reached { "" } else { "; no further improvement is possible" };
     format!("{bring} the imbalance from {} to {}{less}", percent(before), percent(after))
 }
 
-/// `41.9 %`
+/// Formats thousandths as a percentage: `41.9 %`.
 fn percent(thousandths: u32) -> String {
     format!("{}.{} %", thousandths / 10, thousandths % 10)
 }
 
-/// By how much shares differ from their mean, on average.
+/// The mean absolute deviation of the nodes' loads.
 fn spread(shares: &[u64]) -> u32 {
     let count = u64::try_from(shares.len()).unwrap_or(1).max(1);
     let mean = shares.iter().sum::<u64>() / count;
@@ -76,7 +76,7 @@ fn spread(shares: &[u64]) -> u32 {
     u32::try_from(sum / count).unwrap_or(u32::MAX)
 }
 
-/// A node in the reckoning.
+/// The capacity and allocation of one node.
 #[derive(Debug, Clone)]
 struct Load {
     node: Name,
@@ -85,7 +85,7 @@ struct Load {
 }
 
 impl Load {
-    /// Thousandths that are promised of what is scarcer there.
+    /// The allocated fraction of the node's scarcer resource, in thousandths.
     fn share(&self) -> u64 {
         let share = |held: u64, all: u64| held.saturating_mul(1000) / all.max(1);
         share(self.held.cpu.0, self.all.cpu.0).max(share(self.held.memory.0, self.all.memory.0))
@@ -93,10 +93,10 @@ impl Load {
 }
 
 struct Scene {
-    /// With all moves made that were found so far.
+    /// The state with all moves found so far applied.
     at: Snapshot,
     loads: Vec<Load>,
-    /// VMs that may move still, and the number of their node.
+    /// VMs that can still be moved, each with the index of its node in `loads`.
     vms: Vec<(Object<Vm>, usize)>,
 }
 
@@ -125,7 +125,7 @@ impl Scene {
         spread(&self.loads.iter().map(Load::share).collect::<Vec<_>>())
     }
 
-    /// Makes the move that gains most, if any is worth it.
+    /// Applies the best move, if any gains enough.
     fn step(&mut self, now: Time) -> Result<Option<Move>> {
         for Candidate { predicted, vm, to } in self.candidates().into_iter().take(TRIES) {
             let ((vm, from), target) = (&self.vms[vm], self.loads[to].node.clone());
@@ -145,8 +145,8 @@ impl Scene {
         Ok(None)
     }
 
-    /// What would be worth it, the best first; of equals what goes to the emptier node, then the smaller
-    /// VM, which is there sooner.
+    /// The moves that gain enough, best first. Ties go to the emptier target node, then to the
+    /// smaller VM, which migrates faster.
     fn candidates(&self) -> Vec<Candidate> {
         let shares: Vec<u64> = self.loads.iter().map(Load::share).collect();
         let before = spread(&shares);
@@ -175,7 +175,7 @@ impl Scene {
     }
 }
 
-/// A move in numbers: the imbalance after it, the VM, its new node.
+/// A candidate move: the resulting imbalance, and the indexes of the VM and its target node.
 struct Candidate {
     predicted: u32,
     vm: usize,
@@ -190,7 +190,7 @@ fn may_move(at: &Snapshot, vm: &Object<Vm>) -> bool {
     spreads && !stays && vm.status.migration.is_none()
 }
 
-/// Whether the VM finds no less there of what it prefers.
+/// Whether the target node satisfies the VM's preferences at least as well as its current node.
 fn suits(at: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<bool> {
     const PREFERENCES: [&str; 2] = ["groups", "preference"];
     if vm.spec.on.is_none() && vm.spec.groups.is_empty() {
@@ -205,7 +205,7 @@ fn suits(at: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<bool> {
     Ok(points(Some(to)) >= points(node_of(vm)))
 }
 
-/// The imbalance of the nodes that take VMs.
+/// The imbalance of the schedulable nodes.
 fn imbalance(at: &Snapshot) -> u32 {
     Scene::of(at).imbalance()
 }

@@ -1,4 +1,5 @@
-//! What exists from the start: an organization with a project and its network, a pool, roles.
+//! The built-in objects: the default organization, project, network and pool, and the built-in
+//! roles.
 
 use novacron_model::role::{RoleSpec, RoleStatus};
 use novacron_model::{
@@ -10,7 +11,8 @@ use uuid::Uuid;
 
 use crate::{quota, role};
 
-/// Creates what is missing. Empty when all is there: to be called on every start.
+/// Creates the missing built-in objects. Call it on every start; the transaction is empty if all of
+/// them exist.
 pub fn bootstrap(at: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
     let mut txn = Txn::new();
     let home = match object::get::<Project>(at, None, project::DEFAULT)? {

@@ -1,9 +1,9 @@
-//! What nodes can promise and have promised: counters of the store, checked when a transaction is
-//! applied.
+//! Node capacity and allocation, kept in store counters whose limits are checked at commit.
 //!
-//! A VM holds its share from placement until it is gone, also while it is stopped, so a stopped VM
-//! can always be started again. Its [`Share`] says what it has of the node's NUMA [`cells`], too. Whoever
-//! gives a VM a node holds one and writes it into the placement, from which it is released.
+//! A VM keeps its allocation from placement until deletion, even while stopped, so a stopped VM can
+//! always be started again. Its [`Share`] includes its allocation in the node's NUMA [`cells`].
+//! Code that places a VM reserves a share and records it in the placement; the release later uses
+//! that record.
 
 use std::collections::BTreeMap;
 
@@ -18,14 +18,14 @@ pub(crate) mod cells;
 
 use cells::{Ask, CELL_CPU, CELL_MEMORY, Lack};
 
-/// What VMs on one node may hold in all.
+/// An amount of CPU and memory, such as the allocatable capacity of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Capacity {
     pub cpu: MilliCpu,
     pub memory: Bytes,
 }
 
-/// Known once the node has reported.
+/// The allocatable capacity of a node; `None` until the node has reported.
 pub fn of(node: &Object<Node>) -> Option<Capacity> {
     let report = node.status.report.as_ref()?;
     let memory = report.memory.0.saturating_sub(node.spec.memory_reserved.0);
@@ -39,19 +39,19 @@ pub fn of(node: &Object<Node>) -> Option<Capacity> {
     clippy::cast_possible_truncation,
     clippy::cast_sign_loss,
     clippy::cast_precision_loss,
-    reason = "amounts lie far below 2^53 and factors are checked to be positive"
+    reason = "amounts are far below 2^53 and factors are validated as positive"
 )]
 fn scaled(amount: u64, factor: f64) -> u64 {
     (amount as f64 * factor) as u64
 }
 
-/// What VMs placed on a node hold, by its counters.
+/// The resources allocated to the VMs on a node, read from its counters.
 pub fn allocated(at: &Snapshot, node: &str) -> Allocation {
     let read = |what: &str| u64::try_from(at.counter(&counter(what, node))).unwrap_or(0);
     Allocation { cpu: MilliCpu(read(CPU)), memory: Bytes(read(MEMORY)), vms: read(VMS) }
 }
 
-/// What a VM holds on a node.
+/// The resources allocated to one VM on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Share {
     pub cpu: MilliCpu,
@@ -65,31 +65,31 @@ impl Share {
         Self { cpu: *cpu, memory: *memory, cells: cells.clone() }
     }
 
-    /// What the target of a migration holds ready.
+    /// The resources reserved on the target of a migration.
     pub fn reserved(migration: &Migration) -> Self {
         let Migration { cpu, memory, cells, .. } = migration;
         Self { cpu: *cpu, memory: *memory, cells: cells.clone() }
     }
 
-    /// Notes what the VM holds.
+    /// Records the allocation in a placement.
     pub fn write(self, placement: &mut Placement) {
         Self { cpu: placement.cpu, memory: placement.memory, cells: placement.cells } = self;
     }
 }
 
-/// CPUs and memory that a VM counts on a node.
+/// The CPU and memory that a VM is charged on a node.
 pub(crate) fn size(node: &Object<Node>, ask: &Ask) -> Capacity {
     let each = if ask.pinned { price(node).0 } else { 1000 };
     Capacity { cpu: MilliCpu(u64::from(ask.cpus) * each), memory: ask.memory }
 }
 
-/// A pinned CPU counts all that could have been promised of it.
+/// The cost of a pinned CPU: the whole overcommitted capacity of one physical CPU.
 fn price(node: &Object<Node>) -> MilliCpu {
     MilliCpu(scaled(1000, node.spec.cpu_overcommit))
 }
 
-/// What a VM that stays on its node would hold there. `live`: a guest has what the
-/// placement says.
+/// Recomputes the allocation of a VM that stays on its node. `live` means that a running guest uses
+/// the current placement.
 pub(crate) fn reshare(
     at: &Snapshot,
     node: &Object<Node>,
@@ -99,16 +99,17 @@ pub(crate) fn reshare(
 ) -> Result<Share, Lack> {
     let size = size(node, ask);
     let mut rooms = cells::rooms(at, node);
-    // What it has it may keep, however little the node may promise by now.
+    // The VM may keep its current allocation, even if the node's capacity has shrunk.
     rooms.iter_mut().for_each(cells::Room::condone);
     cells::give_back(&mut rooms, &placement.cells);
     let cells = cells::refit(&rooms, ask, &placement.cells, live)?;
     Ok(Share { cpu: size.cpu, memory: size.memory, cells })
 }
 
-/// What a placed VM is to hold instead of what it does, with the counters' changes: less than before,
-/// what its pinned CPUs count since the node's overcommit has changed, or cells of which the node
-/// had not told. `None`: nothing else, or there is no room for it now.
+/// Returns a corrected allocation for a placed VM, with the counter updates. A correction is needed
+/// if the VM now needs less, if the node's overcommit has changed the cost of its pinned CPUs, or
+/// if the node has since reported NUMA cells. Returns `None` if nothing changes or the new
+/// allocation does not fit.
 pub(crate) fn settle(
     at: &Snapshot,
     node: &Object<Node>,
@@ -131,19 +132,19 @@ pub(crate) fn settle(
     (!adds.is_empty() && !adds.iter().any(is_over)).then_some((share, adds))
 }
 
-/// Adds a VM's share, refused beyond the node's capacity and that of its cells.
+/// Allocates a VM's share. The commit fails if it exceeds the capacity of the node or a cell.
 pub(crate) fn hold(node: &Object<Node>, share: &Share) -> Vec<CounterAdd> {
     let mut adds = change(node, &Share::default(), share);
     adds.push(CounterAdd { name: counter(VMS, node.name()), delta: 1, min: None, max: None });
     adds
 }
 
-/// Changes the share of a placed VM.
+/// Changes the allocation of a placed VM.
 pub(crate) fn resize(node: &Object<Node>, from: &Placement, to: &Share) -> Vec<CounterAdd> {
     change(node, &Share::of(from), to)
 }
 
-/// Gives a VM's share back.
+/// Releases a VM's allocation.
 pub(crate) fn release(placement: &Placement) -> Vec<CounterAdd> {
     let Some(node) = &placement.node else { return Vec::new() };
     let mut held = amounts(node.as_str(), &Share::of(placement));
@@ -167,7 +168,7 @@ fn change(node: &Object<Node>, from: &Share, to: &Share) -> Vec<CounterAdd> {
     adds.into_iter().map(add).filter(|add| add.delta != 0).collect()
 }
 
-/// A share by the names of its counters.
+/// The amounts of an allocation, by counter name.
 fn amounts(node: &str, share: &Share) -> BTreeMap<String, i64> {
     let mut amounts = BTreeMap::from([
         (counter(CPU, node), signed(share.cpu.0)),
@@ -181,7 +182,7 @@ fn amounts(node: &str, share: &Share) -> BTreeMap<String, i64> {
     amounts
 }
 
-/// The most that a node's counters may say, but for those of pinned CPUs.
+/// The limits of a node's counters, except those for pinned CPUs.
 fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
     let (Some(all), Some(report)) = (of(node), &node.status.report) else { return BTreeMap::new() };
     let name = node.name();
@@ -196,29 +197,29 @@ fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
     limits
 }
 
-/// What a user is told when a VM has no place in the NUMA cells of its node.
+/// The error for a VM that does not fit in the NUMA cells of its node.
 pub(crate) fn unfit(node: &str, lack: Lack) -> Error {
-    let message = format!("node \"{node}\" has no place for it: {lack}");
+    let message = format!("the VM does not fit on node \"{node}\": {lack}");
     Error::new(Code::Exhausted, message).at(lack.field())
 }
 
-/// What a user is told when a counter met its limit.
+/// The error for a capacity counter that reached its limit.
 pub(crate) fn exhausted(name: &str) -> Error {
     let mut parts = name.split('/');
     let mut next = || parts.next().unwrap_or_default();
     let (what, node, part) = (next(), next(), next());
     let message = match what {
-        CELL_CPU => format!("NUMA cell {part} of node \"{node}\" has not enough CPU left"),
-        CELL_MEMORY => format!("NUMA cell {part} of node \"{node}\" has not enough memory left"),
-        PINNED => format!("CPU {part} of node \"{node}\" belongs to another VM by now"),
-        CPU => format!("node \"{node}\" has not enough CPU left"),
-        other => format!("node \"{node}\" has not enough {other} left"),
+        CELL_CPU => format!("NUMA cell {part} of node \"{node}\" has too little free CPU"),
+        CELL_MEMORY => format!("NUMA cell {part} of node \"{node}\" has too little free memory"),
+        PINNED => format!("CPU {part} of node \"{node}\" is already pinned to another VM"),
+        CPU => format!("node \"{node}\" does not have enough free CPU"),
+        other => format!("node \"{node}\" does not have enough free {other}"),
     };
-    Error::new(Code::Exhausted, message).hint("delete VMs there, or ask for less")
+    Error::new(Code::Exhausted, message).hint("delete VMs on that node, or request less")
 }
 
-/// Counters of a node that differ from what its VMs' placements add up to:
-/// (counter, counted, held by objects).
+/// Returns the counters of a node that differ from the sum of its VMs' allocations, as (counter
+/// name, counter value, sum).
 pub fn recount(at: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
     let placed = object::indexed::<Vm>(at, index::NODE, node);
     let mut sums = BTreeMap::from([CPU, MEMORY, VMS].map(|what| (counter(what, node), 0)));
@@ -239,7 +240,7 @@ pub fn recount(at: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
     compared.filter(|(_, counted, sum)| counted != sum).collect()
 }
 
-/// What a VM holds on a node: because it is there, or because it is on its way there.
+/// A VM's allocation on a node, either by placement or as the target of a migration.
 fn share(vm: &Object<Vm>, node: &str) -> Option<Share> {
     let (placement, migration) = (vm.status.placement.as_ref(), vm.status.migration.as_ref());
     let here =
@@ -251,14 +252,14 @@ fn share(vm: &Object<Vm>, node: &str) -> Option<Share> {
 const CPU: &str = "cpu";
 const MEMORY: &str = "memory";
 const VMS: &str = "vms";
-/// Of a physical CPU: one once it belongs to a VM.
+/// Counter per physical CPU: 1 if the CPU is pinned to a VM.
 const PINNED: &str = "pinned";
 
 fn counter(what: &str, node: &str) -> String {
     format!("{what}/{node}")
 }
 
-/// Of a NUMA cell, or of a CPU.
+/// The name of a per-cell or per-CPU counter.
 fn cell_counter(what: &str, node: &str, number: u32) -> String {
     format!("{what}/{node}/{number}")
 }

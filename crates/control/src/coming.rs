@@ -1,5 +1,5 @@
-//! Images that are still on their way: who waits for one, why one will not come, and what becomes
-//! known of a disk once its image is there.
+//! Handles images that are still being imported: which VMs and volumes wait for them, why an import
+//! failed, and the disk properties that are known only after the import.
 
 use novacron_model::catalogue::ImageName;
 use novacron_model::image::{ImageKind, ImageSource, ImageState};
@@ -17,7 +17,7 @@ use crate::placing::LOCATION;
 use crate::vm::put_spec;
 use crate::volume::{disk_of, refuse_iso, size_from};
 
-/// How what a VM or a volume starts from stands.
+/// The availability of the image or source that a VM or volume is created from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Coming {
     Here,
@@ -25,12 +25,12 @@ pub(crate) enum Coming {
     Failed(Error),
 }
 
-/// Whether an image's content is not known yet.
+/// Whether the image is still being imported.
 pub(crate) fn is_awaited(image: &Object<Image>) -> bool {
     image.status.state == ImageState::Importing
 }
 
-/// For a VM without a node: its image and what its volumes start from.
+/// The availability of an unplaced VM's image and of the sources of its volumes.
 pub(crate) fn of_vm(at: &Snapshot, home: &Home, vm: &Object<Vm>) -> Result<Coming> {
     if settle(at, vm)?.is_some() {
         return Ok(Coming::Waiting("waiting for its disks".to_owned()));
@@ -54,7 +54,7 @@ pub(crate) fn of_vm(at: &Snapshot, home: &Home, vm: &Object<Vm>) -> Result<Comin
     Ok(Coming::Here)
 }
 
-/// For a volume without a node.
+/// The availability of an unplaced volume's source.
 pub(crate) fn of_volume(at: &Snapshot, home: &Home, volume: &Object<Volume>) -> Result<Coming> {
     if let Some(coming) = copying::coming(at, home, volume)? {
         return Ok(coming);
@@ -71,7 +71,7 @@ pub(crate) fn of_volume(at: &Snapshot, home: &Home, volume: &Object<Volume>) -> 
     }
 }
 
-/// What keeps a volume from being made on its node: its image has yet to come there.
+/// Why a volume cannot be created on its node yet, if its image is still being transferred there.
 pub(crate) fn to_node(
     at: &Snapshot,
     home: &Home,
@@ -83,12 +83,12 @@ pub(crate) fn to_node(
     let copies = image.into_iter().flat_map(|image| image.status.copies);
     let own = copies.into_iter().find(|copy| copy.node == *node && copy.ready.is_none());
     Ok(own.map(|copy| match copy.error {
-        Some(error) => format!("image \"{name}\" does not come to node \"{node}\": {error}"),
-        None => format!("image \"{name}\" is on its way to node \"{node}\""),
+        Some(error) => format!("image \"{name}\" cannot be copied to node \"{node}\": {error}"),
+        None => format!("image \"{name}\" is being copied to node \"{node}\""),
     }))
 }
 
-/// One that is gone holds nobody up here: whoever needs it says so.
+/// A missing image does not block here; the code that needs it reports the error.
 fn of_image(image: Option<&Object<Image>>) -> Coming {
     let Some(image) = image else { return Coming::Here };
     match image.status.state {
@@ -100,20 +100,20 @@ fn of_image(image: Option<&Object<Image>>) -> Coming {
     }
 }
 
-/// Why an import failed, and how to begin it again.
+/// The error of a failed import, with a hint on how to retry.
 pub(crate) fn why(image: &Object<Image>) -> Error {
     let error = image.status.content.as_ref().and_then(|content| content.error.clone());
-    let error = error.unwrap_or_else(|| Error::internal("an import failed without a word"));
+    let error = error.unwrap_or_else(|| Error::internal("the import failed with no error message"));
     match &image.spec.source {
         ImageSource::Catalogue(entry) if error.hint.is_none() => {
-            error.hint(format!("`novacron image import {entry}` tries again"))
+            error.hint(format!("retry with `novacron image import {entry}`"))
         }
         _ => error,
     }
 }
 
-/// Brings the disks of a VM without a node in line with the images that have come: sizes that were
-/// left to the image, and no root disk over an image that has none.
+/// Updates the disks of an unplaced VM once their images are ready: fills in sizes taken from the
+/// image, and avoids a root disk backed by an image that contains no disk.
 pub(crate) fn settle(at: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
     let home = Home::of(at, vm)?;
     for (disk, volume) in volumes(at, &home, vm)? {
@@ -143,7 +143,7 @@ pub(crate) fn settle(at: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
     Ok(None)
 }
 
-/// Gives a volume that left its size to its image the image's, or `least`.
+/// Sets the size of a volume that has none to its image's size, but at least `least`.
 pub(crate) fn size(
     at: &Snapshot,
     home: &Home,
@@ -213,7 +213,7 @@ fn get(at: &Snapshot, home: &Home, name: &ImageName) -> Result<Option<Object<Ima
     object::get::<Image>(at, Some(home.uid), name.as_str())
 }
 
-/// Why a task's VM has no node, as a sentence.
+/// Why the VM of a task is still pending, as a sentence.
 pub fn why_pending(at: &Snapshot, task: &TaskSpec) -> Option<String> {
     let target = &task.target;
     if target.kind != Vm::KIND {
@@ -224,8 +224,8 @@ pub fn why_pending(at: &Snapshot, task: &TaskSpec) -> Option<String> {
     vm.status.reason.filter(|_| vm.status.state == VmState::Pending)
 }
 
-/// What the target of a task waits for, with a progress that is the task's: an image that comes, or
-/// the copy that a disk is made by.
+/// The uid of the image being imported or the volume being copied that a task's target waits for.
+/// The task reports that object's progress as its own.
 pub fn awaited_by(at: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
     let target = &task.target;
     if !matches!(task.action, Action::Create | Action::Start) {
@@ -246,7 +246,7 @@ pub fn awaited_by(at: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
         _ => return None,
     };
     let image = image.and_then(|name| object::get::<Image>(at, scope, name.as_str()).ok()?);
-    // Also on its way from the node that has it to the one that needs it.
+    // Also count a transfer from another node to the node that needs the image.
     let comes = |image: &Object<Image>| {
         let mut copies = image.status.copies.iter();
         copies.any(|copy| Some(&copy.node) == node.as_ref() && copy.ready.is_none())

@@ -1,12 +1,12 @@
-//! Volumes that start as copies of others: what may be copied, who waits for what, and what must
-//! stay as it is until a copy is ready.
+//! Volume copies: which sources are valid, what a copy waits for, and what must not change until
+//! the copy is ready.
 //!
 //! ```text
 //!  admitted ─▶ waits for its source ─▶ gets the source's node ─▶ copied by the agent ─▶ ready
-//!  └──────────────── #copying: its rows keep volume and snapshot ───────────────────┘
+//!  └──────── #copying: its index rows protect the source volume and snapshot ───────┘
 //! ```
 //!
-//! From then on nothing ties a copy to its source; `spec.source` only tells where it came from.
+//! A finished copy is independent of its source; `spec.source` only records its origin.
 
 mod admit;
 mod taken;
@@ -23,7 +23,7 @@ use crate::admission::{Home, named};
 use crate::index::{self, row};
 use crate::journal::called;
 
-/// Status section of a copy in the making.
+/// Status section of a copy in progress.
 const COPYING: &str = "copying";
 
 /// A snapshot of this VM, not of an earlier one with its name.
@@ -46,7 +46,8 @@ fn holder(at: &At, home: &Home, volume: &Object<Volume>) -> Result<Option<Object
     Ok(vm.filter(|vm| vm.meta.uid == attachment.vm_uid))
 }
 
-/// Says with the new volume what it is copied from, so that this stays and wakes it.
+/// Records the source of a new volume, with index rows that protect the source and wake the copy
+/// when the source changes.
 pub(crate) fn begin(
     txn: &mut Txn,
     at: &At,
@@ -69,7 +70,7 @@ pub(crate) fn begin(
     object::put_section(txn, at, &family, COPYING, copying, rows)
 }
 
-/// How the source of a copy in the making stands; `None` for what is none.
+/// The source volume of a copy in progress; `None` if the volume is not one.
 pub(crate) fn source(
     at: &At,
     home: &Home,
@@ -80,11 +81,11 @@ pub(crate) fn source(
     };
     let found = object::get::<Volume>(at, Some(home.uid), source.volume.as_str())?;
     found.filter(|found| found.meta.uid == copying.volume_uid).map(Some).ok_or_else(|| {
-        Error::conflict(format!("volume \"{}\", the source of the copy, is gone", source.volume))
+        Error::conflict(format!("the source volume \"{}\" no longer exists", source.volume))
     })
 }
 
-/// `VM.SNAPSHOT`, of the VM that has the source.
+/// The full snapshot name `VM.SNAPSHOT`, where `VM` is the VM that the source is attached to.
 fn snapshot_name(from: &Object<Volume>, source: &VolumeSource) -> Option<String> {
     let (attachment, short) = from.status.attachment.as_ref().zip(source.snapshot.as_ref())?;
     Some(format!("{}.{short}", attachment.vm))
@@ -96,14 +97,14 @@ fn failure(source: &Object<Volume>) -> Option<Error> {
     Some(Error { message, ..error.clone() })
 }
 
-/// Frees what a copy was made from, once it is ready.
+/// Releases the source once the copy is ready.
 pub(crate) fn finish(family: &str, volume: &Object<Volume>) -> Option<Txn> {
     volume.status.copying.as_ref()?;
     let ready = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
     ready.then(|| Txn::new().delete(key::section(family, COPYING)))
 }
 
-/// A volume or a snapshot that nothing is being copied from, until the transaction is applied.
+/// Requires that no copy is being made from this volume or snapshot, now or at commit.
 pub(crate) fn none_from<K: Kind>(at: &At, txn: &mut Txn, original: &Object<K>) -> Result<()> {
     let uid = original.meta.uid.to_string();
     let mut copies: Vec<Key> = at.indexed(index::COPIES, &uid, "");
@@ -111,13 +112,13 @@ pub(crate) fn none_from<K: Kind>(at: &At, txn: &mut Txn, original: &Object<K>) -
     if !copies.is_empty() {
         let (what, into) = (called(&original.reference()), named(&copies));
         return Err(Error::conflict(format!("{what} is being copied into {into}"))
-            .hint("wait until that is ready, or delete it"));
+            .hint("wait until the copy is ready, or delete it"));
     }
     txn.preconditions.push(Precondition::NoIndex(index::COPIES.to_owned(), uid));
     Ok(())
 }
 
-/// Likewise for all disks of a VM.
+/// Applies [`none_from`] to all disks of a VM.
 pub(crate) fn none_of_disks(at: &At, txn: &mut Txn, home: &Home, vm: &Object<Vm>) -> Result<()> {
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
         if let Some(volume) = object::get::<Volume>(at, Some(home.uid), name.as_str())? {

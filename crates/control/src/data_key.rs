@@ -1,11 +1,12 @@
-//! Which data key seals, and the change to another one.
+//! The current data key, which encrypts (seals) secrets, and its rotation.
 //!
 //! ```text
-//!  every holder has the new key on its disk ─▶ switch ─▶ reseal, some records at a time
+//!  every replica has the new key on disk ─▶ switch ─▶ reseal, in batches
 //! ```
 //!
-//! No key enters the store, not even sealed: who has stolen the old one learns nothing of the next. Holders keep former
-//! keys, so wherever this is cut short every secret still opens.
+//! No key is written to the store, not even encrypted, so a stolen old key reveals nothing about
+//! the next one. Replicas keep old keys, so every secret stays readable if a rotation is
+//! interrupted.
 
 use novacron_model::keyring::KeyStatus;
 use novacron_model::token::TokenPurpose;
@@ -20,9 +21,9 @@ use crate::member::roll;
 
 /// Absent until the first rotation.
 const CURRENT: &str = "data-key/current";
-/// In the text of every record with a secret.
+/// Occurs in the JSON of every record that contains a secret.
 const SEALED: &str = "\"sealed\":";
-/// A transaction reseals records until they have this many bytes.
+/// A transaction re-encrypts records until their total size reaches this limit.
 const BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Serialize, Deserialize)]
@@ -31,17 +32,18 @@ struct Current {
     since: Time,
 }
 
-/// The key that seals secrets and proves sessions in this state.
+/// The key that encrypts secrets and authenticates sessions in this state.
 pub fn current(at: &Snapshot, keys: &Keyring) -> Result<DataKey> {
     let id = at.read::<Current>(CURRENT)?.map(|current| current.id);
     keys.find(id.as_deref()).ok_or_else(|| {
-        Error::unavailable("this node lacks the cluster's newest data key").hint(
-            "copy `data.key` from the data directory of another voter, and start this node again",
+        Error::unavailable("this node does not have the cluster's current data key").hint(
+            "copy `data.key` from the data directory of another voter, then restart this node",
         )
     })
 }
 
-/// Lets a transaction that writes secrets hold only under this state's key: else it could come after the reseal.
+/// If the transaction writes secrets, requires that the current key is unchanged. Otherwise a
+/// secret under the old key could be committed after the re-encryption.
 pub fn keep_current(at: &Snapshot, txn: &mut Txn) {
     if txn.puts.iter().any(|put| put.value.get().contains(SEALED)) {
         unchanged_record(txn, at, CURRENT);
@@ -53,12 +55,13 @@ pub fn holders(at: &Snapshot) -> Vec<Object<Member>> {
     object::list::<Member>(at, None).into_iter().filter(|member| member.spec.replica).collect()
 }
 
-/// Makes a key the current one, which the members in `told` have. All sessions end, as the former key proved them.
+/// Makes `key` the current key; `told` are the members that have received it. Ends all sessions,
+/// because the old key authenticated them.
 pub fn switch(request: &Request<'_>, key: &DataKey, told: &[Object<Member>]) -> Result<Admitted> {
     let lacks = |holder: &Object<Member>| told.iter().all(|it| it.meta.uid != holder.meta.uid);
     if let Some(late) = holders(request.at).into_iter().find(lacks) {
         let message =
-            format!("node \"{}\" has joined meanwhile; the key is as it was", late.name());
+            format!("node \"{}\" joined during the rotation; the key was not changed", late.name());
         return Err(Error::conflict(message).hint("try again"));
     }
     let mut txn = Txn::new();
@@ -68,14 +71,14 @@ pub fn switch(request: &Request<'_>, key: &DataKey, told: &[Object<Member>]) -> 
     for session in tokens.iter().filter(|token| token.spec.purpose == TokenPurpose::Session) {
         object::remove(&mut txn, request.at, None, session);
     }
-    let text = format!("the data key is {} now; everybody signs in again", key.id());
+    let text = format!("the data key was rotated to {}; all users must sign in again", key.id());
     let (actor, level, kind) = (request.actor, Level::Info, "cluster.key_rotated");
     journal::note(&mut txn, request.now, Note { actor, level, kind, object: None, text })?;
     Ok(Admitted::done(txn))
 }
 
-/// Seals some of what former keys have sealed anew, from record `from` on; gives where to go on. No generation
-/// rises: nothing is different for a guest.
+/// Re-encrypts one batch of secrets that use old keys, beginning at record `from`. Returns the key
+/// to continue from. Generations do not change, because guests are not affected.
 pub fn reseal(
     request: &Request<'_>,
     keys: &Keyring,
@@ -109,7 +112,7 @@ pub fn status(at: &Snapshot, keys: &Keyring) -> Result<KeyStatus> {
     let since = at.read::<Current>(CURRENT)?.map(|current| current.since);
     let mut status = KeyStatus { id: key.id(), since, secrets: 0, stale: 0 };
     for (_, mut document) in with_secrets(at, "") {
-        // What no key opens only looks like a secret, as a label called `sealed` does.
+        // A value that no key decrypts is not a secret (a label named `sealed`, for example).
         for (_, secret) in secrets(&mut document).iter().filter(|(_, it)| keys.open(it).is_ok()) {
             status.secrets += 1;
             status.stale += u64::from(key.open(secret).is_err());
@@ -118,13 +121,13 @@ pub fn status(at: &Snapshot, keys: &Keyring) -> Result<KeyStatus> {
     Ok(status)
 }
 
-/// Records of whatever kind that may hold a secret.
+/// Records of any kind that may contain a secret.
 fn with_secrets<'a>(at: &'a Snapshot, from: &'a str) -> impl Iterator<Item = (&'a Record, Value)> {
     let likely = at.scan("", from).filter(|record| record.value.get().contains(SEALED));
     likely.filter_map(|record| Some((record, serde_json::from_str(record.value.get()).ok()?)))
 }
 
-/// The sealed secrets of a document, each with its place.
+/// The encrypted secrets in a document, each with a reference to its JSON value.
 fn secrets(document: &mut Value) -> Vec<(&mut Value, Secret)> {
     let alone = document.as_object().is_some_and(|fields| fields.len() == 1);
     if let Some(sealed) = document["sealed"].as_str().filter(|_| alone).map(str::to_owned) {

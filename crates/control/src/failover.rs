@@ -1,15 +1,15 @@
-//! What becomes of the VMs of a lost node.
+//! Failover: handles the VMs of a lost node.
 //!
 //! ```text
-//!  lost ───▶ those with `ha: restart` go elsewhere, in their order ─▶ all others say that it is lost
-//!            (one that fits nowhere says why, and goes when that changes)
-//!  fenced ─▶ so do all others that can: nothing runs on its machine
-//!  back ───▶ nothing is said any more
+//!  lost ───▶ VMs with `ha: restart` move in restart order ─▶ the others report the lost node
+//!            (a VM that fits nowhere reports why, and moves when it fits)
+//!  fenced ─▶ all other VMs that can move do so too, because the machine is off
+//!  back ───▶ the reported reasons are cleared
 //! ```
 //!
-//! A node that the store calls lost has no lease ([`crate::health`]). Each transaction requires that
-//! record to stay, and what the node said last of the VM: a node that comes back in this moment wins,
-//! or loses, as a whole.
+//! A node recorded as lost has no lease ([`crate::health`]). Each transaction requires that the
+//! health record and the VM's last runtime report are unchanged, so a race with a returning node is
+//! decided atomically.
 
 use novacron_model::vm::{Ha, Placement, Run, Runtime, VmState};
 use novacron_model::{Error, Level, Node, Object, Result, Seconds, Time, Vm, key};
@@ -23,21 +23,21 @@ use crate::plan::Plan;
 use crate::scheduler::{self, Fleet};
 use crate::vm::{self, PLACEMENT, is_live};
 
-/// Lost nodes are looked at again this often while a VM might leave them,
+/// Retry interval for a lost node with VMs that may still fail over.
 const RETRY: Seconds = Seconds(5);
-/// and this often while its migration is being undone.
+/// Retry interval while the migration of such a VM is being rolled back.
 const RETRY_SOON: Seconds = Seconds(1);
-/// VMs of which one transaction says something.
+/// Maximum number of VMs whose reason is updated in one transaction.
 const BATCH: usize = 64;
 
 pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) -> Result<Plan> {
     let Some(node) = object::by_key::<Node>(at, family)? else { return Ok(Plan::default()) };
-    // Nobody has ever said anything of it, nor of its VMs.
+    // The node has never had a health record, so its VMs have no reason to clear.
     if node.status.health.is_none() {
         return Ok(Plan::default());
     }
     let mut vms = object::indexed::<Vm>(at, index::NODE, node.name());
-    // Not those that have left it, or are on their way to it.
+    // Exclude VMs that have left this node or are migrating to it.
     vms.retain(|vm| vm::node(vm).is_some_and(|own| own.as_str() == node.name()));
     vms.sort_by_key(|vm| vm.spec.restart_order);
     if !node.status.is_lost() {
@@ -65,10 +65,11 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) ->
     Ok(Plan { wake, ..Plan::commit(say(at, &node, said.into_iter())?) })
 }
 
-/// The VM is to run, and whatever process it had has ended with the node's lease, or with its machine.
+/// Whether the VM should run and its old process is known to be dead, because the node's lease
+/// expired or the machine is off.
 fn may_leave(vm: &Object<Vm>, is_off: bool) -> bool {
     let ended = |runtime: &Runtime| is_off || runtime.leased || !is_live(vm);
-    // One on its way is brought back first: see `migration`.
+    // A migration is rolled back first; see `migration`.
     (is_off || vm.spec.ha == Ha::Restart)
         && vm.meta.deleting.is_none()
         && vm.status.migration.is_none()
@@ -77,7 +78,7 @@ fn may_leave(vm: &Object<Vm>, is_off: bool) -> bool {
         && vm.status.runtime.as_ref().is_none_or(ended)
 }
 
-/// It has ended for good, as far as its restart policy goes.
+/// Whether the guest has exited and its restart policy will not restart it.
 fn rests(vm: &Object<Vm>) -> bool {
     let Some(runtime) = &vm.status.runtime else { return false };
     matches!(runtime.state, VmState::Stopped | VmState::Failed)
@@ -86,7 +87,7 @@ fn rests(vm: &Object<Vm>) -> bool {
         && runtime.observed_generation >= vm.meta.generation
 }
 
-/// Gives the VM another node, or says why none fits.
+/// Places the VM on another node, or fails with the reason why none fits.
 fn rescue(
     at: &Snapshot,
     lost: &Object<Node>,
@@ -95,7 +96,7 @@ fn rescue(
     fleet: &mut Fleet,
 ) -> Result<Txn> {
     if vm.spec.tpm {
-        return Err(Error::conflict("the state of its TPM is there"));
+        return Err(Error::conflict("its TPM state is stored on that node"));
     }
     let home = Home::of(at, vm)?;
     let family = key::object::<Vm>(Some(home.uid), vm.name());
@@ -104,14 +105,13 @@ fn rescue(
     while_lost(&mut txn, at, lost.name());
     unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
     let (about, state) = (vm.reference(), if lost.status.is_off() { "fenced" } else { "lost" });
-    let text =
-        format!("{} is started elsewhere: node \"{}\" is {state}", called(&about), lost.name());
+    let text = format!("{} is failing over: node \"{}\" is {state}", called(&about), lost.name());
     let (actor, level, kind, object) = (CONTROL, Level::Warning, "vm.rescued", Some(about));
     journal::note(&mut txn, now, Note { actor, level, kind, object, text })?;
     Ok(txn)
 }
 
-/// Lets VMs say what is wrong with their node, where they do not yet.
+/// Updates the placement reason of the VMs whose stored reason differs.
 fn say(
     at: &Snapshot,
     node: &Object<Node>,

@@ -1,4 +1,4 @@
-//! Grants: who has which role, and where.
+//! Grants (RBAC role bindings): a user's role on the system, an organization or a project.
 
 use novacron_model::grant::{GRANTEE_INDEX, GrantSpec, GrantStatus, PLACE_INDEX};
 use novacron_model::request::Draft;
@@ -13,7 +13,8 @@ use crate::{organization, provider, user};
 /// The value of [`PLACE_INDEX`] of a grant on the whole system.
 const SYSTEM: &str = "system";
 
-/// Takes along the grants of a user, an organization or a project that goes, and tokens for that project alone.
+/// Deletes the grants of a deleted user, organization or project, and the tokens limited to that
+/// project.
 pub(crate) fn forget(at: &Snapshot, txn: &mut Txn, uid: Uuid) {
     for name in [GRANTEE_INDEX, PLACE_INDEX] {
         txn.deletes.extend(at.indexed(name, &uid.to_string(), ""));
@@ -56,7 +57,7 @@ impl Resource for Grant {
     }
 }
 
-/// The index rows of a grant, whose role and place must be there until the transaction is applied.
+/// The index rows of a grant. Requires that its role and scope still exist at commit.
 pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<[Row; 3]> {
     let role = role(at, txn, &spec.role)?;
     let place = place(at, txn, spec.organization.as_ref(), spec.project.as_ref())?;
@@ -80,7 +81,7 @@ pub(crate) fn role(at: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
     let Some(found) = object::get::<Role>(at, None, role.as_str())? else {
         let message = format!("role \"{role}\" does not exist");
         return Err(
-            Error::invalid("spec.role", message).hint("`novacron role list` shows what there is")
+            Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
         );
     };
     unchanged(txn, None, &found);
@@ -107,8 +108,8 @@ pub(crate) fn place(
             unchanged(txn, None, &found);
             Ok(row(PLACE_INDEX, &found.meta.uid))
         }
-        (Some(_), Some(_)) => Err(Error::invalid("spec.project", "a role is granted on one place")
-            .hint("leave out the organization: the project's name tells it")),
+        (Some(_), Some(_)) => Err(Error::invalid("spec.project", "a grant has only one scope")
+            .hint("omit the organization; the project name determines it")),
     }
 }
 

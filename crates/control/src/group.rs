@@ -1,9 +1,9 @@
-//! Placement groups: admission, and where their VMs are.
+//! Placement groups: admission, and the locations of their VMs.
 //!
-//! The record of a placement carries, for each group of its VM, the rows [`beside`] of its node and of
-//! the node's zone. A strict anti-affinity is a precondition on them: of two VMs that are placed at the
-//! same moment one is refused and placed anew. VMs of a strict affinity write the group's [`SEAT`], so
-//! that they are placed one after the other.
+//! For each of the VM's groups, a placement record has [`beside`] index rows for its node and zone.
+//! Strict anti-affinity is a precondition on these rows: of two conflicting concurrent placements,
+//! one is rejected and planned again. Placements under strict affinity write the group's [`SEAT`]
+//! section, which serializes them.
 
 use std::collections::BTreeMap;
 
@@ -23,24 +23,24 @@ use crate::vm::PLACEMENT;
 /// Status section that is written whenever a VM of a strict affinity is placed.
 const SEAT: &str = "seat";
 
-/// The VMs of a group in one place.
+/// The VMs of a group on one node or in one zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Party {
     pub count: u32,
-    /// The first of them by name.
+    /// The alphabetically first VM name.
     pub first: String,
 }
 
-/// A group of a VM, and where its other VMs are.
+/// One of a VM's groups, with the locations of the other group members.
 #[derive(Debug)]
 pub(crate) struct Company {
     pub group: Object<Group>,
-    /// By the name of the node or zone.
+    /// Keyed by node or zone name.
     pub others: BTreeMap<Name, Party>,
 }
 
 impl Company {
-    /// Reckons with a further VM of the group on a node.
+    /// Counts one more VM of the group on a node.
     pub fn add(&mut self, vm: &str, node: &Object<Node>) {
         let place = place_on(node, self.group.spec.over);
         let Some(place) = place.and_then(|place| Name::new(place).ok()) else { return };
@@ -66,7 +66,7 @@ pub(crate) fn companies(at: &Snapshot, home: &Home, vm: &Object<Vm>) -> Result<V
     Ok(companies)
 }
 
-/// Where the VMs of a group are, without one of them.
+/// The locations of a group's VMs, excluding the VM with the key `but`.
 fn parties(at: &Snapshot, group: &Object<Group>, but: &str) -> BTreeMap<Name, Party> {
     let name = beside(group.meta.uid);
     let mut parties: BTreeMap<Name, Party> = BTreeMap::new();
@@ -84,7 +84,7 @@ fn parties(at: &Snapshot, group: &Object<Group>, but: &str) -> BTreeMap<Name, Pa
     parties
 }
 
-/// The name of the rows by which VMs of a group find each other's places.
+/// The name of the index rows that record the locations of a group's VMs.
 fn beside(group: Uuid) -> String {
     format!("beside:{group}")
 }
@@ -109,7 +109,7 @@ pub(crate) fn place_on(node: &Object<Node>, over: GroupPlace) -> Option<&str> {
     }
 }
 
-/// All rows of the placement of a VM on a node.
+/// All index rows for the placement of a VM on a node.
 pub(crate) fn rows<'a>(
     groups: impl Iterator<Item = &'a Object<Group>>,
     node: &Object<Node>,
@@ -124,7 +124,7 @@ pub(crate) fn rows<'a>(
     rows
 }
 
-/// The transaction holds only if the group's rule does.
+/// Adds the preconditions that enforce a strict group's rule at commit.
 pub(crate) fn keep_rule(
     txn: &mut Txn,
     at: &Snapshot,
@@ -171,7 +171,7 @@ impl Resource for Group {
         if !users.is_empty() {
             let message = format!("group \"{}\" has {}", old.name(), named(&users));
             return Err(
-                Error::conflict(message).hint("take them out first: `novacron set VM --no-group`")
+                Error::conflict(message).hint("remove them first: `novacron set VM --no-group`")
             );
         }
         let (key, value) = row(index::GROUP, &old.meta.uid);
@@ -188,7 +188,8 @@ impl Resource for Group {
     }
 }
 
-/// A rule is broken by VMs that had their nodes before it, and where it is only preferred.
+/// Describes how the group's rule is violated, if it is. That can happen if VMs were placed before
+/// the rule applied, or if the rule is only preferred.
 fn broken(group: &Object<Group>, parties: &BTreeMap<Name, Party>) -> Option<String> {
     let over = word(group.spec.over);
     match group.spec.policy {

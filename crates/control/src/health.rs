@@ -1,21 +1,21 @@
-//! Whether nodes are there, as the leader finds out: every node asks it for a further lease twice a
-//! second.
+//! Node failure detection on the leader. Every node renews its lease twice a second.
 //!
 //! ```text
 //!  ready ── silent ──▶ suspect ── silent for longer than its lease ──▶ lost
 //!    ▲                    │                                              │
-//!    └───── it asks ──────┴────── it asks: first the store says so ──────┘
+//!    └───── renewal ──────┴────── renewal: ready is committed first ─────┘
 //! ```
 //!
-//! A node that the store calls lost has no lease, and gets none before the store says otherwise. So
-//! whoever moves its VMs need only require that this record stays as it is.
+//! A node recorded as lost has no lease, and gets none until the store records it as ready. Code
+//! that moves its VMs therefore only needs to require that this record is unchanged.
 //!
-//! A node whose daemon is being started anew says so before (`node#absence`), and is not lost until
-//! that time has run out, too.
+//! Before its daemon restarts, a node announces a planned absence (`node#absence`). It is not
+//! declared lost until that period has also expired.
 //!
-//! Every leader begins with an empty [`Roster`] and a record of its *tenure*, which each verdict
-//! requires: those of a leader that was deposed die on it. Nobody is lost before a whole lease has
-//! passed under the new one, because the former may have answered up to the end.
+//! Each leader starts with an empty [`Roster`] and writes a *tenure* record. Every health change
+//! requires that record, so changes from a deposed leader are rejected. No node is declared lost
+//! until a full lease period has passed under the new leader, because the previous one may have
+//! granted leases until the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,8 @@ use crate::admission::unchanged_record;
 use crate::index::{self, OPEN, row};
 use crate::journal::{self, CONTROL, Note};
 
-/// Who leads, and since when; written by each leader before it judges anybody.
+/// The current leader and its start time. Each leader writes it before it changes any node's
+/// health.
 const TENURE: &str = "leader/tenure";
 
 /// Status section of a node.
@@ -38,7 +39,7 @@ pub(crate) const HEALTH: &str = "health";
 /// Status section in which a node's agent announces its absence.
 const ABSENCE: &str = "absence";
 
-/// Begins a tenure. To be committed by the leader itself, never by way of another.
+/// Starts a tenure. The leader must commit this itself; it must never be forwarded.
 pub fn begin(leader: &str, now: Time) -> Result<Txn> {
     let tenure = serde_json::json!({"leader": leader, "since": now});
     let value = to_raw_value(&tenure).map_err(|error| Error::internal(error.to_string()))?;
@@ -52,7 +53,7 @@ pub fn is_current(at: &Snapshot, tenure: Revision) -> bool {
     at.get(TENURE).is_some_and(|record| record.revision == tenure)
 }
 
-/// What one leader has heard from the nodes. Times are by its own clock, which never jumps.
+/// One leader's in-memory lease state for all nodes. Times use its monotonic clock.
 #[derive(Debug)]
 pub struct Roster {
     tenure: Revision,
@@ -62,15 +63,15 @@ pub struct Roster {
 
 #[derive(Debug, Default)]
 struct Heard {
-    /// When it was last answered.
+    /// When the node last requested a renewal.
     last: Option<Duration>,
-    /// Which record of its absence was seen first at what time.
+    /// The revision of the node's absence record, and when it was first seen.
     absent: Option<(Revision, Duration)>,
-    /// It was called lost, which may not have reached the store yet.
+    /// The node was declared lost; that may not be committed yet.
     condemned: bool,
 }
 
-/// What is to be committed about one node.
+/// A change of one node's health state, ready to commit.
 #[derive(Debug)]
 pub struct Verdict {
     pub node: String,
@@ -79,7 +80,7 @@ pub struct Verdict {
 }
 
 impl Roster {
-    /// Of the tenure that began with this revision.
+    /// Creates the lease state for the tenure that began at this revision.
     pub fn new(tenure: Revision, now: Duration) -> Self {
         Self { tenure, begun: now, nodes: BTreeMap::new() }
     }
@@ -88,9 +89,9 @@ impl Roster {
         self.tenure
     }
 
-    /// A node asks for a further lease. To be called only after a majority has confirmed, since the
-    /// question came, that this leader leads. Returns the number under which the node has its
-    /// rights; `None`: the store has to say first that it is back.
+    /// Handles a lease renewal. Call it only after a quorum has confirmed leadership since the
+    /// request arrived. Returns the number that the lease is granted under (the node's loss count),
+    /// or `None` if the store must first record the node as ready.
     pub fn ask(&mut self, at: &Snapshot, node: &str, now: Duration) -> Option<u64> {
         let heard = self.nodes.entry(node.to_owned()).or_default();
         heard.last = Some(now);
@@ -101,7 +102,7 @@ impl Roster {
         (!lost && !heard.condemned).then(|| health.map_or(0, |health| health.losses))
     }
 
-    /// What has to be said of the nodes now. `own`: the leader's, which is there as long as it leads.
+    /// Returns the health changes that are due. `own` is the leader's node, which is always ready.
     pub fn judge(&mut self, at: &Snapshot, own: &str, now: Duration, time: Time) -> Vec<Verdict> {
         let prefix = key::prefix::<Node>(None);
         let records: Vec<&Record> = at.scan(&prefix, &prefix).collect();
@@ -116,7 +117,8 @@ impl Roster {
         reported.filter_map(|node| self.verdict(at, node, own, now, time)).collect()
     }
 
-    /// Whether a member is ready and has just asked, as nearly all of a thousand: nobody need read its reports.
+    /// Fast path: whether a member is ready and has renewed recently. Nearly all nodes are, and
+    /// their reports need not be decoded.
     fn is_well(&self, at: &Snapshot, node: &str, family: &[&Record], now: Duration) -> bool {
         let last =
             self.nodes.get(node).filter(|heard| !heard.condemned).and_then(|heard| heard.last);
@@ -148,11 +150,11 @@ impl Roster {
         } else if node.status.report.as_ref().is_some_and(|report| report.simulated) {
             return None;
         } else {
-            // Of a cluster that a backup was made of: nobody here knows what it does.
+            // The node comes from a restored backup of another cluster; its state is unknown.
             NodeState::Unknown
         };
         let heard = self.nodes.entry(node.name().to_owned()).or_default();
-        // Said again where a sentence of death may still be on its way.
+        // Write `ready` again if a transaction that declares the node lost may still be in flight.
         if state == was && !(heard.condemned && state == NodeState::Ready) {
             return None;
         }
@@ -161,12 +163,12 @@ impl Roster {
         let losses = losses + u64::from(state == NodeState::Lost);
         let health = Health { state, since: time, losses };
         let txn = self.txn(at, node, &health, time).inspect_err(|error| {
-            tracing::warn!(%error, node = node.name(), "not judged");
+            tracing::warn!(%error, node = node.name(), "cannot update node health");
         });
         Some(Verdict { node: node.name().to_owned(), state, txn: txn.ok()? })
     }
 
-    /// When a node that stays silent is lost.
+    /// The time at which the node is declared lost if it does not renew.
     fn deadline(&mut self, at: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
         let record = at.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
         let heard = self.nodes.entry(node.name().to_owned()).or_default();
@@ -202,17 +204,17 @@ impl Roster {
         let name = node.name();
         let (level, kind, text) = match health.state {
             NodeState::Ready | NodeState::Fenced | NodeState::Maintenance => {
-                (Level::Info, "node.ready", format!("node \"{name}\" answers again"))
+                (Level::Info, "node.ready", format!("node \"{name}\" is responding again"))
             }
             NodeState::Suspect => {
-                (Level::Warning, "node.suspect", format!("node \"{name}\" does not answer"))
+                (Level::Warning, "node.suspect", format!("node \"{name}\" is not responding"))
             }
             NodeState::Lost => {
-                let text = format!("node \"{name}\" is lost: it has not answered for its lease");
+                let text = format!("node \"{name}\" is lost: its lease has expired");
                 (Level::Error, "node.lost", text)
             }
             NodeState::Unknown => {
-                let text = format!("node \"{name}\" is no member of this cluster");
+                let text = format!("node \"{name}\" is not a member of this cluster");
                 (Level::Warning, "node.unknown", text)
             }
         };
@@ -221,7 +223,7 @@ impl Roster {
         Ok(txn)
     }
 
-    /// A verdict is in the store: what was on its way before it comes too late.
+    /// Notes that a health change was committed, so earlier in-flight changes can no longer commit.
     pub fn stored(&mut self, verdict: &Verdict) {
         if verdict.state == NodeState::Ready
             && let Some(heard) = self.nodes.get_mut(&verdict.node)

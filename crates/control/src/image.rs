@@ -1,5 +1,5 @@
-//! Images: imported once onto one node, copied to those that need them, never changed, deleted once
-//! nothing uses them.
+//! Images: imported once on one node, copied to the nodes that need them, immutable, and deletable
+//! once unused.
 
 use novacron_model::catalogue;
 use novacron_model::image::{ImageSource, ImageSpec, ImageState, ImageStatus};
@@ -56,8 +56,8 @@ impl Resource for Image {
     }
 }
 
-/// Adds an image, and the task that watches its import. One of the same name whose import failed
-/// is begun anew, for those who wait for it.
+/// Adds an image and its import task. A failed import of the same name is restarted, so objects
+/// that wait for it can proceed.
 pub(crate) fn import(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -80,7 +80,7 @@ pub(crate) fn import(
     Ok((image, task))
 }
 
-/// Nothing uses the image or waits for it, and nothing does before the transaction is applied.
+/// Requires that no object uses or waits for the image, now or at commit.
 pub(crate) fn used_by_none(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -101,7 +101,8 @@ fn rows(home: &Home, spec: &ImageSpec) -> Vec<Row> {
     vec![kept_by_project(home), row(index::POOL, &spec.pool)]
 }
 
-/// Begins a failed import anew, under the uid that its users know. It has left no file behind.
+/// Restarts a failed import under the same uid, which its users refer to. The failed import left no
+/// file behind.
 fn renew(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -124,17 +125,17 @@ fn renew(
         }
     }
     let about = image.reference();
-    let text = format!("the import of {} begins anew", called(&about));
+    let text = format!("the import of {} was restarted", called(&about));
     request.note(txn, "image.renewed", &about, text)?;
     Ok(image)
 }
 
-/// Gives a new image its node; removes a deleted one when its file is gone.
+/// Assigns a new image to a node; removes a deleted image once its file is gone.
 pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
     let Some(image) = object::by_key::<Image>(at, family)? else { return Ok(Plan::default()) };
     let location = image.status.location.as_ref();
     if image.meta.deleting.is_some() {
-        // Whoever has a copy says by taking its section away that it is gone.
+        // Each node removes its status section once it has deleted its copy.
         let held = image.status.copies.iter().map(|copy| copy.node.as_str());
         let there = |node| at.get(&key::object::<Node>(None, node)).is_some();
         if held.into_iter().any(there) {
@@ -162,9 +163,9 @@ fn check(spec: &ImageSpec) -> Result<()> {
     match &spec.source {
         ImageSource::Url(url) => check_url(url)?,
         ImageSource::Catalogue(name) if !catalogue::is_entry(name) => {
-            let message = format!("\"{name}\" is no name of a catalogue's entry");
+            let message = format!("\"{name}\" is not a valid catalogue entry name");
             return Err(Error::invalid("spec.source.catalogue", message)
-                .hint("such names are debian/12 and ubuntu/24.04"));
+                .hint("examples: debian/12, ubuntu/24.04"));
         }
         ImageSource::Catalogue(_) | ImageSource::Upload {} => (),
     }
@@ -173,7 +174,7 @@ fn check(spec: &ImageSpec) -> Result<()> {
         return Err(Error::invalid("spec.sha256", "a SHA-256 has 64 lower-case hex digits"));
     }
     if spec.os.len() > OS_BYTES_MAX || spec.os.chars().any(char::is_control) {
-        let message = format!("spec.os is one line of up to {OS_BYTES_MAX} bytes");
+        let message = format!("spec.os must be one line of at most {OS_BYTES_MAX} bytes");
         return Err(Error::invalid("spec.os", message));
     }
     Ok(())
@@ -183,16 +184,19 @@ fn check_url(url: &str) -> Result<()> {
     let field = "spec.source.url";
     let rest = url.strip_prefix("https://").or_else(|| url.strip_prefix("http://"));
     let Some(rest) = rest else {
-        return Err(Error::invalid(field, "the URL of an image starts with http:// or https://"));
+        return Err(Error::invalid(field, "the image URL must start with http:// or https://"));
     };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
     let odd = |c: char| c.is_control() || c.is_whitespace();
     if authority.is_empty() || url.chars().any(odd) || url.len() > URL_BYTES_MAX {
-        return Err(Error::invalid(field, "this is not a URL that an image can be fetched from"));
+        return Err(Error::invalid(field, "the image URL is not valid"));
     }
     if authority.contains('@') {
-        return Err(Error::invalid(field, "a URL with a user name or password is not taken")
-            .hint("download the image and import the file"));
+        return Err(Error::invalid(
+            field,
+            "the image URL must not contain a user name or password",
+        )
+        .hint("download the image and import the file"));
     }
     Ok(())
 }

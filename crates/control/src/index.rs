@@ -1,34 +1,34 @@
-//! Index rows that admission and planners write, and what they are for.
+//! Index rows that admission and planners write, and their purpose.
 //!
 //! | row | on | finds |
 //! |---|---|---|
 //! | `label:KEY` = value | every spec record | objects by label |
-//! | [`NODE`] = node name | `vm#placement`, `volume#location`, `image#location` | an agent's share |
-//! | [`PROJECT`] = project uid | spec of VMs, volumes, images, snapshots, own networks, providers | what keeps a project |
-//! | [`POOL`] = pool name | spec of volumes, images | what keeps a pool |
-//! | [`NETWORK`] = network uid | spec of VMs | what keeps a network |
-//! | [`GROUP`] = group uid | spec of VMs | a group's VMs, which keep it |
+//! | [`NODE`] = node name | `vm#placement`, `volume#location`, `image#location` | the objects on a node |
+//! | [`PROJECT`] = project uid | spec of VMs, volumes, images, snapshots, own networks, providers | objects that block project deletion |
+//! | [`POOL`] = pool name | spec of volumes, images | objects that block pool deletion |
+//! | [`NETWORK`] = network uid | spec of VMs | VMs that block network deletion |
+//! | [`GROUP`] = group uid | spec of VMs | a group's VMs, which block its deletion |
 //! | `beside:GROUP` = `node/NAME`, `zone/NAME` | `vm#placement` | where a group's VMs are |
-//! | [`IMAGE`] = image uid | spec of VMs, volumes | what keeps an image |
-//! | [`COPIES`] = uid of a volume or snapshot | `volume#copying` | what is being copied from it |
+//! | [`IMAGE`] = image uid | spec of VMs, volumes | objects that block image deletion |
+//! | [`COPIES`] = uid of a volume or snapshot | `volume#copying` | copies in progress from it |
 //! | [`COPY`] = node name | `image#copies/NODE` | images that a node has fetched from others |
 //! | [`VM`] = VM uid | spec of snapshots | a VM's snapshots, also for its schedule |
-//! | [`LEAVING`] = VM uid | `volume#attachment` | volumes that a VM is giving up |
-//! | [`PORT`] = see [`crate::vm`] | spec of VMs | who holds a port of the host |
+//! | [`LEAVING`] = VM uid | `volume#attachment` | volumes being detached from a VM |
+//! | [`PORT`] = see [`crate::vm`] | spec of VMs | the VM that uses a host port |
 //! | [`TARGET`] = uid | spec of tasks | tasks about an object, also past ones |
 //! | [`TASK`] = [`OPEN`] | `task#open` | tasks that have not ended |
-//! | [`WAITS_ON`] = family key | `task#open`, `vm#releasing`, `volume#copying`, `snapshot#taken_for` | whom to wake when that family changes |
+//! | [`WAITS_ON`] = object key | `task#open`, `vm#releasing`, `volume#copying`, `snapshot#taken_for` | objects to reconcile when that object changes |
 //! | [`PENDING`] = [`OPEN`] | `vm#placement` | VMs that wait for a node |
 //! | [`LOST`] = [`OPEN`] | `node#health` | nodes that are lost |
-//! | [`MAINTENANCE`] = [`OPEN`] | `node#maintenance` | nodes whose VMs leave, or come back |
-//! | [`AWAY`] = node name | `vm#away` | VMs that a node gets back after its maintenance |
+//! | [`MAINTENANCE`] = [`OPEN`] | `node#maintenance` | nodes being drained or restored |
+//! | [`AWAY`] = node name | `vm#away` | VMs that return to a node after maintenance |
 //! | [`USER`] = user uid | spec of tokens | a user's tokens and sessions |
-//! | [`ORGANIZATION`] = organization uid | spec of projects, users, providers | what keeps an organization |
-//! | [`PROVIDER`] = provider uid | `user#identity` | who comes in by a provider |
-//! | [`SUBJECT`] = `provider uid/subject` | `user#identity` | the user that a provider means |
-//! | [`ROLE`] = role uid | spec of grants, providers | what keeps a role |
-//! | [`novacron_model::grant::GRANTEE_INDEX`] = user uid | spec of grants | what a user may do |
-//! | [`novacron_model::grant::PLACE_INDEX`] = uid | spec of grants, tokens | who may do something there |
+//! | [`ORGANIZATION`] = organization uid | spec of projects, users, providers | objects that block organization deletion |
+//! | [`PROVIDER`] = provider uid | `user#identity` | a provider's users |
+//! | [`SUBJECT`] = `provider uid/subject` | `user#identity` | the user for an SSO identity |
+//! | [`ROLE`] = role uid | spec of grants, providers | objects that block role deletion |
+//! | [`novacron_model::grant::GRANTEE_INDEX`] = user uid | spec of grants | a user's grants |
+//! | [`novacron_model::grant::PLACE_INDEX`] = uid | spec of grants, tokens | grants and tokens for that scope |
 //! | [`novacron_model::token::HASH_INDEX`] = hex SHA-256 | spec of tokens | the token of a secret |
 //! | [`novacron_model::join_token::JOIN_HASH_INDEX`] = hex SHA-256 | spec of join tokens | the join token of a secret |
 

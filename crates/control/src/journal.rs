@@ -1,16 +1,15 @@
-//! Writes events: what users did and what controllers did in their place, in the same
-//! transaction as the deed.
+//! Records events for the actions of users and controllers, in the same transaction as the action.
 
 use novacron_model::{Event, Level, ObjectRef, Result, Time};
 use novacron_store::{Txn, events};
 
-/// The actor of what planners do by themselves.
+/// The actor of events that planners cause.
 pub const CONTROL: &str = "control";
 pub const SCHEDULER: &str = "scheduler";
-/// Takes snapshots by schedule. No user and no token is called so.
+/// The actor of scheduled snapshots. No user or token can have this name.
 pub const SCHEDULE: &str = "schedule";
 
-/// What [`note`] writes beside the time.
+/// The fields of an event for [`note`], except the time.
 pub(crate) struct Note<'a> {
     pub actor: &'a str,
     pub level: Level,
@@ -32,7 +31,7 @@ pub(crate) fn note(txn: &mut Txn, now: Time, note: Note<'_>) -> Result<()> {
     events::append(txn, &event)
 }
 
-/// `VM "web"`: an object as sentences name it.
+/// Formats an object for messages: `VM "web"`.
 pub(crate) fn called(object: &ObjectRef) -> String {
     format!("{} \"{}\"", novacron_model::key::display_kind(&object.kind), object.name)
 }

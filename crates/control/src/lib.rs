@@ -1,52 +1,54 @@
-//! What should be: admission turns requests into transactions, planners turn snapshots into plans.
+//! The control plane's decision logic: admission turns requests into transactions, and planners
+//! turn snapshots into plans.
 //!
-//! Everything here is a pure function. Time, ids and sealing arrive with the [`Request`]; a
-//! planner gets a snapshot, a key and the time. The API commits what admission returns; one loop
-//! in `leader` commits what planners return. Running any of it twice changes nothing, because
-//! every transaction carries its preconditions.
+//! Everything here is a pure function. Time, ids and secret encryption come with the [`Request`]; a
+//! planner gets a snapshot, a key and the time. The API commits the results of admission; one loop
+//! in `leader` commits the results of planners. Running either twice is harmless, because every
+//! transaction carries its preconditions.
 //!
 //! # Admission
 //!
-//! [`Resource`] creates, updates and deletes any kind; verbs are functions beside it
-//! ([`vm::start`], [`vm::attach`], [`task::cancel`], [`token::issue`], [`session::trade`],
-//! [`member::join`] …). The
-//! caller commits [`Admitted::txn`]. When a precondition fails it takes a fresh snapshot, reads
-//! the object again and admits again; what cannot be retried is worded by [`refusal`].
+//! [`Resource`] creates, updates and deletes objects of any kind. Other operations are free
+//! functions ([`vm::start`], [`vm::attach`], [`task::cancel`], [`token::issue`],
+//! [`session::trade`], [`member::join`] …). The caller commits [`Admitted::txn`]. If a precondition
+//! fails, it takes a new snapshot, reads the object again and retries. [`refusal`] converts
+//! failures that cannot be retried into client errors.
 //!
 //! # Planners
 //!
-//! The loop that drives them, on the leader only:
+//! The control loop runs on the leader only. A *family* is the key of an object.
 //!
 //! ```text
-//! start:      commit bootstrap(..); queue families(at); run audit(at, now)
-//! on change:  queue the family, and related(at, family) with a snapshot that has the change
-//!             (also for Gone: related then finds who waited for it)
-//! each round: plans = planners.round(fresh snapshot, some families, now)
-//!             commit all plan.txn, at once:
-//!                 Ok → queue the family again: a plan is one step, and need not have changed its own
-//!                 precondition or limit → queue all families of the round again
-//!                 other errors → likewise, this one after a pause
-//!             plan.wake: queue the family again at that time
+//!  start:      commit bootstrap(..); queue families(at); run audit(at, now)
+//!  on change:  queue the object, and related(at, family) on a snapshot that has the change
+//!              (also for Gone: related then finds the objects that waited for it)
+//!  each round: plans = planners.round(new snapshot, some objects, now)
+//!              commit every plan.txn concurrently:
+//!                  Ok → requeue the object: a plan is one step, and may not have changed it
+//!                  precondition or limit → requeue all objects of the round
+//!                  other errors → the same, after a delay
+//!              plan.wake: requeue the object at that time
 //! ```
 //!
-//! Queueing a family twice before it is looked at is queueing it once. Nothing else is kept:
-//! after a crash the first round finds everything again.
+//! The queue has no duplicates, and the loop keeps no other state: after a crash, the first round
+//! reconciles everything.
 //!
-//! [`health`] stands beside them: it needs what only the leader's memory holds.
+//! [`health`] is separate from the planners, because it needs the leader's in-memory lease state.
 //!
-//! [`worker`] says what a node without a copy of the state sees of it, and may write.
+//! [`worker`] defines what a node without a replica may read and write.
 //!
-//! # What agents owe
+//! # The contract with agents
 //!
-//! * `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `node#report` are theirs. They
-//!   find their share by index [`index::NODE`].
-//! * `runtime.observed_generation` is raised to `meta.generation` together with the state that
-//!   follows it: `starting` first, then `running` or `failed`. A stopped state with the newest
-//!   generation and an exit by the guest means that the guest shut itself down.
-//! * A verb that cannot be carried out is told in `runtime.failure`; the guest goes on as it was,
-//!   and the planner takes `spec.run` back.
-//! * For a deleting object: clean up, then, in one transaction, delete the own section and put
-//!   `#cleaned`. Nothing is written after that. Owned volumes are marked once the VM is cleaned.
+//! * Agents own `vm#runtime`, `volume#data`, `image#content`, `snapshot#data` and `node#report`.
+//!   They find their objects through the index [`index::NODE`].
+//! * An agent raises `runtime.observed_generation` to `meta.generation` together with the resulting
+//!   state: `starting` first, then `running` or `failed`. A stopped state at the latest generation
+//!   with an exit caused by the guest means that the guest shut itself down.
+//! * An operation that fails is reported in `runtime.failure`. The guest continues unchanged, and
+//!   the planner reverts `spec.run`.
+//! * For an object being deleted, the agent cleans up, then deletes its own section and writes
+//!   `#cleaned` in one transaction. It writes nothing after that. Owned volumes are marked for
+//!   deletion once the VM is cleaned up.
 
 pub mod admission;
 pub mod balance;

@@ -1,14 +1,14 @@
-//! Maintenance: a node gives its VMs to others, and gets them back.
+//! Node maintenance: drains the VMs from a node and later moves them back.
 //!
 //! ```text
-//!  drain ───▶ no VM comes any more ─▶ they leave, a few at a time ─▶ none is left: the task has ended
-//!  restore ─▶ VMs may come again ─▶ those that left for it come back ─▶ as before
+//!  drain ───▶ no new VMs ─▶ VMs migrate away, a few at a time ─▶ none is left: the task ends
+//!  restore ─▶ schedulable again ─▶ the drained VMs migrate back ─▶ normal operation
 //! ```
 //!
-//! What is wanted is a section of the node. Planners look at it again and again and take one step each
-//! time: they ask for what users could ask for, the migration of a VM for example, in one transaction
-//! with the note ([`Away`](novacron_model::vm::Away)) where the VM belongs. So whoever dies at whatever
-//! moment, the next look goes on from what is there.
+//! The desired state is a status section of the node. The planner takes one step per
+//! reconciliation. It makes the same requests as a user would, such as a migration, in one
+//! transaction with a record of the VM's original node ([`Away`](novacron_model::vm::Away)). After
+//! a crash at any point, the next reconciliation resumes from the stored state.
 
 use novacron_model::node::Maintenance;
 use novacron_model::request::DrainRequest;
@@ -34,13 +34,13 @@ pub use rehearse::rehearse;
 
 pub(crate) use follow::{judge, log};
 
-/// Status section with what is wanted.
+/// Status section with the desired maintenance state.
 const MAINTENANCE: &str = "maintenance";
-/// VMs that are on their way at the same time, unless said.
+/// Default number of concurrent migrations.
 const AT_ONCE: u32 = 2;
 const AT_ONCE_MAX: u32 = 64;
 
-/// Has all VMs of a node leave, and keeps it empty. Asked again, it changes how.
+/// Moves all VMs off a node and keeps it empty. Calling it again updates the options.
 pub fn drain(
     request: &mut Request<'_>,
     node: &Object<Node>,
@@ -48,11 +48,11 @@ pub fn drain(
 ) -> Result<Admitted> {
     let at_once = body.at_once.unwrap_or(AT_ONCE);
     if !(1..=AT_ONCE_MAX).contains(&at_once) {
-        let message = format!("1 to {AT_ONCE_MAX} VMs may be on their way at the same time");
+        let message = format!("concurrent migrations must be between 1 and {AT_ONCE_MAX}");
         return Err(Error::invalid("at_once", message));
     }
     if body.force && !body.stop {
-        let message = "force says how guests are shut down, which only stop asks for";
+        let message = "force applies only to guest shutdown, so it requires stop";
         return Err(Error::invalid("force", message));
     }
     let mut txn = Txn::new();
@@ -64,10 +64,10 @@ pub fn drain(
     let since = before.map_or(request.now, |before| before.since);
     let stop = body.stop.then(|| StopOrder { force: body.force, ..StopOrder::default() });
     let wanted = Maintenance { task, since, at_once, stop, returning: false };
-    put(request, txn, node, &wanted, "node.drain", "is to be empty: its VMs leave")
+    put(request, txn, node, &wanted, "node.drain", "is being drained")
 }
 
-/// Lets VMs come again, and brings those back that have left for the maintenance.
+/// Makes the node schedulable again and moves the drained VMs back.
 pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
     let before = node.status.maintenance.as_ref();
     if let Some(before) = before.filter(|before| before.returning && is_open(request, before.task))
@@ -78,7 +78,7 @@ pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitte
     let task = task::begin(request, &mut txn, Action::Restore, node, 0)?;
     let at_once = before.map_or(AT_ONCE, |before| before.at_once);
     let wanted = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
-    put(request, txn, node, &wanted, "node.restore", "takes VMs again, and gets its own back")
+    put(request, txn, node, &wanted, "node.restore", "leaves maintenance; its VMs move back")
 }
 
 fn put(
@@ -105,8 +105,8 @@ fn is_open(request: &Request<'_>, task: Uuid) -> bool {
     task.is_some_and(|task| task.status.outcome.is_none())
 }
 
-/// The end of a task that is cancelled: VMs may come again, and all stay where they are now. Those
-/// that have left come back with the next [`restore`].
+/// Handles a cancelled task: the node becomes schedulable and all VMs stay where they are. VMs that
+/// have already left return with the next [`restore`].
 pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let Some(node) = object::get::<Node>(request.at, None, &task.spec.target.name)? else {
         return Ok(());
@@ -123,7 +123,7 @@ fn end(txn: &mut Txn, at: &Snapshot, family: &str) {
     txn.deletes.push(Key::from(section));
 }
 
-/// The next step of a node whose VMs leave or come back.
+/// Plans the next step for a node that is being drained or restored.
 pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
     let Some(node) = object::by_key::<Node>(at, family)? else { return Ok(Plan::default()) };
     let Some(wanted) = &node.status.maintenance else { return Ok(Plan::default()) };
@@ -132,14 +132,14 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
     } else {
         leave::plan(at, &node, wanted, now)?
     };
-    // What nobody wants any more is not begun.
+    // Do not take the step if the drain or restore has changed meanwhile.
     if let Some(txn) = &mut plan.txn {
         unchanged_record(txn, at, &key::section(family, MAINTENANCE));
     }
     Ok(plan)
 }
 
-/// Whom it concerns that VMs and nodes change: nodes whose VMs move, and the tasks that follow them.
+/// The objects to reconcile when a VM or node changes: nodes in maintenance and their tasks.
 pub(crate) fn concerned(at: &Snapshot) -> Vec<Key> {
     let mut concerned = at.indexed(index::MAINTENANCE, OPEN, "");
     let tasks = concerned.iter().flat_map(|node| at.indexed(index::WAITS_ON, node.as_str(), ""));

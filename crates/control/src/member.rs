@@ -1,13 +1,13 @@
-//! Members: who belongs to the cluster, who votes, and how nodes come and go.
+//! Cluster membership: members, voters, joining and removal.
 //!
 //! ```text
 //!  register ─▶ first member ──┐
-//!  join token ─▶ join ────────┼─▶ role: promote, demote ─▶ remove: member and node go together
+//!  join token ─▶ join ────────┼─▶ role: promote, demote ─▶ remove: deletes member and node
 //! ```
 //!
-//! What stands here is what should be: the server makes the voters of Raft those that [`voters`]
-//! names. Every change of membership writes the roll, so that of two that are decided on the same
-//! state one is decided anew.
+//! These records are the desired state: the server reconciles Raft's voters with the result of
+//! [`voters`]. Every membership change writes the `roll` record, so of two changes planned on the
+//! same state, one is rejected and planned again.
 
 mod join;
 mod recover;
@@ -36,9 +36,9 @@ use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, rewrit
 use crate::journal::{self, Note};
 use crate::node;
 
-/// Makes a node's own member when there is none at all yet, and follows its address; otherwise the
-/// transaction is empty. An empty address says nothing. Refused for a node that the cluster does
-/// not know by this name and number.
+/// Creates the node's member if the cluster has no members yet, or updates its address; otherwise
+/// the transaction is empty. An empty address is ignored. Fails if the cluster does not know the
+/// node by this name and number.
 pub fn register(
     at: &Snapshot,
     now: Time,
@@ -50,7 +50,7 @@ pub fn register(
     if !address.is_empty() {
         check_address("address", address)?;
     }
-    // A thousand come at once when their voter is lost; only for a stranger are all looked at.
+    // Avoid listing all members for a known one: a thousand may reconnect when a voter fails.
     let known = object::get::<Member>(at, None, name.as_str())?;
     let known = known.filter(|member| member.spec.number == number);
     let members = known.map_or_else(|| object::list(at, None), |known| vec![known]);
@@ -59,7 +59,7 @@ pub fn register(
     }
     let Some(own) = members.iter().find(|member| member.spec.number == number) else {
         return Err(Error::conflict(format!("node \"{name}\" does not belong to the cluster"))
-            .hint("it was removed; let it join anew with an empty data directory"));
+            .hint("it was removed; join it again with an empty data directory"));
     };
     if own.name() != name.as_str() {
         return Err(Error::conflict(format!("this node is member \"{}\"", own.name()))
@@ -74,9 +74,9 @@ pub fn register(
     Ok(txn)
 }
 
-/// Makes the state a node's own that was restored from a backup: of the members that the backup
-/// knows none is there. Their nodes stay listed, with what lies on them. VMs begin a new era, for they may
-/// have moved since.
+/// Makes this node the only member of a state restored from a backup. The other members are
+/// removed; their nodes and the objects on them stay listed. VM epochs start a new era, because the
+/// VMs may have moved since the backup.
 pub fn start_over(at: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
     let mut txn = settle_in(at, now, uid, name, number)?;
     recover::begin_eras(&mut txn, at, now)?;
@@ -146,12 +146,12 @@ fn first(
     Ok(txn)
 }
 
-/// Lets a member vote whatever the others do.
+/// Makes a member a voter, regardless of automatic voter selection.
 pub fn promote(request: &mut Request<'_>, member: &Object<Member>) -> Result<Admitted> {
     give(request, member, MemberRole::Voter)
 }
 
-/// Takes a member's vote.
+/// Makes a member a non-voting worker.
 pub fn demote(request: &mut Request<'_>, member: &Object<Member>) -> Result<Admitted> {
     give(request, member, MemberRole::Worker)
 }
@@ -163,8 +163,8 @@ fn give(request: &mut Request<'_>, member: &Object<Member>, role: MemberRole) ->
 
 impl Resource for Member {
     fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
-        Err(Error::unsupported("members are not created by hand")
-            .hint("`novacron cluster token create` prints what `novacron server --join` takes"))
+        Err(Error::unsupported("members cannot be created directly")
+            .hint("run `novacron cluster token create`, then `novacron server --join`"))
     }
 
     fn update(
@@ -176,10 +176,10 @@ impl Resource for Member {
             return Err(fixed("spec.number"));
         }
         if old.spec.address != new.spec.address {
-            return Err(fixed("spec.address").hint("a node tells its address when it starts"));
+            return Err(fixed("spec.address").hint("a node reports its address when it starts"));
         }
         if old.spec.replica != new.spec.replica {
-            return Err(fixed("spec.replica").hint("a member gets a copy when it is to vote"));
+            return Err(fixed("spec.replica").hint("a member gets a replica to become a voter"));
         }
         let mut txn = Txn::new();
         if old.spec.role != new.spec.role {
@@ -216,7 +216,7 @@ fn check_role(
     if !role.may_vote() {
         check_others(request.at, member, "spec.role")?;
     } else if !member.spec.replica {
-        version::require(request.at, RECRUITS, "a vote for a worker")?;
+        version::require(request.at, RECRUITS, "promoting a worker")?;
     }
     if role == MemberRole::Witness {
         remove::check_empty(request.at, txn, member.name())?;
@@ -224,15 +224,15 @@ fn check_role(
     Ok(())
 }
 
-/// Refuses to do without a member that no other could vote in place of.
+/// Rejects the demotion or removal of the last member that can vote.
 fn check_others(at: &Snapshot, member: &Object<Member>, field: &str) -> Result<()> {
     let members = object::list::<Member>(at, None);
     let mut others = members.iter().filter(|other| other.spec.number != member.spec.number);
     if others.any(|other| other.spec.replica && other.spec.role.may_vote()) {
         return Ok(());
     }
-    let message = format!("no other member than \"{}\" may vote", member.name());
+    let message = format!("\"{}\" is the only member that can vote", member.name());
     Err(Error::conflict(message)
         .at(field)
-        .hint("let a node join, or promote a worker with `novacron cluster promote`"))
+        .hint("join another node, or promote a worker with `novacron cluster promote`"))
 }

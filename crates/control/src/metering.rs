@@ -1,8 +1,9 @@
-//! A meter for each project that has anything: what that is, since when, and what it has come to in this hour.
+//! Usage metering. Each project that uses resources has a meter: its current resources, since when
+//! it has had them, and its usage in the current hour.
 //!
-//! The leader looks every few seconds. A meter is written only when its project has something else than before, and
-//! when an hour is over. That hour goes into the stream by the transaction that sets the meter back, so however
-//! leaders change none is told twice or left out.
+//! The leader samples every few seconds. A meter is written only when its project's resources
+//! change or an hour ends. The transaction that resets the meter also appends the finished hour to
+//! the stream, so no hour is duplicated or lost across leader changes.
 
 use std::collections::BTreeMap;
 
@@ -16,14 +17,14 @@ use uuid::Uuid;
 use crate::admission::unchanged_record;
 use crate::{index, quota};
 
-/// How often [`plan`] is to be asked: a change counts up to so much later than it happened.
+/// How often to call [`plan`]. A change is metered up to this much later than it happened.
 pub const LOOK_EVERY: Seconds = Seconds(10);
 
 const METERS: &str = "meter/";
-/// A longer time without a look is taken for a clock that was wrong, and counts nothing.
+/// A longer gap between samples is treated as a clock error and is not metered.
 const GAP_MAX: Seconds = Seconds(31 * 24 * HOUR.0);
 
-/// What a project has at a moment.
+/// The resources that a project uses at one moment.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Holding {
@@ -34,13 +35,13 @@ struct Holding {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct Meter {
-    /// This hour, up to `since`.
+    /// Usage in the current hour, up to `since`.
     hour: MeterEntry,
     since: Time,
     holding: Holding,
 }
 
-/// One transaction for each meter that is to be written.
+/// Returns one transaction for each meter that needs an update.
 pub fn plan(at: &Snapshot, now: Time) -> Result<Vec<Txn>> {
     let mut meters: BTreeMap<Uuid, Meter> = meters(at).map(|it| (it.hour.uid, it)).collect();
     let mut txns = Vec::new();
@@ -53,14 +54,14 @@ pub fn plan(at: &Snapshot, now: Time) -> Result<Vec<Txn>> {
             meters.remove(&uid).unwrap_or(Meter { hour, since: now, holding: Holding::default() });
         txns.extend(step(at, meter, holding, now)?);
     }
-    // The last hour of projects that are gone.
+    // Finish the last hour of deleted projects.
     for meter in meters.into_values() {
         txns.extend(step(at, meter, Holding::default(), now)?);
     }
     Ok(txns)
 }
 
-/// What has been used until now and is not in the stream yet.
+/// Usage up to `now` that is not in the stream yet.
 pub fn pending(at: &Snapshot, now: Time) -> Vec<MeterEntry> {
     let hours = meters(at).flat_map(|mut meter| meter.advance(now).into_iter().chain([meter.hour]));
     hours.filter(counts).collect()
@@ -75,7 +76,7 @@ fn counts(hour: &MeterEntry) -> bool {
 }
 
 fn holding(at: &Snapshot, project: &ProjectName, uid: Uuid) -> Holding {
-    /// What the guest was given, as long as there is one; its spec may ask for something else by now.
+    /// The hardware of the running guest, if any. The spec may have changed since it started.
     #[derive(Deserialize)]
     struct Runtime {
         hardware: Option<Holding>,
@@ -95,7 +96,7 @@ fn holding(at: &Snapshot, project: &ProjectName, uid: Uuid) -> Holding {
     all
 }
 
-/// Whether a VM has no node, or one that is lost: what that said last may not be so any more.
+/// Whether a VM has no node or a lost one, whose last report may be stale.
 fn is_lost(at: &Snapshot, vm: &str) -> bool {
     let placement = at.get(&key::section(vm, crate::vm::PLACEMENT));
     let node = placement.and_then(|it| it.index.iter().find(|(name, _)| name == index::NODE));
@@ -123,8 +124,8 @@ fn step(at: &Snapshot, mut meter: Meter, holding: Holding, now: Time) -> Result<
 }
 
 impl Meter {
-    /// Counts up to a moment; gives the hours that have ended on the way. After a clock was set back it waits for the
-    /// time that it has counted already.
+    /// Advances the meter to `now` and returns the hours that ended. If the clock was set back,
+    /// time that was already metered is not counted again.
     fn advance(&mut self, now: Time) -> Vec<MeterEntry> {
         if now > self.since.plus(GAP_MAX) || self.since > now.plus(GAP_MAX) {
             return vec![self.begin(now)];
@@ -138,14 +139,14 @@ impl Meter {
                 return ended;
             }
             ended.push(self.begin(end));
-            // Nobody has looked for a whole hour: volumes were there, but guests may not have been.
+            // No sample for a whole hour: the volumes existed, but guests may not have run.
             if end.plus(HOUR) <= now {
                 self.holding = Holding { storage: self.holding.storage, ..Holding::default() };
             }
         }
     }
 
-    /// Counts anew from a moment on; gives what was counted before.
+    /// Resets the meter at `time` and returns the previous usage.
     fn begin(&mut self, time: Time) -> MeterEntry {
         let former = self.hour.clone();
         (self.since, self.hour.time, self.hour.used) = (time, time, Consumption::default());

@@ -1,21 +1,22 @@
-//! The way of a running VM to another node, step by step.
+//! The live migration state machine.
 //!
-//! Both nodes' agents tell how far they are; from that follows the [`next()`] step, which is stored before
-//! either acts on it.
+//! The agents on both nodes report their progress. The [`next()`] step follows from their reports
+//! and is committed before either agent acts on it.
 //!
 //! ```text
-//!  source ready, target waits ─▶ copy ─▶ source done, target done ─▶ SWITCH ─▶ target has it ─▶ over
-//!         a forecast that misses the goal, any error, the deadline, a wish to cancel ─▶ undo
-//!                                                   undo ─▶ target gone ─▶ release ─▶ over
+//!  source ready, target waits ─▶ copy ─▶ source done, target done ─▶ SWITCH ─▶ target runs ─▶ over
+//!             a forecast that misses the goal, any error, the deadline, cancellation ─▶ undo
+//!                                                    undo ─▶ target gone ─▶ release ─▶ over
 //! ```
 //!
-//! `SWITCH` is one transaction: node, epoch, both nodes' counters, the VM's volumes. It is
-//! made while the memory is still being copied. The target commits it in the moment in which it
-//! may, and this is the only commit while the guest stands still. Where it has gone stale, or where
-//! a daemon died in between, both sides say that they are done, and it is made anew here.
+//! `SWITCH` is one transaction that changes the node, the epoch, both nodes' counters and the VM's
+//! volumes. It is prepared while memory is still being copied. The target commits it at switchover;
+//! this is the only commit during the downtime. If it has become stale or a daemon crashed in
+//! between, both sides report done and the planner builds it again.
 //!
-//! In a post-copy the switch comes before the last of the memory, and the migration lasts until the target has that.
-//! A guest that loses either of its halves meanwhile starts anew from its disks, in a further epoch.
+//! In a post-copy migration the switch happens before all memory is transferred, and the migration
+//! lasts until the target has the rest. If either side fails in that phase, the guest restarts from
+//! its disks in a new epoch.
 
 mod forecast;
 mod method;
@@ -41,7 +42,7 @@ use crate::{capacity, fence, refusal, scheduler, task};
 
 pub(crate) use self::method::channels;
 
-/// Status section with the step, and all sections that go with it.
+/// Status section with the migration's current step. `SECTIONS` lists all related sections.
 pub(crate) const MIGRATION: &str = "migration";
 const SECTIONS: [&str; 4] = [MIGRATION, DEPARTURE, ARRIVAL, SWITCH];
 
@@ -63,7 +64,7 @@ pub(crate) fn plan(
         Next::Undo(error) => undo(at, family, &home, migration, error)?,
         next @ (Next::Split | Next::Switch) => {
             let switch = switch(at, family, &home, &seen)?;
-            // Whatever speaks against it now does so for good: another VM of a group, or the node's room.
+            // A failure here is permanent: a group conflict, or no capacity on the target.
             match at.after(&switch) {
                 Ok(_) if next == Next::Split => split(at, family, &home, migration)?,
                 Ok(_) => switch,
@@ -80,10 +81,11 @@ pub(crate) fn plan(
     Ok(Plan { wake, ..Plan::commit(txn) })
 }
 
-/// A migration holds CPUs and memory ready, and no place in a group: a VM of a lost node is not to wait for it.
+/// The error for a group conflict at switchover. A migration reserves CPU and memory but no place
+/// in a group, so that failover never has to wait for it.
 fn overtaken(to: &Name) -> Error {
     Error::conflict(format!(
-        "a VM that its group keeps it from has come to node \"{to}\" or its zone first"
+        "another VM of its anti-affinity group was placed on node \"{to}\" or in its zone first"
     ))
     .hint("`novacron explain` shows where it can go now")
 }
@@ -99,7 +101,7 @@ fn undo(
     enter(at, family, home, &Migration { step, failure, ..migration.clone() })
 }
 
-/// Has the task tell what is to be expected, too.
+/// Enters the copy step and records the forecast in the task.
 fn begin_copy(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn> {
     let pace = seen.source.and_then(|side| side.pace);
     let sets_out = method::set_out(seen.migration, pace, seen.now);
@@ -110,27 +112,29 @@ fn begin_copy(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Resu
     Ok(txn)
 }
 
-/// Lets the guest halt for good, once a switch lies ready for this step.
+/// Enters the post-copy step, in which the source guest halts permanently once a switch is prepared
+/// for this step.
 fn split(at: &Snapshot, family: &str, home: &Home, migration: &Migration) -> Result<Txn> {
     let split = Migration { step: MigrationStep::PostCopy, split: true, ..migration.clone() };
     let mut txn = enter(at, family, home, &split)?;
-    // Who cancels in this moment is the first, or is refused.
+    // A concurrent cancellation either commits first or is rejected.
     let task = key::object::<Task>(Some(home.uid), &migration.task.to_string());
     unchanged_record(&mut txn, at, &task);
     Ok(txn.delete(key::section(family, SWITCH)))
 }
 
-/// Until then the guest is the source's, whatever the target holds.
+/// Whether the switch is still to come. Until then the source owns the guest, whatever the target
+/// has received.
 pub(crate) fn before_switch(migration: &Migration) -> bool {
     migration.step != MigrationStep::Resume
 }
 
-/// Nobody will ever hear of this node again.
+/// Whether the node has been removed from the cluster.
 fn is_gone(at: &Snapshot, node: &Name) -> bool {
     at.get(&key::object::<Node>(None, node.as_str())).is_none()
 }
 
-/// Stores a step, or the beginning.
+/// Stores a new migration or its next step.
 pub(crate) fn enter(
     at: &Snapshot,
     family: &str,
@@ -143,8 +147,8 @@ pub(crate) fn enter(
     Ok(txn)
 }
 
-/// The target hears of the VM and brings the images of its disks, pools stay that these come into, and
-/// this planner hears of the task and of both nodes.
+/// Index rows that show the VM and its disks' images to the target, protect the destination pools
+/// from deletion, and wake this planner when the task or either node changes.
 fn rows(home: &Home, migration: &Migration) -> Vec<Row> {
     let task = key::object::<Task>(Some(home.uid), &migration.task.to_string());
     let nodes =
@@ -159,7 +163,7 @@ fn rows(home: &Home, migration: &Migration) -> Vec<Row> {
     rows
 }
 
-/// Lays the switch ready for the target.
+/// Stores the switch transaction for the target to commit.
 fn prepare_switch(at: &Snapshot, family: &str, seen: &Seen<'_>) -> Result<Txn> {
     let mut txn = Txn::new();
     if at.get(&key::section(family, SWITCH)).is_some() {
@@ -171,7 +175,8 @@ fn prepare_switch(at: &Snapshot, family: &str, seen: &Seen<'_>) -> Result<Txn> {
     Ok(txn)
 }
 
-/// Gives the VM to the target. Nothing of it is valid once the migration has taken another step.
+/// Builds the transaction that assigns the VM to the target. It becomes invalid as soon as the
+/// migration takes another step.
 fn switch(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn> {
     let Seen { vm, migration, now, .. } = *seen;
     let node = object::expect::<Node>(at, None, migration.to.as_str())?;
@@ -190,14 +195,15 @@ fn switch(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<T
     Ok(txn)
 }
 
-/// What the target has held ready for the VM.
+/// Counter updates that release the VM's reservation on the target.
 fn reserved(migration: &Migration) -> Vec<novacron_store::CounterAdd> {
     let mut placement = Placement { node: Some(migration.to.clone()), ..Placement::default() };
     Share::reserved(migration).write(&mut placement);
     capacity::release(&placement)
 }
 
-/// Has a node clean up that the VM leaves with this transaction. Pools with files of its disks stay.
+/// Tells the node that the VM is leaving to clean up. Pools that still contain files of its disks
+/// are protected from deletion.
 pub(crate) fn leave(
     txn: &mut Txn,
     at: &Snapshot,
@@ -218,7 +224,7 @@ pub(crate) fn note_arrival(
     now: Time,
 ) -> Result<()> {
     let (about, Migrated { from, to, .. }) = (vm.reference(), migrated);
-    let text = format!("{} went from node \"{from}\" to node \"{to}\"", called(&about));
+    let text = format!("{} migrated from node \"{from}\" to node \"{to}\"", called(&about));
     let (level, kind, object) = (Level::Info, "vm.migrated", Some(about));
     journal::note(txn, now, Note { actor: CONTROL, level, kind, object, text })
 }
@@ -229,7 +235,7 @@ fn migrated(migration: &Migration) -> Migrated {
     Migrated { from, to, forecast, measured: None, method: travels.then_some(migration.method) }
 }
 
-/// Nothing is left of the migration but what its task tells.
+/// Ends the migration: deletes its sections and records the outcome in its task.
 fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn> {
     let migration = seen.migration;
     let mut txn = Txn { frees: true, ..Txn::new() };
@@ -245,7 +251,7 @@ fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn>
     }
     let mut error = seen.failure();
     if let Some(why) = error.as_mut().filter(|_| seen.is_torn()) {
-        why.message.push_str("; the guest's memory is lost, and it starts anew from its disks");
+        why.message.push_str("; the guest's memory is lost, and it restarts from its disks");
         start_anew(&mut txn, at, family, seen)?;
     }
     let state = match &error {
@@ -258,7 +264,7 @@ fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn>
     let measured = told(seen.target).or(told(seen.source));
     let measured = measured.filter(|_| state == TaskState::Succeeded);
     let mut migrated = Migrated { measured, ..migrated(migration) };
-    // It may have been done before it came to that.
+    // The migration may have finished before it switched to post-copy.
     migrated.method =
         migrated.method.map(|it| MigrationMethod { post_copy: migration.split, ..it });
     let outcome = Outcome { state, finished: seen.now, error };
@@ -266,26 +272,27 @@ fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn>
     Ok(txn)
 }
 
-/// What is left of the guest has no rights any more; its node starts another one, whatever the restart policy says.
+/// Increments the epoch, which invalidates any remaining guest process. The VM's node then starts a
+/// new guest, regardless of the restart policy.
 fn start_anew(txn: &mut Txn, at: &Snapshot, family: &str, seen: &Seen<'_>) -> Result<()> {
     let mut placement = seen.vm.status.placement.clone().unwrap_or_default();
     placement.epoch += 1;
     unchanged_record(txn, at, &key::section(family, PLACEMENT));
     object::put_section(txn, at, family, PLACEMENT, &placement, scheduler::rows_of(at, family))?;
     let about = seen.vm.reference();
-    let text = format!("{} has lost its memory in a post-copy, and starts anew", called(&about));
+    let text = format!("{} lost its memory in a post-copy and is restarting", called(&about));
     let (level, kind, object) = (Level::Warning, "vm.torn", Some(about));
     journal::note(txn, seen.now, Note { actor: CONTROL, level, kind, object, text })
 }
 
-/// Also what was written after an earlier one was over.
+/// Deletes all migration sections, including any written after an earlier migration ended.
 pub(crate) fn clear(txn: &mut Txn, at: &Snapshot, family: &str) {
     let sections = SECTIONS.map(|name| key::section(family, name));
     txn.deletes.extend(sections.into_iter().filter(|key| at.get(key).is_some()).map(Key::from));
 }
 
-/// Ends what is under way in a state that others may have gone on from. How it went nobody knows, nor which node has
-/// the only file of a disk by now: so none removes any.
+/// Aborts a migration found in a recovered or restored state. Its real outcome is unknown, and
+/// either node may have the only copy of a disk, so neither deletes any files.
 pub(crate) fn void(txn: &mut Txn, at: &Snapshot, family: &str, vm: &Object<Vm>, now: Time) {
     let left = vm.status.left.iter().map(|left| format!("{LEFT}/{}", left.node));
     txn.deletes.extend(left.map(|section| Key::from(key::section(family, &section))));
@@ -295,16 +302,16 @@ pub(crate) fn void(txn: &mut Txn, at: &Snapshot, family: &str, vm: &Object<Vm>, 
     if before_switch(migration) {
         txn.counters.extend(reserved(migration));
     }
-    let error = Some(Error::conflict("the cluster has begun anew from an earlier state"));
+    let error = Some(Error::conflict("the cluster was recovered from an earlier state"));
     let outcome = Outcome { state: TaskState::Failed, finished: now, error };
     let concluded = Home::of(at, vm)
         .and_then(|home| task::conclude(at, &home, migration.task, &outcome, &migrated(migration)));
-    // A task that cannot be read must not keep a cluster from beginning anew.
+    // An unreadable task must not block the recovery.
     txn.merge(concluded.unwrap_or_default());
 }
 
-/// Nodes that are gone have nothing to clean up. One that is fenced ends guests for all VMs once it is back, and is
-/// to find the files that it has still.
+/// Drops the pending cleanup of removed and fenced nodes. A fenced node kills stale guests anyway
+/// when it returns, but keeps its entry if it has files to delete.
 pub(crate) fn forget_lost(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Option<Txn> {
     let mut txn = Txn::new();
     for Left { node, files } in &vm.status.left {
@@ -319,7 +326,8 @@ pub(crate) fn forget_lost(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Optio
     (!txn.is_empty()).then_some(txn)
 }
 
-/// Lets its task be cancelled for as long as there is a way back; the planner then undoes it.
+/// Allows cancellation while the migration can still be rolled back. The planner then rolls it
+/// back.
 pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, vm: Option<Object<Vm>>) -> Result<()> {
     let has_way_back = |migration: &Migration| before_switch(migration) && !migration.split;
     let under_way = vm.filter(|vm| vm.status.migration.as_ref().is_some_and(has_way_back));
@@ -331,16 +339,15 @@ pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, vm: Option<Object<Vm>
     Ok(())
 }
 
-/// A VM on its way takes no changes before it has arrived, and its disks none either: both nodes
-/// must mean the same machine.
+/// Rejects changes to a migrating VM or its disks: both nodes must use the same machine definition.
 pub(crate) fn check_none(vm: &Object<Vm>) -> Result<()> {
     let Some(migration) = &vm.status.migration else { return Ok(()) };
     let (name, to, task) = (vm.name(), &migration.to, migration.task);
-    Err(Error::conflict(format!("VM \"{name}\" is on its way to node \"{to}\""))
-        .hint(format!("wait until it is there, or `novacron task cancel {task}`")))
+    Err(Error::conflict(format!("VM \"{name}\" is migrating to node \"{to}\""))
+        .hint(format!("wait for the migration to finish, or run `novacron task cancel {task}`")))
 }
 
-/// The same for a volume of the VM, until the transaction is applied.
+/// Requires that the VM that the volume is attached to is not migrating, now or at commit.
 pub(crate) fn check_none_of(
     at: &Snapshot,
     txn: &mut Txn,

@@ -1,4 +1,4 @@
-//! Networks: deleted once no VM has a NIC on them.
+//! Admission of networks. A network can be deleted once no VM has a NIC on it.
 
 use novacron_model::request::Draft;
 use novacron_model::{Error, Network, Object, Result, network};
@@ -37,7 +37,7 @@ impl Resource for Network {
     ) -> Result<Admitted> {
         let name = old.name();
         if name == network::DEFAULT {
-            return Err(Error::conflict(format!("network \"{name}\" is always there")));
+            return Err(Error::conflict(format!("built-in network \"{name}\" cannot be deleted")));
         }
         let users = request.at.indexed(index::NETWORK, &old.meta.uid.to_string(), "");
         if !users.is_empty() {

@@ -1,4 +1,4 @@
-//! Nodes: register themselves; users tune what may be promised on them.
+//! Admission of nodes. Nodes register themselves; users configure their allocatable capacity.
 
 use novacron_model::node::{Hold, NodeSpec, NodeStatus};
 use novacron_model::request::{Draft, StopRequest};
@@ -33,7 +33,7 @@ pub fn register(at: &Snapshot, now: Time, uid: Uuid, name: &Name, spec: NodeSpec
     Ok(txn)
 }
 
-/// Of an object that a node makes of itself.
+/// The metadata of an object that a node creates for itself.
 pub(crate) fn registered(name: &Name, uid: Uuid, now: Time) -> Meta {
     Meta {
         name: name.to_string(),
@@ -49,11 +49,11 @@ pub(crate) fn registered(name: &Name, uid: Uuid, now: Time) -> Meta {
     }
 }
 
-/// Status section that holds the node's guests down.
+/// Status section that keeps the node's guests shut down.
 const HOLD: &str = "hold";
 
-/// Shuts the node's guests down and keeps them down until its host's next boot, or
-/// [`start_guests`]. What their VMs should be doing stays as it is.
+/// Shuts the node's guests down until the host reboots or [`start_guests`] is called. The desired
+/// state of their VMs does not change.
 pub fn stop_guests(
     request: &mut Request<'_>,
     node: &Object<Node>,
@@ -65,10 +65,10 @@ pub fn stop_guests(
     let number = node.status.hold.as_ref().map_or(0, |hold| hold.number) + 1;
     let (boot_id, stop) = (report.boot_id.clone(), vm::stop_order(body)?);
     let hold = Hold { number, boot_id, since: request.now, stop, released: false };
-    put_hold(request, node, &hold, "node.stop_guests", "is to shut its guests down")
+    put_hold(request, node, &hold, "node.stop_guests", "was asked to shut its guests down")
 }
 
-/// Lets the node's guests start that [`stop_guests`] keeps down.
+/// Lets the guests start again after [`stop_guests`].
 pub fn start_guests(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
     let Some(hold) = node.status.held() else { return Ok(Admitted::done(Txn::new())) };
     let hold = Hold { released: true, ..hold.clone() };
@@ -92,8 +92,8 @@ fn put_hold(
 
 impl Resource for Node {
     fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
-        Err(Error::unsupported("nodes are not created by hand")
-            .hint("start `novacron server` on a machine: it joins by itself"))
+        Err(Error::unsupported("nodes cannot be created directly")
+            .hint("run `novacron server` on the machine; the node registers itself"))
     }
 
     fn check_change(_old: &Object<Self>, new: &Object<Self>) -> Result<()> {
@@ -106,7 +106,7 @@ impl Resource for Node {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         let name = old.name();
-        let message = format!("node \"{name}\" goes together with its member");
+        let message = format!("node \"{name}\" can be deleted only by removing its cluster member");
         Err(Error::unsupported(message).hint(format!("`novacron cluster remove {name}`")))
     }
 
@@ -124,7 +124,7 @@ fn check(spec: &NodeSpec) -> Result<()> {
     for (field, factor) in factors {
         if !OVERCOMMIT.contains(&factor) {
             let (min, max) = (OVERCOMMIT.start(), OVERCOMMIT.end());
-            return Err(Error::invalid(field, format!("{field} lies between {min} and {max}")));
+            return Err(Error::invalid(field, format!("{field} must be between {min} and {max}")));
         }
     }
     Ok(())

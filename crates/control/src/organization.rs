@@ -1,4 +1,4 @@
-//! Organizations: deleted once they have no projects and no users.
+//! Admission of organizations. An organization can be deleted once it has no projects and no users.
 
 use novacron_model::organization::{self, OrganizationStatus};
 use novacron_model::quota::Holder;
@@ -10,17 +10,18 @@ use crate::admission::{Admitted, DeleteOptions, Request, Resource, named, unchan
 use crate::index::{self, Row, row};
 use crate::{grant, quota, token};
 
-/// The row of whatever belongs to an organization, which must stay until the transaction is applied.
+/// The index row of an object that belongs to an organization. Requires that the organization is
+/// unchanged at commit.
 pub(crate) fn kept_by(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<Row> {
     let Some(found) = object::get::<Organization>(at, None, name.as_str())? else {
         return Err(Error::invalid(field, format!("organization \"{name}\" does not exist"))
-            .hint("`novacron organization list` shows those that you know"));
+            .hint("list organizations with `novacron organization list`"));
     };
     unchanged(txn, None, &found);
     Ok(row(index::ORGANIZATION, &found.meta.uid))
 }
 
-/// Likewise for what may name one in `spec.organization`.
+/// Like [`kept_by`], for an optional `spec.organization`.
 pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, name: Option<&Name>) -> Result<Vec<Row>> {
     name.into_iter().map(|name| kept_by(at, txn, name, "spec.organization")).collect()
 }
@@ -46,7 +47,9 @@ impl Resource for Organization {
     ) -> Result<Admitted> {
         let name = old.name();
         if name == organization::DEFAULT {
-            return Err(Error::conflict(format!("organization \"{name}\" is always there")));
+            return Err(Error::conflict(format!(
+                "built-in organization \"{name}\" cannot be deleted"
+            )));
         }
         let (key, value) = row(index::ORGANIZATION, &old.meta.uid);
         let inside = request.at.indexed(&key, &value, "");

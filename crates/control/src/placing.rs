@@ -1,4 +1,4 @@
-//! Where files go: which nodes take part, and who waits for one.
+//! Assigns images and volumes to nodes, and handles their deletion.
 
 use novacron_model::member::MemberRole;
 use novacron_model::node::NodeState;
@@ -19,32 +19,32 @@ pub(crate) fn ready_nodes(at: &Snapshot) -> Vec<Object<Node>> {
     nodes
 }
 
-/// Whether a node has not come back since the cluster was recovered.
+/// Whether the node has not returned since the cluster was recovered.
 pub(crate) fn is_awaited(at: &Snapshot, node: &str) -> bool {
     let member = object::get::<Member>(at, None, node).ok().flatten();
     member.is_some_and(|member| member.status.awaited.is_some())
 }
 
-/// Whether a node votes and does nothing else.
+/// Whether the node is a witness, which only votes.
 pub(crate) fn is_witness(at: &Snapshot, node: &str) -> bool {
     let member = object::get::<Member>(at, None, node).ok().flatten();
     member.is_some_and(|member| member.spec.role == MemberRole::Witness)
 }
 
-/// Whether a node has the files of a pool.
+/// Whether the node can access the pool.
 pub(crate) fn reaches(pool: &Object<Pool>, node: &str) -> bool {
     pool.status.on(node).is_some_and(|usage| usage.error.is_none())
 }
 
-/// Whether a pool's files are the same for all nodes that reach it.
+/// Returns the pool if it is shared between nodes.
 pub(crate) fn shared(at: &Snapshot, pool: &Name) -> Result<Option<Object<Pool>>> {
     let family = key::object::<Pool>(None, pool.as_str());
     let is_shared = object::bare::<Pool>(at, &family)?.is_some_and(|pool| pool.spec.shared);
     if is_shared { object::by_key(at, &family) } else { Ok(None) }
 }
 
-/// The ready node that holds the least, by number of VMs and files; the first by name among equals.
-/// What lies on a shared pool goes to those that reach it.
+/// The ready node with the fewest VMs, volumes and images; ties go to the first by name. With a
+/// shared pool, only nodes that can access it are considered.
 pub(crate) fn emptiest_node(at: &Snapshot, pool: Option<&Object<Pool>>) -> Option<Name> {
     let mut nodes = ready_nodes(at);
     nodes.retain(|node| pool.is_none_or(|pool| reaches(pool, node.name())));
@@ -56,7 +56,7 @@ pub(crate) fn emptiest_node(at: &Snapshot, pool: Option<&Object<Pool>>) -> Optio
     nodes.iter().min_by_key(load).and_then(name)
 }
 
-/// Gives an image or a volume its node, once.
+/// Assigns an image or volume to its first node.
 pub(crate) fn locate<K: Kind>(
     txn: &mut Txn,
     at: &Snapshot,
@@ -73,16 +73,16 @@ pub(crate) fn locate<K: Kind>(
     object::put_section(txn, at, family, LOCATION, &location, vec![row(index::NODE, node)])
 }
 
-/// Makes a file of a shared pool, which lies where it lay, the business of another node.
+/// Makes another node responsible for a file in a shared pool. The file does not move.
 pub(crate) fn relocate(txn: &mut Txn, at: &Snapshot, family: &str, node: &Name) -> Result<()> {
     unchanged_record(txn, at, &key::section(family, LOCATION));
     let location = Location { node: node.clone() };
     object::put_section(txn, at, family, LOCATION, &location, vec![row(index::NODE, node)])
 }
 
-/// Hands a file of a shared pool on when the node whose business it was cannot see to it: that one is
-/// gone, does not reach the pool or, where the file is to go, is not ready. `None`: it can, or nobody
-/// else does.
+/// Reassigns a file in a shared pool if its node was removed, cannot access the pool, or is not
+/// ready while the file is being deleted. Returns `None` if the node is fine or no other node
+/// qualifies.
 pub(crate) fn hand_on<K: Kind>(
     at: &Snapshot,
     object: &Object<K>,
@@ -106,13 +106,13 @@ pub(crate) fn hand_on<K: Kind>(
     Ok(Some(txn))
 }
 
-/// Nothing of a deleted object is left on its node: the node has said so, or is gone itself.
+/// Whether the node has reported that it cleaned up a deleted object, or has been removed.
 pub(crate) fn is_cleaned(at: &Snapshot, family: &str, node: &Name) -> bool {
     at.get(&key::section(family, key::CLEANED)).is_some()
         || at.get(&key::object::<Node>(None, node.as_str())).is_none()
 }
 
-/// Families of a kind that have no record for a section.
+/// Keys of the objects of a kind that lack the given section.
 pub(crate) fn families_without<K: Kind>(at: &Snapshot, section: &str) -> Vec<Key> {
     let prefix = format!("{}/", K::KIND);
     let mut without: Vec<Key> = Vec::new();
@@ -131,8 +131,8 @@ pub(crate) fn families_without<K: Kind>(at: &Snapshot, section: &str) -> Vec<Key
     without
 }
 
-/// Removes a deleting image or volume once its agent has cleaned up, or if none was ever told of
-/// it. From a shared pool its file goes also when its node is gone: another one sees to it.
+/// Removes a deleted image or volume once its agent has cleaned up, or if it never had a node. In a
+/// shared pool, another node deletes the file if the original node is gone.
 pub(crate) fn finalise<K: Kind>(
     at: &Snapshot,
     object: &Object<K>,
@@ -156,7 +156,7 @@ pub(crate) fn finalise<K: Kind>(
     Ok(Some(txn))
 }
 
-/// A deleting object's first step: marked, and a task that waits until it is gone.
+/// Starts a deletion: marks the object and creates a task that waits until it is gone.
 pub(crate) fn begin_deletion<K: Kind>(
     request: &mut crate::Request<'_>,
     txn: &mut Txn,
@@ -164,7 +164,7 @@ pub(crate) fn begin_deletion<K: Kind>(
 ) -> Result<uuid::Uuid> {
     let marked = mark(request, txn, old)?;
     let about = old.reference();
-    let text = format!("deletion of {} was asked for", crate::journal::called(&about));
+    let text = format!("deletion of {} was requested", crate::journal::called(&about));
     request.note(txn, &format!("{}.deleting", K::KIND), &about, text)?;
     crate::task::begin(request, txn, novacron_model::task::Action::Delete, &marked, 0)
 }

@@ -1,14 +1,14 @@
-//! Plans: what a planner wants committed, and when it wants to look again.
+//! Plans: the transaction that a planner wants committed, and when to run the planner again.
 
 use novacron_model::{Result, Time};
 use novacron_store::Txn;
 
-/// The outcome of one look at the world.
+/// The result of reconciling one object once.
 #[derive(Debug, Clone, Default)]
 pub struct Plan {
-    /// Committed by the driver loop; dropped without harm when a precondition fails.
+    /// Committed by the control loop; safely discarded if a precondition fails.
     pub txn: Option<Txn>,
-    /// Look again at this time even if nothing changes.
+    /// Reconcile again at this time even if nothing changes.
     pub wake: Option<Time>,
 }
 
@@ -26,10 +26,10 @@ impl Plan {
         self.txn.is_none() && self.wake.is_none()
     }
 
-    /// A planner that cannot read what it needs says so and leaves the world alone.
+    /// Logs a planner's error and returns an idle plan instead.
     pub(crate) fn or_idle(family: &str, plan: Result<Self>) -> Self {
         plan.unwrap_or_else(|error| {
-            tracing::warn!(%error, family, "not planned");
+            tracing::warn!(%error, family, "planning failed");
             Self::default()
         })
     }

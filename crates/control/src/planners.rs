@@ -1,4 +1,5 @@
-//! Which planner looks at what, and who else is to be looked at when something changes.
+//! Dispatches each object to its planner, and finds the related objects to reconcile after a
+//! change.
 
 use novacron_model::{
     Group, Image, JoinToken, Kind, Level, Member, Node, Pool, Result, Seconds, Snapshot, Task,
@@ -16,13 +17,13 @@ use crate::{
     capacity, failover, image, join_token, maintenance, quota, snapshot, task, token, vm, volume,
 };
 
-/// Pending VMs that are woken at once when room is made; the others look again by themselves.
+/// How many pending VMs are woken when capacity is freed. The others retry on their timers.
 const WOKEN: usize = 64;
 const AUDIT_EVERY: Seconds = Seconds(3600);
-/// Until somebody may have made room for what a quota does not allow.
+/// Retry delay for a plan that exceeds a quota.
 const PUT_OFF: Seconds = Seconds(60);
 
-/// All families, for the first round after a start.
+/// The keys of all objects, for the first round after startup.
 pub fn families(at: &At) -> Vec<Key> {
     let mut families: Vec<Key> = Vec::new();
     for record in at.scan("", "") {
@@ -34,25 +35,25 @@ pub fn families(at: &At) -> Vec<Key> {
     families
 }
 
-/// Looks at many families in one state. Each VM that is given a node knows where those before it go, so
-/// all plans of a round can be committed at once. What is remembered from one round to the next saves
-/// work and changes no plan.
+/// Reconciles many objects against one snapshot. Each placement accounts for the earlier ones in
+/// the round, so all plans of a round can be committed concurrently. Data cached between rounds
+/// saves work and never changes a plan.
 #[derive(Debug, Default)]
 pub struct Planners {
     fleet: Fleet,
 }
 
 impl Planners {
-    /// A plan for each family. Where one is refused, others may have been made with regard to it, also
-    /// those that want nothing: look at all of them again.
+    /// Returns a plan for each object. If one is rejected, reconcile all of them again: the other
+    /// plans, even idle ones, may have depended on it.
     pub fn round(&mut self, at: &At, families: &[Key], now: Time) -> Vec<Plan> {
         self.fleet.turn();
         families.iter().map(|family| plan(at, family, now, &mut self.fleet)).collect()
     }
 }
 
-/// One look at one family. Committing the plan's transaction and looking again ends, after a few
-/// rounds, in a plan without a transaction.
+/// Reconciles one object once. Repeatedly committing the plan and reconciling again converges to a
+/// plan without a transaction.
 pub fn plan_all(at: &At, family: &Key, now: Time) -> Plan {
     plan(at, family, now, &mut Fleet::default())
 }
@@ -78,25 +79,25 @@ fn plan(at: &At, family: &Key, now: Time, fleet: &mut Fleet) -> Plan {
     counted(at, name, Plan::or_idle(name, plan), now)
 }
 
-/// Counts what a plan makes and removes. What is more than a quota allows waits until there is room.
+/// Charges a plan's changes to quotas. A plan that exceeds a quota is postponed.
 fn counted(at: &At, family: &str, mut plan: Plan, now: Time) -> Plan {
     let Some(txn) = &mut plan.txn else { return plan };
     match quota::charge(at, txn, now) {
         Ok(()) => plan,
         Err(error) => {
-            tracing::warn!(%error, family, "put off");
+            tracing::warn!(%error, family, "plan postponed");
             Plan::wake(now.plus(PUT_OFF))
         }
     }
 }
 
-/// A node that is lost has others to see to its VMs.
+/// Plans failover for a node first, then maintenance.
 fn node(at: &At, name: &str, now: Time, fleet: &mut Fleet) -> Result<Plan> {
     let plan = failover::plan(at, name, now, fleet)?;
     if plan.is_idle() { maintenance::plan(at, name, now) } else { Ok(plan) }
 }
 
-/// Families to look at, beside itself, when a family has changed or gone.
+/// The other objects to reconcile when this object has changed or been deleted.
 pub fn related(at: &At, family: &Key) -> Vec<Key> {
     let name = family.as_str();
     let mut related = at.indexed(index::WAITS_ON, name, "");
@@ -107,7 +108,7 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
         related.extend(maintenance::concerned(at));
     }
     match kind(name) {
-        // What was to be cleaned up there need not be any more.
+        // Objects no longer need to wait for cleanup on a removed node.
         Node::KIND if at.get(name).is_none() => {
             let node = name.rsplit('/').next().unwrap_or_default();
             related.extend(at.indexed(index::NODE, node, ""));
@@ -120,9 +121,9 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
             related.extend(placing::families_without::<Image>(at, LOCATION));
             related.extend(at.indexed(index::LOST, OPEN, ""));
         }
-        // One that was awaited may have come back.
+        // A member awaited after a recovery may have returned.
         Member::KIND => related.extend(at.indexed(index::PENDING, OPEN, "")),
-        // It may be reached from more nodes than before.
+        // More nodes may be able to access the pool now.
         Pool::KIND => {
             related.extend(at.indexed(index::LOST, OPEN, ""));
             let pool = object::bare::<Pool>(at, name).ok().flatten();
@@ -138,7 +139,7 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
         }
         Task::KIND => related.extend(task::oldest(at, name)),
         Volume::KIND => related.extend(waiting_vm(at, name)),
-        // Whoever waits for an image, and the tasks that wait for them.
+        // The objects that wait for the image, and their tasks.
         Image::KIND => {
             let image = object::by_key::<Image>(at, name).ok().flatten();
             let users =
@@ -148,7 +149,7 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
                 related.push(user);
             }
         }
-        // A schedule waits for it.
+        // The VM's snapshot schedule may be waiting for it.
         Snapshot::KIND => related.extend(snapshot::vm_of(name)),
         Vm::KIND if at.get(name).is_none() => {
             related.extend(at.indexed(index::PENDING, OPEN, "").into_iter().take(WOKEN));
@@ -160,14 +161,14 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
     related
 }
 
-/// Whom it concerns that a copy need not wait any more, or waits in vain: its VM and its tasks.
+/// The objects to reconcile when a copy's source becomes ready or fails: its VM and its tasks.
 fn around(at: &At, copy: &str) -> Vec<Key> {
     let mut around = at.indexed(index::WAITS_ON, copy, "");
     around.extend(waiting_vm(at, copy));
     around
 }
 
-/// VMs that wait for a node and are in a group with this one, which may have been in their way.
+/// Pending VMs that share a group with this VM, which may have blocked their placement.
 fn waiting_peers(at: &At, vm: &str) -> Vec<Key> {
     let rows = at.get(vm).into_iter().flat_map(|record| record.index.iter());
     let groups = rows.filter(|(name, _)| name == index::GROUP);
@@ -187,13 +188,13 @@ fn waiting_vm(at: &At, family: &str) -> Option<Key> {
     Some(Key::from(key::object::<Vm>(Some(home.uid), attachment?.vm.as_str())))
 }
 
-/// Compares every node's counters with what its VMs hold and reports differences as events, and makes good for what
-/// quotas did not count. To be run on start and when its `wake` has come.
+/// Compares every node's counters with its VMs' allocations and reports differences as events. Also
+/// corrects the quota counters. Run it at startup and at the plan's `wake` time.
 pub fn audit(at: &At, now: Time) -> Plan {
     let mut txn = Txn::new();
     let noted: Result<()> = object::list::<Node>(at, None).iter().try_for_each(|node| {
         capacity::recount(at, node.name()).into_iter().try_for_each(|(name, counted, held)| {
-            let text = format!("counter {name} says {counted}, but VMs hold {held}");
+            let text = format!("counter {name} is {counted}, but VM allocations total {held}");
             let (level, kind, object) = (Level::Error, "node.miscounted", Some(node.reference()));
             journal::note(&mut txn, now, Note { actor: CONTROL, level, kind, object, text })
         })
@@ -203,7 +204,7 @@ pub fn audit(at: &At, now: Time) -> Plan {
     Plan { wake: Some(now.plus(AUDIT_EVERY)), ..plan }
 }
 
-/// Sections that were written after their object had gone.
+/// Deletes sections that were written after their object was deleted.
 fn orphans(at: &At, family: &Key) -> Plan {
     let left = at.family(family.as_str());
     let mut txn = Txn { frees: true, ..Txn::new() };

@@ -1,4 +1,5 @@
-//! Pools: named directories on nodes; deleted once no volume and no image lies in them.
+//! Admission of storage pools: named directories on nodes. A pool can be deleted once it contains
+//! no volumes or images.
 
 use novacron_model::request::Draft;
 use novacron_model::{Error, Object, Pool, Result, pool};
@@ -14,7 +15,7 @@ impl Resource for Pool {
         match &draft.spec.path {
             Some(path) => check_path(request.at, path)?,
             None if draft.spec.shared => {
-                let message = "a shared pool needs the path at which all nodes find it";
+                let message = "a shared pool requires the path at which all nodes mount it";
                 return Err(Error::invalid("spec.path", message));
             }
             None => {}
@@ -46,13 +47,13 @@ impl Resource for Pool {
     ) -> Result<Admitted> {
         let name = old.name();
         if name == pool::DEFAULT {
-            return Err(Error::conflict(format!("pool \"{name}\" is always there")));
+            return Err(Error::conflict(format!("built-in pool \"{name}\" cannot be deleted")));
         }
         let inside = request.at.indexed(index::POOL, name, "");
         if !inside.is_empty() {
             let list = named(&inside);
             return Err(Error::conflict(format!("pool \"{name}\" holds {list}"))
-                .hint("delete what lies in it first"));
+                .hint("delete its volumes and images first"));
         }
         let (key, value) = row(index::POOL, name);
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
@@ -70,7 +71,7 @@ fn check_path(at: &Snapshot, path: &str) -> Result<()> {
         || path.split('/').any(tricky)
         || path.trim_matches('/').is_empty()
     {
-        return Err(Error::invalid(field, "the path of a pool is an absolute directory")
+        return Err(Error::invalid(field, "the pool path must be an absolute directory path")
             .hint("write it without \".\" and \"..\", such as /srv/novacron"));
     }
     let same = |pool: &Object<Pool>| {

@@ -1,4 +1,5 @@
-//! Projects: created with a default network, deleted once nothing is left in them.
+//! Admission of projects. A project is created with a default network and can be deleted once it is
+//! empty.
 
 use novacron_model::quota::Holder;
 use novacron_model::request::{DeletePreview, Draft};
@@ -53,13 +54,13 @@ impl Resource for Project {
     ) -> Result<Admitted> {
         let (name, uid) = (old.name(), old.meta.uid);
         if name == project::DEFAULT {
-            return Err(Error::conflict(format!("project \"{name}\" is always there")));
+            return Err(Error::conflict(format!("built-in project \"{name}\" cannot be deleted")));
         }
         let inside = request.at.indexed(index::PROJECT, &uid.to_string(), "");
         if !inside.is_empty() {
             let list = named(&inside);
             return Err(Error::conflict(format!("project \"{name}\" still has {list}"))
-                .hint("delete what is in it first"));
+                .hint("delete its resources first"));
         }
         let mut txn = Txn::new();
         let (key, value) = row(index::PROJECT, &uid);

@@ -1,4 +1,4 @@
-//! Identity providers: their admission. Below it, who comes in by one, and with which roles.
+//! Admission of identity providers (SSO). The submodules handle sign-in and role mapping.
 
 mod roles;
 pub mod sign_in;
@@ -16,7 +16,7 @@ use crate::{index, organization};
 pub(crate) use roles::is_owner;
 
 const TEXT_BYTES_MAX: usize = 512;
-/// Of roles, and of scopes.
+/// Maximum number of role mappings, and of scopes.
 const LISTED_MAX: usize = 256;
 
 impl Resource for Provider {
@@ -30,7 +30,7 @@ impl Resource for Provider {
         Ok(Admitted::done(txn))
     }
 
-    /// What a group has no more, its users lose at once.
+    /// Users immediately lose the roles that are removed from their groups.
     fn update(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -38,7 +38,7 @@ impl Resource for Provider {
     ) -> Result<Admitted> {
         if old.spec.kind != new.spec.kind || old.spec.issuer != new.spec.issuer {
             return Err(fixed("spec.issuer")
-                .hint("another one means other people; create a provider for it"));
+                .hint("a different issuer has different users; create a new provider for it"));
         }
         if old.spec.organization != new.spec.organization {
             return Err(fixed("spec.organization"));
@@ -53,7 +53,7 @@ impl Resource for Provider {
         Ok(Admitted::done(txn))
     }
 
-    /// With its users, who have no other way in.
+    /// Also deletes the provider's users, who have no other way to sign in.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -63,7 +63,7 @@ impl Resource for Provider {
         if !users.is_empty() && !options.force {
             let message = format!("provider \"{}\" has users: {}", old.name(), users.len());
             return Err(
-                Error::conflict(message).hint("--force deletes them too; what they made stays")
+                Error::conflict(message).hint("--force deletes them too and keeps their objects")
             );
         }
         unchanged_record(&mut txn, request.at, changes(old).as_str());
@@ -89,7 +89,8 @@ fn users(at: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {
     object::indexed(at, index::PROVIDER, &provider.meta.uid.to_string())
 }
 
-/// The record that each sign-in writes: whoever goes through all users is sure by it to have missed none.
+/// The key of a record that every sign-in writes. A precondition on it guarantees that a pass over
+/// the provider's users missed none.
 fn changes(provider: &Object<Provider>) -> Key {
     Key::from(format!("sign-ins/{}", provider.meta.uid))
 }
@@ -99,7 +100,7 @@ fn note_sign_in(request: &Request<'_>, txn: &mut Txn, provider: &Object<Provider
     Ok(())
 }
 
-/// Checks a spec, and seals its secrets; gives its index rows.
+/// Validates a spec, encrypts its secrets and returns its index rows.
 fn admit(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -108,12 +109,12 @@ fn admit(
 ) -> Result<Vec<index::Row>> {
     check_line("spec.issuer", &spec.issuer)?;
     if !is_confidential(&spec.issuer) || spec.issuer.contains(['?', '#', ' ']) {
-        return Err(Error::invalid("spec.issuer", "an issuer is a URL that begins with https://")
-            .hint("it is what stands before /.well-known/openid-configuration"));
+        return Err(Error::invalid("spec.issuer", "the issuer must be an https:// URL")
+            .hint("use the part of the URL before /.well-known/openid-configuration"));
     }
     for (field, count) in [("spec.roles", spec.roles.len()), ("spec.scopes", spec.scopes.len())] {
         if count > LISTED_MAX {
-            return Err(Error::invalid(field, format!("{field} lists at most {LISTED_MAX}")));
+            return Err(Error::invalid(field, format!("{field} has at most {LISTED_MAX} entries")));
         }
     }
     spec.scopes.iter().try_for_each(|scope| check_line("spec.scopes", scope))?;
@@ -152,7 +153,7 @@ fn check_line(field: &str, text: &str) -> Result<()> {
     if text.is_empty() || text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) {
         return Err(Error::invalid(
             field,
-            format!("{field} is a line of 1 to {TEXT_BYTES_MAX} bytes"),
+            format!("{field} must be one line of 1 to {TEXT_BYTES_MAX} bytes"),
         ));
     }
     Ok(())

@@ -1,5 +1,5 @@
-//! Entries of the catalogue in requests: whoever names one first imports it with the request, under
-//! the name that [`image_name`] gives. Stored are names of images alone.
+//! Resolves image catalogue entries in requests. The first request that names an entry imports it
+//! under the name from [`image_name`]. Specs store only image names.
 
 use novacron_model::catalogue::{CatalogueEntry, ImageName, image_name};
 use novacron_model::image::{ImageSource, ImageSpec, ImageState};
@@ -10,11 +10,11 @@ use novacron_store::{Txn, object};
 use crate::admission::Request;
 use crate::image;
 
-/// What a request knows of the catalogue.
+/// The image catalogue data of one request.
 #[derive(Debug, Default)]
 pub struct Published {
-    /// What the catalogue has; `None`: not asked, or it cannot be read, which the node that imports
-    /// finds out and says.
+    /// The catalogue's entries. `None` if the catalogue was not fetched or is unreadable; the
+    /// importing node then reports any error.
     pub entries: Option<Vec<CatalogueEntry>>,
     /// Images that the request's transaction imports.
     brought: Vec<Object<Image>>,
@@ -26,8 +26,8 @@ impl Published {
     }
 }
 
-/// Turns an entry into the name of its image, which is imported with `txn` unless it is there or
-/// on its way. One that failed is tried again.
+/// Replaces a catalogue entry with its image name. Adds the import to `txn` unless the image exists
+/// or is being imported. A failed import is retried.
 pub(crate) fn settle(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -53,12 +53,12 @@ pub(crate) fn settle(
     Ok(())
 }
 
-/// What the catalogue says is in an entry.
+/// The operating system that the catalogue lists for an entry.
 fn os_of(request: &Request<'_>, entry: &str, field: &str) -> Result<String> {
     let Some(entries) = &request.published.entries else { return Ok(String::new()) };
     let found = entries.iter().find(|found| found.name == entry);
     found.map(|found| found.os.clone()).ok_or_else(|| {
         Error::invalid(field, format!("the catalogue has no \"{entry}\""))
-            .hint("`novacron image catalogue` lists what there is")
+            .hint("list its entries with `novacron image catalogue`")
     })
 }

@@ -1,11 +1,11 @@
-//! Quotas: everything is counted for whom it is, in the transaction that makes or removes it.
+//! Quotas. Usage is counted per holder, in the transaction that creates or deletes the object.
 //!
-//! [`charge`] looks at the objects that a transaction writes and deletes, whoever made it, and adds the difference
-//! to counters of the store. These check their limits when the transaction is applied, so no two requests share the
-//! last of anything. A kind brings its own quota by a line in [`amounts`]; nothing else knows of it.
+//! [`charge`] inspects the objects that any transaction writes and deletes, and adds the difference
+//! to store counters. Their limits are checked at commit, so concurrent requests cannot exceed a
+//! quota together. To count a new kind, add it to [`amounts`]; the kind's own code needs no change.
 //!
-//! The counter `quota/HOLDER/WHAT` says how much [`Holder`] has. Where nothing was counted yet, in a state
-//! of an earlier version for example, [`recount`] makes good for it.
+//! The counter `quota/HOLDER/WHAT` is the usage of a [`Holder`]. [`recount`] corrects missing
+//! counts, for example in a state written by an earlier version.
 
 use std::collections::BTreeMap;
 
@@ -28,9 +28,10 @@ use crate::journal::{self, CONTROL, Note};
 use crate::member::version;
 
 const COUNTERS: &str = "quota/";
-/// Section of a quota: since when its soft limits are exceeded.
+/// Status section of a quota: since when each soft limit has been exceeded.
 const OVER: &str = "over";
-/// Written by each recount that found something, so that of two only one counts.
+/// Written by every recount that makes a correction, so only one of two concurrent recounts
+/// commits.
 const RECOUNTED: &str = "recount/-/quota";
 
 /// Kinds that are counted.
@@ -47,7 +48,7 @@ const KINDS: [&str; 10] = [
     Grant::KIND,
 ];
 
-/// What a record counts, if it does.
+/// The amounts that an object counts against quotas, if any.
 fn amounts(kind: &str, spec: &RawValue) -> Option<Amounts> {
     #[derive(Deserialize)]
     struct Machine {
@@ -90,10 +91,10 @@ fn amounts(kind: &str, spec: &RawValue) -> Option<Amounts> {
     }
 }
 
-/// Amounts for each holder, more or less than before.
+/// Changes in usage, per holder.
 type Tally = BTreeMap<Holder, BTreeMap<Counted, i64>>;
 
-/// Adds what a record counts, for whom it counts; whether it does.
+/// Adds a record's amounts for each of its holders. Returns whether the record is counted.
 fn tally(tally: &mut Tally, kind: &str, record: &RawValue, sign: i64) -> bool {
     #[derive(Deserialize)]
     struct Record<'a> {
@@ -103,7 +104,7 @@ fn tally(tally: &mut Tally, kind: &str, record: &RawValue, sign: i64) -> bool {
     }
     let Ok(Record { meta, spec }) = serde_json::from_str(record.get()) else { return false };
     let Some(amounts) = amounts(kind, spec) else { return false };
-    // Else one project at its limit would keep people from signing in at all.
+    // Exempt SSO grants, or one project at its limit would block sign-ins.
     if kind == Grant::KIND && crate::provider::is_owner(&meta.owner) {
         return false;
     }
@@ -127,7 +128,7 @@ struct Whose {
 
 impl Whose {
     fn holders(&self, kind: &str, spec: &RawValue) -> impl Iterator<Item = Holder> {
-        /// Users, grants and tokens lie in no project, and may name a place.
+        /// The optional scope in the spec of users, grants and tokens, which belong to no project.
         #[derive(Default, Deserialize)]
         struct Place {
             organization: Option<Name>,
@@ -144,15 +145,15 @@ impl Whose {
             Some(Holder::System),
             organization.map(Holder::Organization),
             project.map(Holder::Project),
-            // `uid 1000`, `token ci` and their like are no users.
+            // Owners such as `uid 1000` and `token ci` are not users.
             Name::new(&*self.owner).ok().map(Holder::User),
         ];
         holders.into_iter().flatten()
     }
 }
 
-/// Counts what a transaction makes and removes. Refused where that is too much already; what others take at the
-/// same moment the counters see to.
+/// Adds the quota counter updates for a transaction. Fails if a quota is already exceeded; the
+/// counter limits catch concurrent requests at commit.
 pub fn charge(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
     let mut changes = Tally::new();
     let mut bases = Vec::new();
@@ -224,14 +225,14 @@ fn count(
         }
         txn.counters.push(CounterAdd { name, delta: *delta, min: None, max });
     }
-    // A deletion that must not write waits for the next change.
+    // A pure deletion must not write, so the section is updated with the next change.
     if quota.is_some_and(|quota| quota.status.over != over) && (grows || txn.frees) {
         object::put_section(txn, at, &family, OVER, &over, Vec::new())?;
     }
     Ok(())
 }
 
-/// How much there may be now.
+/// The effective limit: the hard limit, or the soft limit once its burst period has expired.
 fn most(quota: &Object<Quota>, what: Counted, now: Time) -> Option<i64> {
     let since = quota.status.over.get(&what);
     let lapsed = since.is_some_and(|since| since.plus(quota.spec.burst) <= now);
@@ -254,7 +255,7 @@ fn warn(
     let amount = what.amount(u64::try_from(after).unwrap_or_default());
     let text = format!("{} has {amount} now, more than its soft limit", holder.called());
     if let (Some(quota), Holder::Project(name)) = (&mut object, holder) {
-        // So that those who work there hear of it.
+        // Make the event visible to the project's members.
         quota.project = Some(name.clone());
     }
     let (level, kind) = (Level::Warning, "quota.exceeded");
@@ -265,7 +266,7 @@ fn counter(holder: &Holder, what: Counted) -> String {
     format!("{COUNTERS}{holder}/{}", what.as_str())
 }
 
-/// What somebody is told when a counter met its limit. `None`: it is no quota's.
+/// The error for a counter that reached its limit; `None` if it is not a quota counter.
 pub(crate) fn refusal(counter: &str, limit: i64) -> Option<Error> {
     let (holder, what) = counter.strip_prefix(COUNTERS)?.rsplit_once('/')?;
     Some(exceeded(&holder.parse().ok()?, what.parse().ok()?, limit))
@@ -274,14 +275,14 @@ pub(crate) fn refusal(counter: &str, limit: i64) -> Option<Error> {
 fn exceeded(holder: &Holder, what: Counted, limit: i64) -> Error {
     let amount = what.amount(u64::try_from(limit).unwrap_or_default());
     let message = match holder {
-        // How much others have is nobody's business.
-        Holder::System => format!("the quota of {} in the whole system is used up", what.as_str()),
+        // Do not reveal the usage of other tenants.
+        Holder::System => format!("the system-wide quota of {} is exhausted", what.as_str()),
         _ => format!("{} may have no more than {amount}", holder.called()),
     };
-    Error::new(Code::Exhausted, message).hint("delete what nobody needs, or ask for a larger quota")
+    Error::new(Code::Exhausted, message).hint("delete unused resources, or ask for a larger quota")
 }
 
-/// What a holder has.
+/// The current usage of a holder.
 pub(crate) fn used(at: &At, holder: &Holder) -> Amounts {
     let prefix = format!("{COUNTERS}{holder}/");
     let counted = at.counters(&prefix).filter_map(|(name, amount)| {
@@ -290,13 +291,13 @@ pub(crate) fn used(at: &At, holder: &Holder) -> Amounts {
     counted.collect()
 }
 
-/// The most that a holder may have.
+/// The hard limits of a holder.
 pub(crate) fn hard(at: &At, holder: &Holder) -> Amounts {
     let quota = object::get::<Quota>(at, None, &holder.to_string()).ok().flatten();
     quota.map(|quota| quota.spec.hard).unwrap_or_default()
 }
 
-/// Whether any quota that a VM counts for limits this.
+/// Whether any quota that applies to the VM limits this resource.
 pub(crate) fn limits(at: &At, vm: &Object<Vm>, what: Counted) -> bool {
     let Meta { name, owner, project, .. } = vm.meta.clone();
     let whose = Whose { name, owner, project };
@@ -306,7 +307,8 @@ pub(crate) fn limits(at: &At, vm: &Object<Vm>, what: Counted) -> bool {
     quotas.any(|quota| quota.spec.hard.contains_key(&what) || quota.spec.soft.contains_key(&what))
 }
 
-/// How many requests a second a holder may make. Asked for each of them, so nothing else is read.
+/// A holder's rate limit in requests per second. Called for every request, so it decodes only that
+/// field.
 pub fn requests(at: &At, holder: &Holder) -> Option<u32> {
     #[derive(Deserialize)]
     struct Record {
@@ -319,8 +321,8 @@ pub fn requests(at: &At, holder: &Holder) -> Option<u32> {
     at.read::<Record>(&key::object::<Quota>(None, &holder.to_string())).ok()??.spec.requests
 }
 
-/// Adds to a transaction what the counters lack of what there is. Whoever changes an object changes both together, so
-/// the difference stays the same until this is applied.
+/// Adds corrections for quota counters that differ from the actual objects. Other transactions
+/// change objects and counters together, so the difference is still valid at commit.
 pub(crate) fn recount(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
     let mut missing: BTreeMap<String, i64> =
         at.counters(COUNTERS).map(|(name, counted)| (name.to_owned(), -counted)).collect();
@@ -347,7 +349,7 @@ pub(crate) fn recount(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
     Ok(())
 }
 
-/// Takes along the quota of something that goes.
+/// Deletes the quota of a holder that is being deleted.
 pub(crate) fn forget(at: &At, txn: &mut Txn, holder: &Holder) {
     let family = key::object::<Quota>(None, &holder.to_string());
     unchanged_record(txn, at, &family);
@@ -383,7 +385,7 @@ impl Resource for Quota {
     }
 }
 
-/// Whoever has a quota is there, and stays until the transaction is applied.
+/// Requires that the quota's holder exists and is unchanged at commit.
 fn exists(at: &At, txn: &mut Txn, holder: &Holder) -> Result<()> {
     fn held<K: Kind>(at: &At, txn: &mut Txn, name: &str) -> Result<()> {
         let found = object::get::<K>(at, None, name)?;
@@ -412,8 +414,11 @@ fn check(at: &At, spec: &QuotaSpec) -> Result<()> {
         version::require(at, SHARING, "a quota of users or grants")?;
     }
     if spec.requests == Some(0) {
-        return Err(Error::invalid("spec.requests", "at least one request a second is taken")
-            .hint("leave it out for no limit"));
+        return Err(Error::invalid(
+            "spec.requests",
+            "the rate limit must be at least 1 per second",
+        )
+        .hint("leave it out for no limit"));
     }
     let beyond =
         |(what, soft): &(&Counted, &u64)| spec.hard.get(what).is_some_and(|hard| hard < *soft);
@@ -421,7 +426,7 @@ fn check(at: &At, spec: &QuotaSpec) -> Result<()> {
         None => Ok(()),
         Some((what, _)) => {
             let field = format!("spec.soft.{}", what.as_str());
-            Err(Error::invalid(field, "a soft limit lies below the hard one"))
+            Err(Error::invalid(field, "a soft limit must not exceed the hard limit"))
         }
     }
 }

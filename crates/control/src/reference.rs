@@ -1,5 +1,5 @@
-//! What specs refer to by name: looked up in the snapshot, with errors that name the field, and
-//! held still until the transaction is applied.
+//! Resolves references by name in specs. Errors name the field, and a precondition requires that
+//! the referenced object is unchanged at commit.
 
 use novacron_model::catalogue::ImageName;
 use novacron_model::image::{ImageSource, ImageState};
@@ -47,7 +47,7 @@ pub(crate) fn image(
     Ok(image)
 }
 
-/// An image that can be used now, or that is on its way from the catalogue: who uses it waits.
+/// An image that is ready, or is being imported from the catalogue; its users then wait for it.
 pub(crate) fn image_to_come(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -86,7 +86,7 @@ fn find<K: Kind>(
     let Some(found) = object::get::<K>(at, scope, name)? else {
         let kind = key::display_kind(K::KIND);
         return Err(Error::invalid(field, format!("{kind} \"{name}\" does not exist"))
-            .hint(format!("`novacron {} list` shows what there is", K::KIND)));
+            .hint(format!("see `novacron {} list`", K::KIND)));
     };
     unchanged(txn, scope, &found);
     Ok(found)

@@ -1,4 +1,4 @@
-//! Roles: those of users' own making, beside the fixed ones.
+//! Admission of custom RBAC roles, and the list of built-in roles.
 
 use novacron_model::request::Draft;
 use novacron_model::role::{RoleSpec, RoleStatus};
@@ -11,7 +11,7 @@ use crate::token;
 
 const PERMISSIONS_MAX: usize = 256;
 
-/// What is said of the roles that are always there.
+/// The names and descriptions of the built-in roles.
 pub(crate) const FIXED: [(&str, &str); 4] = [
     ("admin", "Does everything, and says who else may do what"),
     ("operator", "Keeps it running: all but who may do what"),
@@ -45,7 +45,7 @@ impl Resource for Role {
         if granted > 0 {
             let message = format!("role \"{}\" is granted {granted} times", old.name());
             return Err(Error::conflict(message)
-                .hint("`novacron grant list` and `provider show` say to whom; `role revoke` takes it back"));
+                .hint("see `novacron grant list` and `provider show`, then use `role revoke`"));
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         request.remove(&mut txn, old)?;
@@ -55,8 +55,8 @@ impl Resource for Role {
 
 fn refuse_fixed(role: &Object<Role>) -> Result<()> {
     if permission::ROLES.contains(&role.name()) {
-        let message = format!("role \"{}\" is always there, and fixed", role.name());
-        return Err(Error::conflict(message).hint("create another"));
+        let message = format!("built-in role \"{}\" cannot be changed or deleted", role.name());
+        return Err(Error::conflict(message).hint("create a custom role"));
     }
     Ok(())
 }
@@ -74,7 +74,7 @@ fn check(spec: &RoleSpec) -> Result<()> {
         None => Ok(()),
         Some(at) => {
             let shown: String = spec.permissions[at].chars().take(64).collect();
-            let message = format!("{shown:?} permits nothing that there is");
+            let message = format!("{shown:?} matches no permission");
             Err(Error::invalid(format!("{field}[{at}]"), message)
                 .hint("write KIND:VERB, KIND:* or *:VERB, such as vm:start"))
         }

@@ -1,22 +1,22 @@
-//! The scheduler: gives a VM its node, or another one, and its volumes with it.
+//! The scheduler: places a VM and its volumes on a node, initially or when the VM moves.
 //!
 //! ```text
-//!  ties (what holds a VM to nodes) ─▶ choose (which node, or why none) ─▶ place (one transaction)
+//!  ties (placement constraints) ─▶ choose (which node, or why none) ─▶ place (one transaction)
 //!                                       │
-//!                       Fleet ─ Site ───┤   all nodes, as decisions see them
-//!                       filter/ ────────┤   where it can run; where not, and why
-//!                       score/  ────────┘   where it should
+//!                       Fleet ─ Site ───┤   the cache of candidate nodes
+//!                       filter/ ────────┤   where the VM can run, and why not elsewhere
+//!                       score/  ────────┘   where it should run
 //! ```
 //!
-//! The node with the most points wins. A VM that fits nowhere stays pending with one reason per
-//! node. [`explain`] and [`without`] answer with the same filters and scores as decide.
+//! The node with the highest score wins. A VM that fits nowhere stays pending, with one reason per
+//! node. [`explain`] and [`without`] use the same filters and scores as real placement.
 //!
-//! VMs that wait at the same moment are decided on one after the other, each knowing where those before
-//! it go ([`assign`]): the [`Fleet`] is theirs together. Each has a transaction of its own, so that one
-//! that comes too late spoils no other.
+//! Pending VMs are placed one after another ([`assign`]). They share one [`Fleet`], so each
+//! decision accounts for the earlier ones. Each has its own transaction, so one rejection does not
+//! fail the others.
 //!
-//! [`place`] also moves a VM that has a node: the epoch rises, the former node's counters get back
-//! what they held, and volumes on shared pools come along.
+//! [`place`] also moves a VM that already has a node: it increments the epoch, releases the
+//! allocation on the old node, and reassigns volumes in shared pools.
 
 mod explain;
 mod filter;
@@ -51,8 +51,8 @@ pub(crate) use ties::{Ties, moving, ties};
 use place::pend;
 use wish::Wish;
 
-/// Pending VMs are looked at again this often, whatever woke nobody; at whole minutes, so that
-/// many looks leave one timer.
+/// Retry interval for pending VMs, in case no change triggers a retry. Retries fall on whole
+/// minutes, so that many reconciliations share one timer.
 const RETRY_MS: i64 = 60_000;
 
 pub(crate) fn plan(
@@ -75,8 +75,8 @@ pub(crate) fn plan(
     Ok(Plan { wake, ..Plan::commit(txn) })
 }
 
-/// Gives a VM the node that suits it best, as far as the fleet knows, which reckons with it from here
-/// on. `Err` within: why no node fits.
+/// Places a VM on the best node and reserves its resources in `fleet`. The inner `Err` says why no
+/// node fits.
 pub(crate) fn assign(
     at: &Snapshot,
     family: &str,
@@ -97,8 +97,8 @@ pub(crate) fn assign(
     Ok(Ok(txn))
 }
 
-/// The node to which a VM goes that is moved: the one that was named, or else the one that suits it best;
-/// or why it cannot. The one that has it now counts as if it had not.
+/// Chooses the target of a migration: the named node, or else the best one. `Err` says why the VM
+/// cannot go there. The VM's allocation on its current node counts as free.
 pub(crate) fn choose(
     at: &Snapshot,
     vm: &Object<Vm>,
@@ -119,7 +119,7 @@ pub(crate) fn choose(
     berth.ok_or_else(|| "it cannot be read".to_owned())
 }
 
-/// What a VM waits for before it can have a node.
+/// Why the VM cannot be scheduled yet, if it waits for an image or a volume.
 fn awaited(at: &Snapshot, home: &Home, vm: &Object<Vm>) -> Result<Option<String>> {
     Ok(match coming::of_vm(at, home, vm)? {
         Coming::Here => None,

@@ -1,8 +1,9 @@
-//! Sessions: opened for whoever has shown who he is, renewed again and again, ended.
+//! Sessions: opened after authentication, renewed repeatedly, and ended.
 //!
-//! A session is a token of which no secret is kept. Its holder shows two of the API's making: one for each
-//! request, and one that gives the next two. The second carries a number that must be the newest: who shows
-//! an older one has it from somebody else, or somebody else has his, and the session ends for both.
+//! A session is a token without a stored secret. The API issues its holder an access token for
+//! requests and a refresh token that obtains the next pair. The refresh token carries a sequence
+//! number, which must be the latest. Reuse of an older one means that a token was stolen, so the
+//! session ends for both holders.
 
 use std::net::IpAddr;
 
@@ -20,31 +21,32 @@ use crate::journal::{self, Note};
 use crate::token;
 use crate::user::sign_in::from;
 
-/// How long a session lasts at most; then its user signs in again.
+/// Maximum session lifetime; then the user must sign in again.
 pub const LIFETIME: Seconds = Seconds(7 * 24 * 60 * 60);
-/// The same for browsers that the machine itself has let in, and for those of a provider, which may think otherwise
-/// of them tomorrow.
+/// The lifetime of sessions opened locally without a user, and of SSO sessions, because the
+/// provider may revoke access at any time.
 const SHORT_LIFETIME: Seconds = Seconds(24 * 60 * 60);
-/// How many sessions a user may have; the oldest go.
+/// Maximum number of sessions per user. The oldest ones are ended.
 const SESSIONS_MAX: usize = 50;
-/// So long the number before the newest is taken, too: an answer may get lost, and two tabs may ask at once.
+/// How long the previous sequence number stays valid: a response may be lost, or two tabs may
+/// refresh at once.
 const GRACE: Seconds = Seconds(30);
 
 /// Status sections.
 const RENEWED: &str = "renewed";
 const SIGN_IN: &str = "sign_in";
 
-/// What comes of showing a number.
+/// The result of presenting a refresh token.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Renewal {
-    /// The next one.
+    /// The new sequence number.
     Next(u64),
-    /// It was shown before: the session is gone.
+    /// The refresh token was reused, and the session has been ended.
     Stolen,
 }
 
-/// Trades the one-time code of a sign-in link for a session, and gives its name. The code's token is
-/// deleted by the same transaction, so of two trades one fails.
+/// Exchanges the one-time code of a sign-in link for a session, and returns the session's name. The
+/// same transaction deletes the code's token, so only one of two concurrent exchanges succeeds.
 pub fn trade(
     request: &mut Request<'_>,
     code_hash: &str,
@@ -68,7 +70,7 @@ pub fn trade(
     Ok((Admitted::done(txn), session))
 }
 
-/// Adds a session, also of a user whom the same transaction makes; gives its name.
+/// Adds a session and returns its name. The user may be created by the same transaction.
 pub(crate) fn open(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -126,7 +128,7 @@ pub(crate) fn reference(user: &Object<User>) -> Result<UserRef> {
     Ok(UserRef { name: Name::new(user.name())?, uid: user.meta.uid })
 }
 
-/// Renews a session whose holder shows this number.
+/// Renews a session, given the sequence number of its refresh token.
 pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admitted, Renewal)> {
     let session = object::get::<Token>(request.at, None, name)?;
     let session = session.filter(|session| {
@@ -143,7 +145,7 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
     }
     let family = key::object::<Token>(None, name);
     unchanged_record(&mut txn, request.at, &key::section(&family, RENEWED));
-    // A higher one is ours, too: what we look at is behind, or comes from a backup.
+    // A higher number is valid too: this snapshot may be stale or restored from a backup.
     if number < newest.number {
         object::remove(&mut txn, request.at, None, &session);
         txn.frees = true;
@@ -159,15 +161,14 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
 fn stolen(request: &Request<'_>, txn: &mut Txn, session: &Object<Token>) -> Result<()> {
     let user = session.spec.user.as_ref().map(|user| user.name.as_str());
     let who = user.unwrap_or("a browser");
-    let text = format!(
-        "a session of {who} has ended: its token for the next one was shown twice, as by a thief"
-    );
+    let text =
+        format!("a session of {who} was ended: its refresh token was reused and may be stolen");
     let (kind, level) = ("session.stolen", Level::Warning);
     let object = Some(session.reference());
     journal::note(txn, request.now, Note { actor: request.actor, level, kind, object, text })
 }
 
-/// Whether this number would be taken now.
+/// Whether the session is valid and this is its latest sequence number.
 pub fn is_newest(at: &Snapshot, now: Time, name: &str, number: u64) -> bool {
     let session = object::get::<Token>(at, None, name).ok().flatten();
     session.is_some_and(|session| {
@@ -176,8 +177,8 @@ pub fn is_newest(at: &Snapshot, now: Time, name: &str, number: u64) -> bool {
     })
 }
 
-/// Takes away what lets in as a user: sessions, tokens, links that wait to be used. Of a sign-in at the
-/// same moment one of the two is decided anew.
+/// Deletes the user's sessions, tokens and unused links that match `which`. Conflicts with a
+/// concurrent sign-in, so one of the two is retried.
 pub(crate) fn end_all(
     txn: &mut Txn,
     at: &Snapshot,

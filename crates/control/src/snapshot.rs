@@ -1,4 +1,5 @@
-//! Snapshots of a VM's disks: taken and deleted by the VM's node, gone with the VM.
+//! Snapshots of a VM's disks. The VM's node creates and deletes them, and they are deleted with the
+//! VM.
 
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::snapshot::{SnapshotSpec, SnapshotStatus};
@@ -25,7 +26,7 @@ impl Resource for Snapshot {
         let vm = object::get::<Vm>(request.at, Some(home.uid), draft.spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", draft.spec.vm.as_str()).at("spec.vm"))?;
         if draft.spec.parent.is_some() {
-            return Err(Error::invalid("spec.parent", "what a snapshot comes from is known")
+            return Err(Error::invalid("spec.parent", "a snapshot's parent is set automatically")
                 .hint("leave it out"));
         }
         let mut txn = Txn::new();
@@ -60,7 +61,7 @@ impl Resource for Snapshot {
     }
 }
 
-/// A new snapshot of a VM, which its node then takes.
+/// Adds a snapshot object. The VM's node then takes the snapshot.
 pub(crate) fn take(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -79,8 +80,7 @@ pub(crate) fn take(
     Ok(snapshot)
 }
 
-/// What the disks of a VM go on from now: its newest snapshot, or the one that they have gone back to
-/// since.
+/// The parent for a new snapshot: the VM's newest snapshot, or the one it was restored to since.
 fn parent(at: &At, vm: &Object<Vm>) -> Option<String> {
     let all = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
     let usable = all.iter().filter(|snapshot| snapshot.meta.deleting.is_none());
@@ -112,7 +112,7 @@ fn check_power(at: &At, vm: &Object<Vm>) -> Result<()> {
     Err(Error::unsupported(message))
 }
 
-/// The family of the VM that a snapshot's family names.
+/// Derives the VM's object key from a snapshot's object key.
 pub(crate) fn vm_of(family: &str) -> Option<Key> {
     let (prefix, name) = family.rsplit_once('/')?;
     let (vm, _) = name.split_once('.')?;
@@ -120,8 +120,8 @@ pub(crate) fn vm_of(family: &str) -> Option<Key> {
     Some(Key::from(format!("{}/{project}/{vm}", Vm::KIND)))
 }
 
-/// Removes a deleted snapshot when it is out of the disks. One whose VM is gone went with it.
-/// One that was taken for a clone goes with its last copy.
+/// Removes a deleted snapshot once it is gone from the disks or its VM is gone. Deletes a clone's
+/// temporary snapshot after its last copy.
 pub(crate) fn plan(at: &At, family: &str, now: Time) -> Result<Plan> {
     let Some(snapshot) = object::by_key::<Snapshot>(at, family)? else {
         return Ok(Plan::default());

@@ -1,7 +1,8 @@
-//! Tasks: begun by whatever takes time, judged by a look at their target, ended once, pruned.
+//! Tasks track asynchronous operations. A task is evaluated against its target, ends once, and is
+//! pruned later.
 //!
-//! A task only observes. `task#open` exists from its beginning to its end; it carries the rows by
-//! which a change of the target finds the task.
+//! A task only observes. The section `task#open` exists until the task ends; its index rows wake
+//! the task when the target changes.
 
 use novacron_model::request::Draft;
 use novacron_model::task::{self, Action, Migrated, Outcome, TaskSpec, TaskState, TaskStatus};
@@ -25,7 +26,7 @@ pub(crate) use prune::{forget_all, oldest};
 
 pub(crate) use goal::Verdict;
 
-/// The task about an object that has not ended, for callers that must name it later.
+/// The uid of the open task for this object and action.
 pub fn open_for<K: Kind>(
     at: &Snapshot,
     project: Uuid,
@@ -42,14 +43,14 @@ pub fn open_for<K: Kind>(
     found.map(|task| task.meta.uid)
 }
 
-/// What a task waits for beside its target.
+/// What a task waits for in addition to its target.
 pub(crate) struct Watched {
     pub order: u64,
-    /// Another family whose changes the task is to hear of.
+    /// The key of another object whose changes wake the task.
     pub also: Option<String>,
 }
 
-/// Creates a task about `target`, which is as it will be after the transaction.
+/// Creates a task for `target`, which must be the object as it will be after the transaction.
 pub(crate) fn begin<K: Kind>(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -60,7 +61,7 @@ pub(crate) fn begin<K: Kind>(
     begin_watching(request, txn, action, target, Watched { order, also: None })
 }
 
-/// As [`begin`], for a task that has to look at more than its target.
+/// Like [`begin`], for a task that also watches another object.
 pub(crate) fn begin_watching<K: Kind>(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -75,7 +76,7 @@ pub(crate) fn begin_watching<K: Kind>(
     create(request, txn, spec, std::iter::once(own).chain(also))
 }
 
-/// Creates a task that hears of changes of some families.
+/// Creates a task that is woken by changes to the `watched` objects.
 pub(crate) fn create(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -106,7 +107,8 @@ pub(crate) fn create(
     Ok(uid)
 }
 
-/// What was asked for is under way already: its task, and nothing to commit.
+/// Handles a repeated request: returns the open task with nothing to commit, or creates a task if
+/// none is open.
 pub(crate) fn again<K: Kind>(
     request: &mut Request<'_>,
     target: &Object<K>,
@@ -122,8 +124,8 @@ pub(crate) fn again<K: Kind>(
 
 impl Resource for Task {
     fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
-        Err(Error::unsupported("tasks are not created by hand")
-            .hint("whatever takes time makes its task by itself"))
+        Err(Error::unsupported("tasks cannot be created directly")
+            .hint("long-running operations create their own tasks"))
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
@@ -141,7 +143,7 @@ impl Resource for Task {
     ) -> Result<Admitted> {
         if old.status.outcome.is_none() {
             let message = format!("task {} is still running", old.name());
-            return Err(Error::conflict(message).hint("cancel it, or wait for its end"));
+            return Err(Error::conflict(message).hint("cancel it, or wait for it to finish"));
         }
         let home = request.home()?;
         let mut txn = Txn { frees: true, ..Txn::new() };
@@ -151,9 +153,9 @@ impl Resource for Task {
     }
 }
 
-/// Ends a task whose goal is reached or out of reach. The oldest one also prunes.
+/// Ends a task whose goal is reached or unreachable. A project's oldest task also prunes old tasks.
 pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
-    // Before the task is read: one that this version cannot decode must not keep all others.
+    // Prune before decoding, so that a task that this version cannot decode does not block it.
     if let Some(txn) = prune::plan(at, family, now) {
         return Ok(Plan::commit(txn));
     }
@@ -186,7 +188,7 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
     Ok(Plan::commit(txn))
 }
 
-/// Ends a task, which but for its outcome is as it will be, and writes it into the history.
+/// Ends a task and appends it to the history. `task` must be final except for its outcome.
 pub(crate) fn end(
     at: &Snapshot,
     home: &Home,
@@ -219,7 +221,7 @@ pub(crate) fn end(
     Ok(txn)
 }
 
-/// Ends the task of a migration, whose controller alone knows how it went.
+/// Ends a migration's task. Only the migration planner knows the outcome.
 pub(crate) fn conclude(
     at: &Snapshot,
     home: &Home,
@@ -238,7 +240,7 @@ pub(crate) fn conclude(
     Ok(txn)
 }
 
-/// Has a task tell where its VM went.
+/// Records the details of a migration in its task.
 pub(crate) fn note_migration(
     txn: &mut Txn,
     at: &Snapshot,
@@ -250,7 +252,7 @@ pub(crate) fn note_migration(
     object::put_section(txn, at, &family, "migration", migrated, Vec::new())
 }
 
-/// A counter that follows how many ended tasks a project keeps.
+/// The name of the counter of a project's retained finished tasks.
 fn counter(project: Uuid) -> String {
     format!("tasks/{project}")
 }

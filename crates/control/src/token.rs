@@ -1,4 +1,4 @@
-//! Tokens: issued with the hash of a secret that is never seen here, revoked, expired.
+//! Tokens: issuing, revocation and expiry. This module sees only the hash of a token's secret.
 
 use novacron_model::grant::PLACE_INDEX;
 use novacron_model::request::Draft;
@@ -12,7 +12,7 @@ use crate::plan::Plan;
 use crate::user;
 
 const DESCRIPTION_BYTES_MAX: usize = 1024;
-/// For so long after a sign-in by a provider the user's tokens let in.
+/// How long an SSO user's tokens stay valid after their last sign-in.
 const VOUCHED: Seconds = Seconds(30 * 24 * 60 * 60);
 
 /// Creates a token whose secret has this hex SHA-256.
@@ -26,13 +26,13 @@ pub fn issue(
     Ok(Admitted::done(txn))
 }
 
-/// The token of a secret with this hex SHA-256, if it lets in.
+/// Finds the valid token whose secret has this hex SHA-256.
 pub fn find(at: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Token>> {
     let token = object::indexed::<Token>(at, HASH_INDEX, secret_hash).into_iter().next()?;
     lets_in(at, now, &token).then_some(token)
 }
 
-/// Whether a token is good for anything: it has not expired, and its user, if it has one, may come in.
+/// Whether a token is valid: it has not expired, and its user, if any, is active.
 pub fn lets_in(at: &Snapshot, now: Time, token: &Object<Token>) -> bool {
     token.spec.expires.is_none_or(|expires| expires > now)
         && token
@@ -42,13 +42,13 @@ pub fn lets_in(at: &Snapshot, now: Time, token: &Object<Token>) -> bool {
             .is_none_or(|user| user::active(at, user).is_some_and(|it| is_vouched_for(&it, now)))
 }
 
-/// A provider does not tell whom it has let go; that shows only in that they sign in no more.
+/// Providers do not report removed users, so an SSO user must have signed in recently.
 fn is_vouched_for(user: &Object<User>, now: Time) -> bool {
     let last = user.status.sign_in.as_ref();
     user.status.identity.is_none() || last.is_some_and(|last| now < last.at.plus(VOUCHED))
 }
 
-/// Removes a token when its time is up.
+/// Removes a token when it expires.
 pub(crate) fn plan(at: &Snapshot, token: &Object<Token>, now: Time) -> Plan {
     let Some(expires) = token.spec.expires else { return Plan::default() };
     if expires > now {
@@ -89,7 +89,7 @@ pub(crate) fn add(
 ) -> Result<()> {
     check_description(&draft.spec.description)?;
     if draft.spec.expires.is_some_and(|expires| expires <= request.now) {
-        return Err(Error::invalid("spec.expires", "the time of expiry has passed already"));
+        return Err(Error::invalid("spec.expires", "the expiry time is in the past"));
     }
     if draft.spec.purpose != TokenPurpose::Api && draft.spec.expires.is_none() {
         return Err(Error::invalid("spec.expires", "sign-in codes and sessions must expire"));
@@ -106,14 +106,15 @@ pub(crate) fn add(
     request.put_new(txn, &token, rows)
 }
 
-/// What limits a token is there when it is made. With its project it goes; without its role it permits nothing.
+/// Checks that a new token's role and project exist. The token is deleted with its project; if its
+/// role is deleted, it permits nothing.
 fn limits(at: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>> {
     if let Some(role) = &spec.role
         && object::get::<Role>(at, None, role.as_str())?.is_none()
     {
         let message = format!("role \"{role}\" does not exist");
         return Err(
-            Error::invalid("spec.role", message).hint("`novacron role list` shows what there is")
+            Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
         );
     }
     let Some(name) = &spec.project else { return Ok(None) };

@@ -1,4 +1,5 @@
-//! Users: admission, and whether somebody may come in as one. Below it, how they do.
+//! Admission of users, and the check whether a user is active. The submodules handle
+//! authentication.
 
 pub mod account;
 pub mod backoff;
@@ -15,7 +16,7 @@ use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, unchan
 use crate::{grant, index, organization, quota};
 
 const TEXT_BYTES_MAX: usize = 256;
-/// Actors of events and owners of objects that are no users.
+/// Reserved names: event actors and object owners that are not users.
 pub(crate) const TAKEN: [&str; 10] = [
     "root",
     "control",
@@ -29,13 +30,13 @@ pub(crate) const TAKEN: [&str; 10] = [
     "system",
 ];
 
-/// The user that is meant, if it is still there and not disabled.
+/// The referenced user, if it still exists and is not disabled.
 pub fn active(at: &Snapshot, user: &UserRef) -> Option<Object<User>> {
     let found = object::get::<User>(at, None, user.name.as_str()).ok()??;
     (found.meta.uid == user.uid && !found.spec.disabled).then_some(found)
 }
 
-/// The user that a request names, who must stay as it is until the transaction is applied.
+/// Resolves the user named in a request, and requires that it is unchanged at commit.
 pub(crate) fn named(at: &Snapshot, txn: &mut Txn, user: &UserRef) -> Result<UserRef> {
     let found = object::get::<User>(at, None, user.name.as_str())?;
     let found = found.filter(|found| user.uid.is_nil() || user.uid == found.meta.uid);
@@ -44,17 +45,17 @@ pub(crate) fn named(at: &Snapshot, txn: &mut Txn, user: &UserRef) -> Result<User
     Ok(UserRef { name: user.name.clone(), uid: found.meta.uid })
 }
 
-/// What is said of a user who is not there, and of one whom the caller does not know.
+/// The error for a user that does not exist or is not visible to the caller.
 pub fn unknown(name: &str) -> Error {
     Error::invalid("spec.user", format!("user \"{name}\" does not exist"))
-        .hint("`novacron user list` shows who does")
+        .hint("list users with `novacron user list`")
 }
 
 impl Resource for User {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check(&draft.spec)?;
         if TAKEN.contains(&draft.meta.name.as_str()) {
-            let message = format!("\"{}\" means somebody else already", draft.meta.name);
+            let message = format!("the name \"{}\" is reserved", draft.meta.name);
             return Err(Error::invalid("meta.name", message).hint("choose another name"));
         }
         let mut txn = Txn::new();
@@ -75,8 +76,8 @@ impl Resource for User {
         check(&new.spec)
     }
 
-    /// With all that lets somebody in as this user. A token that is made meanwhile names a user who is gone,
-    /// and opens nothing.
+    /// Also deletes the user's credentials, tokens and grants. A token created concurrently refers
+    /// to a deleted user and is invalid.
     fn delete(
         request: &mut Request<'_>,
         old: &Object<Self>,
@@ -107,12 +108,12 @@ fn tokens(at: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
 pub(crate) fn check(spec: &UserSpec) -> Result<()> {
     for (field, text) in [("spec.full_name", &spec.full_name), ("spec.email", &spec.email)] {
         if text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) {
-            let message = format!("{field} is a line of at most {TEXT_BYTES_MAX} bytes");
+            let message = format!("{field} must be one line of at most {TEXT_BYTES_MAX} bytes");
             return Err(Error::invalid(field, message));
         }
     }
     if !spec.email.is_empty() && !spec.email.contains('@') {
-        let message = format!("\"{}\" is no e-mail address", spec.email);
+        let message = format!("\"{}\" is not a valid e-mail address", spec.email);
         return Err(Error::invalid("spec.email", message));
     }
     Ok(())

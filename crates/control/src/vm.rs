@@ -1,12 +1,13 @@
-//! VMs: admission of their life from creation to deletion, and the planner that follows it.
+//! VMs: admission of all lifecycle operations, and the VM planner.
 //!
-//! `spec.run` is what should be; restart, reset and restore are numbered orders. Every verb
-//! raises the VM's generation, so a report of its node can be told to be newer than the request.
-//! A verb that takes time makes a task that watches for its goal; nothing waits here.
+//! `spec.run` is the desired state; restart, reset and restore are commands with sequence numbers.
+//! Every operation increments the VM's generation, which shows whether a node's report is newer
+//! than the request. A long-running operation creates a task that watches for its goal; nothing
+//! here blocks.
 //!
-//! Ports of the host are index rows of the VM: `ADDRESS:PORT/PROTOCOL` (with `*` for a wildcard
-//! address) and `any:PORT/PROTOCOL`, so that two VMs can never commit the same one. They are
-//! unique in the whole cluster.
+//! Forwarded host ports are index rows of the VM: `ADDRESS:PORT/PROTOCOL` (with `*` for a wildcard
+//! address) and `any:PORT/PROTOCOL`, so two VMs can never commit the same port. Ports are unique
+//! across the cluster.
 
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::vm::{Run, VmState};
@@ -44,7 +45,7 @@ pub use update::revert;
 pub use verbs::{pause, reset, restart, restore, resume, start, stop};
 pub(crate) use verbs::{stop_order, turn};
 
-/// Status section with the verbs that are not a state.
+/// Status section with the one-shot commands, such as restart and reset.
 pub(crate) const ORDERS: &str = "orders";
 /// Status section with the VM's node.
 pub(crate) const PLACEMENT: &str = "placement";
@@ -79,8 +80,8 @@ impl Resource for Vm {
     }
 }
 
-/// The VM's planner: deletion, what the guest did by itself, what it has let go of, a node,
-/// snapshots by schedule.
+/// The VM planner. Handles deletion, migration, guest-initiated state changes, released resources,
+/// placement and scheduled snapshots.
 pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) -> Result<Plan> {
     let Some(vm) = object::by_key::<Vm>(at, family)? else { return Ok(Plan::default()) };
     if vm.meta.deleting.is_some() {
@@ -113,7 +114,7 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) ->
     scheduler::plan(at, family, &vm, now, fleet)
 }
 
-/// Neither is the VM going, nor is it on its way to another node.
+/// Rejects a VM that is being deleted or migrated.
 pub(crate) fn check_stays(vm: &Object<Vm>) -> Result<()> {
     check_alive(vm)?;
     migration::check_none(vm)
@@ -124,7 +125,7 @@ pub(crate) fn node(vm: &Object<Vm>) -> Option<&novacron_model::Name> {
     vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref())
 }
 
-/// A process of the guest may be there.
+/// Whether a guest process may exist.
 pub(crate) fn is_live(vm: &Object<Vm>) -> bool {
     let state = vm.status.runtime.as_ref().map(|runtime| runtime.state);
     matches!(
@@ -133,7 +134,7 @@ pub(crate) fn is_live(vm: &Object<Vm>) -> bool {
     )
 }
 
-/// No process of the guest is there, and none is to be started.
+/// Whether no guest process exists and none should be started.
 pub(crate) fn is_stopped(vm: &Object<Vm>) -> bool {
     vm.spec.run == Run::Stopped && !is_live(vm)
 }

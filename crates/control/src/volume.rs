@@ -1,4 +1,4 @@
-//! Volumes: made on one node, held by at most one VM, deleted once no VM holds them.
+//! Volumes: created on one node, attached to at most one VM, and deletable once detached.
 
 use novacron_model::image::ImageKind;
 use novacron_model::request::Draft;
@@ -92,7 +92,7 @@ impl Resource for Volume {
         Ok(Admitted::task(txn, task))
     }
 
-    /// Why it has no file yet.
+    /// Fills in why the volume has not been created yet.
     fn complete(at: &Snapshot, volume: &mut Object<Self>) {
         let status = &volume.status;
         if status.state != VolumeState::Creating {
@@ -113,8 +113,8 @@ impl Resource for Volume {
     }
 }
 
-/// Checks a new volume's spec, fills in its size, and returns its index rows. `path` is where the
-/// fields stand in the request.
+/// Validates a new volume's spec, fills in its size, and returns its index rows. `path` is the
+/// spec's field path in the request.
 pub(crate) fn settle(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -134,7 +134,7 @@ pub(crate) fn settle(
             return Ok(rows);
         }
     } else if spec.image_disk.is_some() {
-        let message = "without an image there is no disk of one";
+        let message = "image_disk requires an image";
         return Err(Error::invalid(format!("{path}.image_disk"), message));
     }
     check_size(spec.size, path)?;
@@ -143,17 +143,17 @@ pub(crate) fn settle(
 
 fn check_size(size: Bytes, path: &str) -> Result<()> {
     if size < SIZE_MIN || size > SIZE_MAX {
-        let message = format!("a volume has between {SIZE_MIN} and {SIZE_MAX}");
+        let message = format!("the volume size must be between {SIZE_MIN} and {SIZE_MAX}");
         return Err(Error::invalid(format!("{path}.size"), message));
     }
     if !size.0.is_multiple_of(512) {
-        let message = "the size of a volume is a multiple of 512 bytes";
+        let message = "the volume size must be a multiple of 512 bytes";
         return Err(Error::invalid(format!("{path}.size"), message));
     }
     Ok(())
 }
 
-/// A disk that is slower than this makes guests believe that it is broken.
+/// Guests treat a slower disk as broken.
 const IOPS_MIN: u32 = 10;
 const IOPS_MAX: u32 = 1_000_000;
 const BANDWIDTH_MIN: Bytes = Bytes::mib(1);
@@ -162,27 +162,27 @@ const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
 fn check_limits(limits: Option<&IoLimits>, path: &str) -> Result<()> {
     let Some(IoLimits { iops, bandwidth }) = limits else { return Ok(()) };
     if iops.is_some_and(|iops| !(IOPS_MIN..=IOPS_MAX).contains(&iops)) {
-        let message = format!("a limit is between {IOPS_MIN} and {IOPS_MAX} operations per second");
+        let message = format!("the IOPS limit must be between {IOPS_MIN} and {IOPS_MAX}");
         return Err(Error::invalid(format!("{path}.iops"), message));
     }
     if bandwidth.is_some_and(|bytes| !(BANDWIDTH_MIN..=BANDWIDTH_MAX).contains(&bytes)) {
-        let message = format!("a limit is between {BANDWIDTH_MIN} and {BANDWIDTH_MAX} per second");
+        let message = format!("the limit must be {BANDWIDTH_MIN} to {BANDWIDTH_MAX} per second");
         return Err(Error::invalid(format!("{path}.bandwidth"), message));
     }
     Ok(())
 }
 
-/// Volumes only grow: what lies beyond a smaller end would be lost.
+/// Volumes can only grow, because shrinking would lose data.
 fn check_grown(old: &Object<Volume>, size: Bytes) -> Result<()> {
     let (name, now) = (old.name(), old.spec.size);
     if now == Bytes(0) {
-        let message = format!("the size of volume \"{name}\" is its image's, which is on its way");
+        let message = format!("volume \"{name}\" has no size until its image is imported");
         return Err(Error::conflict(message).at("spec.size").hint("wait until it is ready"));
     }
     if size < now {
         let message = format!("volume \"{name}\" has {now} and cannot shrink to {size}");
         return Err(Error::invalid("spec.size", message)
-            .hint("create a smaller volume and copy what is to be kept"));
+            .hint("create a smaller volume and copy the data to it"));
     }
     check_size(size, "spec")
 }
@@ -215,14 +215,14 @@ pub(crate) fn size_from(image: &Object<Image>, spec: &VolumeSpec, path: &str) ->
     Ok(asked)
 }
 
-/// A CD is no disk that something could start from.
+/// Rejects an ISO image as the source of a disk.
 pub(crate) fn refuse_iso(image: &Object<Image>, field: &str) -> Result<()> {
     let content = image.status.content.as_ref();
     if content.is_none_or(|content| content.kind != ImageKind::Iso) {
         return Ok(());
     }
     let message = format!("image \"{}\" is an ISO, not a disk to start from", image.name());
-    Err(Error::invalid(field, message).hint("a VM has it as a CD-ROM, beside a disk of its own"))
+    Err(Error::invalid(field, message).hint("attach it as a CD-ROM and add a separate disk"))
 }
 
 /// Size of the disk in an image; `None` if it has none (a bundle of kernel and initrd, an ISO).
@@ -232,17 +232,16 @@ pub(crate) fn disk_of(image: &Object<Image>) -> Option<Bytes> {
     has_disk.then_some(content.virtual_size)
 }
 
-/// A volume that a VM could take now.
+/// Checks that the volume can be attached now.
 pub(crate) fn check_free(volume: &Object<Volume>, field: &str) -> Result<()> {
     check_alive(volume)?;
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     let (name, vm) = (volume.name(), &attachment.vm);
     if attachment.leaving {
-        let message =
-            format!("volume \"{name}\" is still in use by VM \"{vm}\", which gives it up");
+        let message = format!("volume \"{name}\" is still being detached from VM \"{vm}\"");
         return Err(Error::conflict(message)
             .at(field)
-            .hint("wait until the guest has let go of it, or stop the VM"));
+            .hint("wait until the guest has released it, or stop the VM"));
     }
     let mut error = Error::conflict(format!("volume \"{name}\" is attached to VM \"{vm}\""));
     if !field.is_empty() {
@@ -251,7 +250,7 @@ pub(crate) fn check_free(volume: &Object<Volume>, field: &str) -> Result<()> {
     Err(error.hint("detach it first"))
 }
 
-/// No VM has the volume, and none gets it before the transaction is applied.
+/// Requires that the volume is unattached, now and at commit.
 pub(crate) fn held_by_none(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -264,7 +263,7 @@ pub(crate) fn held_by_none(
     Ok(())
 }
 
-/// Attaches a volume to a VM; refused when another has it.
+/// Attaches a volume to a VM. The commit fails if it is already attached.
 pub(crate) fn attach(txn: &mut Txn, at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<()> {
     let section = key::section(family, ATTACHMENT);
     txn.preconditions.push(Precondition::Absent(Key::new(section)));
@@ -272,7 +271,7 @@ pub(crate) fn attach(txn: &mut Txn, at: &Snapshot, family: &str, vm: &Object<Vm>
     object::put_section(txn, at, family, ATTACHMENT, &attachment, Vec::new())
 }
 
-/// Gives a new volume its node; removes a deleted one when its file is gone.
+/// Assigns a new volume to a node; removes a deleted volume once its file is gone.
 pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
     let Some(volume) = object::by_key::<Volume>(at, family)? else { return Ok(Plan::default()) };
     let location = volume.status.location.as_ref();
@@ -297,13 +296,13 @@ pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
         return Ok(sized.map(Plan::commit).unwrap_or_default());
     }
     let mut txn = Txn::new();
-    // It goes with its VM, also with one that gets it meanwhile.
+    // The volume must be on its VM's node, also if it is attached concurrently.
     unchanged_record(&mut txn, at, &key::section(family, ATTACHMENT));
     placing::locate(&mut txn, at, &volume, family, &node)?;
     Ok(Plan::commit(txn))
 }
 
-/// A volume without a VM; others go with theirs.
+/// Reassigns an unattached volume in a shared pool if needed. Attached volumes move with their VM.
 fn hand_on(
     at: &Snapshot,
     volume: &Object<Volume>,
@@ -318,8 +317,8 @@ fn hand_on(
     }
 }
 
-/// Where a volume goes: with its VM (the scheduler places both, if neither has a node), else
-/// beside what it is copied from, else where its image is, or where there is room.
+/// Chooses a volume's node: its VM's node (the scheduler places both if neither has one), else the
+/// node of its copy source, else the node of its image, else the emptiest node.
 fn node_for(at: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
     let home = Home::of(at, volume)?;
     if let Some(attachment) = &volume.status.attachment {

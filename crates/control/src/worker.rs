@@ -1,15 +1,15 @@
-//! Workers: nodes that have no copy of the state. What such a node sees of it, and what it may write.
+//! Read and write permissions of workers, the nodes without a replica.
 //!
-//! | it sees | for |
+//! | a worker can read | purpose |
 //! |---|---|
-//! | its own node and member | its orders |
-//! | VMs, volumes and images that lie on it, come to it or have left it | its work |
-//! | what these name: disks, images, networks, snapshots, projects, open tasks | the same |
-//! | pools and bridges, with its own words on them | what it can offer |
-//! | members that have a copy, are awaited, or hold an image or a guest for it | whom to ask |
-//! | one node of each make | which CPU its guests may have |
+//! | its own node and member | commands for the node |
+//! | VMs, volumes and images that are on it, moving to it or awaiting its cleanup | its workload |
+//! | their disks, images, networks, snapshots, projects and open tasks | its workload |
+//! | pools and bridges, with only its own status sections | the resources it can offer |
+//! | members that have a replica, are awaited, or hold an image or guest for it | its peers |
+//! | one node per hardware class | choosing the guest CPU model |
 //!
-//! It writes what it observes of itself and of what lies on it, and nothing else: see [`writes`].
+//! A worker can write only its own status and that of the objects on it; see [`writes`].
 
 mod commons;
 mod outlook;
@@ -22,7 +22,7 @@ use novacron_store::{Change, Precondition, Snapshot, Txn};
 
 use commons::Commons;
 
-/// The rights of workers.
+/// The access rules for workers.
 #[derive(Debug, Clone, Default)]
 pub struct Rights(Arc<Mutex<Arc<Commons>>>);
 
@@ -31,7 +31,7 @@ impl Rights {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What every worker sees now.
+    /// The objects that are currently visible to every worker.
     fn commons(&self) -> Arc<Commons> {
         self.lock().clone()
     }
@@ -62,7 +62,7 @@ impl Rules for Rights {
     }
 }
 
-/// The kind of a family, as its key begins.
+/// The kind prefix of an object key.
 fn kind(family: &str) -> &str {
     family.split_once('/').map_or("", |(kind, _)| kind)
 }

@@ -1,4 +1,4 @@
-//! The task that makes the moves of a proposal, a few at a time, and tells what came of them.
+//! The balance task: runs the moves of a proposal, a few at a time, and reports the result.
 
 use novacron_model::balance::{Balance, Move};
 use novacron_model::request::BalanceRequest;
@@ -15,10 +15,10 @@ use crate::task;
 
 /// Status section of the task.
 const SECTION: &str = "balance";
-/// Migrations that are under way at the same time.
+/// Maximum number of concurrent migrations.
 const AT_ONCE: usize = 2;
 
-/// Has the moves made that [`propose`] finds.
+/// Creates a task that runs the moves found by [`propose`].
 pub fn apply(request: &mut Request<'_>, body: &BalanceRequest) -> Result<Admitted> {
     let (at, balance) = (request.at, propose(request.at, body, request.now)?);
     if balance.moves.is_empty() {
@@ -49,7 +49,7 @@ fn find(at: &Snapshot, vm: &ObjectRef) -> Option<Object<Vm>> {
     Some(found).filter(|found| found.meta.uid == vm.uid)
 }
 
-/// Begins the next move, or ends the task once all are over.
+/// Starts the next move, or ends the task when all moves have finished.
 pub(crate) fn plan(at: &Snapshot, own: &str, task: &Object<Task>, now: Time) -> Result<Plan> {
     let Some(mut balance) = task.status.balance.clone() else { return Ok(Plan::default()) };
     let under_way = balance.moves.iter().filter(|each| is_under_way(at, each)).count();
@@ -70,10 +70,10 @@ fn is_under_way(at: &Snapshot, each: &Move) -> bool {
     migration.is_some_and(|migration| Some(migration.task) == each.task)
 }
 
-/// A VM that has gone elsewhere meanwhile, or cannot go any more, is left alone.
+/// Starts a move. Skips a VM that has moved elsewhere or can no longer be migrated.
 fn begin(at: &Snapshot, each: &mut Move, now: Time) -> Txn {
     let vm = find(at, &each.vm).filter(|vm| crate::vm::node(vm) == Some(&each.from));
-    let gone = || Error::conflict(format!("it is not on node \"{}\" any more", each.from));
+    let gone = || Error::conflict(format!("the VM is no longer on node \"{}\"", each.from));
     match vm.ok_or_else(gone).and_then(|vm| ask::migrate(at, &vm, Some(&each.to), now)) {
         Ok(admitted) => {
             each.task = admitted.task;

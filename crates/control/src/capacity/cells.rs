@@ -1,8 +1,9 @@
-//! NUMA cells: what each may promise, what it has promised, and which ones a VM gets.
+//! NUMA cell accounting: the capacity and allocation of each cell, and the choice of cells for a
+//! VM.
 //!
-//! Cells are counted as nodes are, so that no two decisions oversell one. A physical CPU that belongs
-//! to one VM is a counter that goes from zero to one. Where a node has a single cell, only VMs with
-//! pinned CPUs have shares of it.
+//! Cells have counters like nodes, so concurrent decisions cannot oversubscribe one. Each pinned
+//! physical CPU has a counter limited to one. On a node with a single cell, only VMs with pinned
+//! CPUs have cell allocations.
 
 use std::cmp::Reverse;
 use std::fmt;
@@ -17,32 +18,33 @@ use super::{Capacity, PINNED, cell_counter, counter};
 pub(super) const CELL_CPU: &str = "cell_cpu";
 pub(super) const CELL_MEMORY: &str = "cell_memory";
 
-/// A cell as decisions see it.
+/// The capacity and allocation of one NUMA cell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Room {
     pub cell: u32,
-    /// What VMs may hold in all.
+    /// Allocatable capacity.
     pub all: Capacity,
-    /// What they hold.
+    /// Allocated capacity.
     pub held: Capacity,
     cpus: CpuSet,
     pinned: CpuSet,
-    /// What a pinned CPU counts.
+    /// The cost of one pinned CPU.
     price: MilliCpu,
 }
 
-/// Why a VM has no place in a node's cells. It names no amount that changes with every VM.
+/// Why a VM does not fit in a node's cells. Contains no free amounts, which would change with every
+/// placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lack {
-    /// (in how many cells, this much in each)
+    /// (number of cells, memory needed in each)
     Memory(usize, Bytes),
     Cpus(usize, u32),
-    /// Which belong to no other VM.
+    /// The number of CPUs needed for exclusive use.
     Pinned(u32),
 }
 
 impl Lack {
-    /// The field of a VM that asks for too much.
+    /// The field of the VM spec that requests too much.
     pub fn field(self) -> &'static str {
         match self {
             Self::Memory(..) => "spec.memory",
@@ -61,12 +63,12 @@ impl fmt::Display for Lack {
             Self::Cpus(parts, each) => {
                 write!(f, "no {parts} NUMA cells have {each} CPUs left each")
             }
-            Self::Pinned(cpus) => write!(f, "it has less than {cpus} CPUs left to be pinned"),
+            Self::Pinned(cpus) => write!(f, "it has fewer than {cpus} CPUs available for pinning"),
         }
     }
 }
 
-/// What a VM asks of a node.
+/// The resource request of a VM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Ask {
     pub cpus: u32,
@@ -81,7 +83,7 @@ impl Ask {
         Self { cpus, memory, numa, pinned }
     }
 
-    /// Even parts in whole MiB, the larger ones first.
+    /// Splits the request into even parts of whole MiB, larger parts first.
     fn split(&self, parts: usize) -> impl Iterator<Item = (u32, Bytes)> + use<> {
         let parts = u64::try_from(parts).unwrap_or(1).max(1);
         let part = move |all: u64, n: u64| all / parts + u64::from(n < all % parts);
@@ -92,7 +94,7 @@ impl Ask {
     }
 }
 
-/// The cells of a node that have CPUs; none where it has not told of any.
+/// The cells of a node that have CPUs; empty if the node has reported none.
 pub(crate) fn rooms(at: &Snapshot, node: &Object<Node>) -> Vec<Room> {
     let (Some(all), Some(report)) = (super::of(node), &node.status.report) else {
         return Vec::new();
@@ -112,7 +114,7 @@ pub(crate) fn rooms(at: &Snapshot, node: &Object<Node>) -> Vec<Room> {
     rooms
 }
 
-/// Reads what VMs hold of a node's cells; whether that has changed.
+/// Reads the allocation of a node's cells. Returns whether it has changed.
 pub(crate) fn read(at: &Snapshot, node: &str, rooms: &mut [Room]) -> bool {
     let prefix = format!("{}/", counter(PINNED, node));
     let pinned =
@@ -121,7 +123,7 @@ pub(crate) fn read(at: &Snapshot, node: &str, rooms: &mut [Room]) -> bool {
     let count = |what: &str, cell: u32| {
         u64::try_from(at.counter(&cell_counter(what, node, cell))).unwrap_or(0)
     };
-    // Of a single one only VMs with pinned CPUs hold anything.
+    // With a single cell, only VMs with pinned CPUs have cell allocations.
     let counted = rooms.len() > 1 || !pinned.is_empty();
     let mut changed = false;
     for room in rooms {
@@ -138,7 +140,7 @@ pub(crate) fn read(at: &Snapshot, node: &str, rooms: &mut [Room]) -> bool {
     changed
 }
 
-/// A node's capacity divided over its cells by what these have; nothing is lost in rounding.
+/// Divides a node's capacity among its cells in proportion to their size, without rounding loss.
 pub(super) fn capacities(all: Capacity, report: &NodeReport) -> Vec<Capacity> {
     let divide = |all: u64, of: &dyn Fn(&Cell) -> u64| {
         let whole = report.cells.iter().map(of).sum::<u64>().max(1);
@@ -160,12 +162,12 @@ pub(super) fn capacities(all: Capacity, report: &NodeReport) -> Vec<Capacity> {
     both.map(|(cpu, memory)| Capacity { cpu: MilliCpu(cpu), memory: Bytes(memory) }).collect()
 }
 
-/// CPUs that may belong to one VM: all but CPU 0, where the host does its own work.
+/// The CPUs that can be pinned: all except CPU 0, which is left to the host.
 pub(crate) fn pinnable(cpus: &CpuSet) -> CpuSet {
     cpus.without(&CpuSet::one(0))
 }
 
-/// What VMs hold of a node's cells, where there is anything to tell them apart by.
+/// The usage of a node's cells; empty if it has a single cell and no pinned CPUs.
 pub(crate) fn used(at: &Snapshot, node: &Object<Node>) -> Vec<CellUse> {
     let rooms = rooms(at, node);
     if rooms.len() < 2 && rooms.iter().all(|room| room.pinned.is_empty()) {
@@ -182,7 +184,7 @@ pub(crate) fn used(at: &Snapshot, node: &Object<Node>) -> Vec<CellUse> {
     rooms.into_iter().map(used).collect()
 }
 
-/// Reckons without what a VM holds.
+/// Subtracts a VM's allocation from the cells.
 pub(crate) fn give_back(rooms: &mut [Room], shares: &[CellShare]) {
     for share in shares {
         let Some(room) = rooms.iter_mut().find(|room| room.cell == share.cell) else { continue };
@@ -192,7 +194,7 @@ pub(crate) fn give_back(rooms: &mut [Room], shares: &[CellShare]) {
     }
 }
 
-/// Reckons with a further VM.
+/// Adds a VM's allocation to the cells.
 pub(crate) fn take(rooms: &mut [Room], shares: &[CellShare]) {
     for share in shares {
         let Some(room) = rooms.iter_mut().find(|room| room.cell == share.cell) else { continue };
@@ -202,7 +204,7 @@ pub(crate) fn take(rooms: &mut [Room], shares: &[CellShare]) {
     }
 }
 
-/// What a VM gets of each cell.
+/// Chooses a VM's allocation in each cell.
 pub(crate) fn fit(rooms: &[Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
     if rooms.len() < 2 && !ask.pinned {
         return Ok(Vec::new());
@@ -221,8 +223,8 @@ pub(crate) fn fit(rooms: &[Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
     }
 }
 
-/// What a VM gets that has shares already. The memory of a live guest cannot go to other cells, but
-/// what comes to it may lie there.
+/// Chooses cells for a VM that already has an allocation. A running guest's memory cannot move to
+/// other cells, but added resources may be placed there.
 pub(crate) fn refit(
     rooms: &[Room],
     ask: &Ask,
@@ -242,7 +244,7 @@ pub(crate) fn refit(
     scattered(&[own, others].concat(), ask)
 }
 
-/// Into how many cells a VM must be split, were they empty.
+/// The minimum number of cells that the VM would need if all were empty.
 fn least(rooms: &[Room], ask: &Ask) -> usize {
     let holds = |parts: usize| {
         let Some((cpus, memory)) = ask.split(parts).next() else { return false };
@@ -255,9 +257,10 @@ fn least(rooms: &[Room], ask: &Ask) -> usize {
     (1..rooms.len()).find(|parts| holds(*parts)).unwrap_or(rooms.len())
 }
 
-/// As many even parts, each in a cell of its own, the roomiest first.
+/// Splits the VM evenly over `parts` different cells, preferring the cells with the most free
+/// capacity.
 fn evenly(rooms: &[Room], ask: &Ask, parts: usize) -> Result<Vec<CellShare>, Lack> {
-    // More virtual CPUs than there are real ones are for VMs that nothing holds better.
+    // Allow more vCPUs than physical CPUs per cell only if the VM already spans all cells.
     let narrow = parts < rooms.len();
     let mut shares: Vec<CellShare> = Vec::with_capacity(parts);
     for (cpus, memory) in ask.split(parts) {
@@ -279,7 +282,7 @@ fn evenly(rooms: &[Room], ask: &Ask, parts: usize) -> Result<Vec<CellShare>, Lac
     Ok(shares)
 }
 
-/// Whatever is left, in this order.
+/// Fills the free capacity of the cells in the given order.
 fn scattered(rooms: &[&Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
     let (mut cpus, mut memory) = (ask.cpus, ask.memory.0);
     let mut shares = Vec::new();
@@ -308,13 +311,13 @@ fn roomiest(rooms: &[Room]) -> Vec<&Room> {
 }
 
 impl Room {
-    /// Allows what is held already.
+    /// Raises the capacity to at least the current allocation.
     pub fn condone(&mut self) {
         self.all.cpu = self.all.cpu.max(self.held.cpu);
         self.all.memory = self.all.memory.max(self.held.memory);
     }
 
-    /// The roomiest come first.
+    /// Sort key: most free capacity first.
     fn rank(&self) -> impl Ord + use<> {
         let cpu = self.all.cpu.0.saturating_sub(self.held.cpu.0);
         (Reverse(cpu), Reverse(self.memory_left()), self.cell)
@@ -324,19 +327,19 @@ impl Room {
         Bytes(self.all.memory.0.saturating_sub(self.held.memory.0))
     }
 
-    /// Virtual CPUs that the cell can still take.
+    /// The number of vCPUs that still fit in the cell.
     fn cpus_left(&self, ask: &Ask) -> u32 {
         let left = self.all.cpu.0.saturating_sub(self.held.cpu.0) / self.each(ask);
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         if ask.pinned { left.min(self.free().count()) } else { left }
     }
 
-    /// What a virtual CPU counts.
+    /// The cost of one vCPU, in millicores.
     fn each(&self, ask: &Ask) -> u64 {
         if ask.pinned { self.price.0.max(1) } else { 1000 }
     }
 
-    /// Virtual CPUs of one VM that have a real one each.
+    /// The most vCPUs that one VM can have here with one physical CPU each.
     fn most(&self, ask: &Ask) -> u32 {
         if ask.pinned { self.pinnable().count() } else { self.cpus.count() }
     }

@@ -1,4 +1,4 @@
-//! What a new volume may be a copy of, and what it has of that without being told.
+//! Admission of volume copies: validates the source and inherits its properties.
 
 use novacron_model::snapshot::SnapshotState;
 use novacron_model::vm::VmState;
@@ -11,8 +11,8 @@ use crate::admission::{Home, Request, check_alive, unchanged, unchanged_record};
 use crate::vm;
 use crate::volume::ATTACHMENT;
 
-/// Checks what a new volume is to be a copy of, and takes over from it what is not said. `path` is
-/// where the fields stand in the request, `taken` a snapshot that is begun in the same transaction.
+/// Validates the source of a new volume and fills omitted fields from it. `path` is the spec's
+/// field path in the request; `taken` is a snapshot created in the same transaction.
 pub(crate) fn settle(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -26,7 +26,7 @@ pub(crate) fn settle(
     let found = object::get::<Volume>(request.at, Some(home.uid), source.volume.as_str())?;
     let found = found.ok_or_else(|| {
         Error::invalid(&field, format!("volume \"{}\" does not exist", source.volume))
-            .hint("`novacron volume list` shows what there is")
+            .hint("list volumes with `novacron volume list`")
     })?;
     check_alive(&found).map_err(|error| error.at(&field))?;
     if let Some(error) = failure(&found) {
@@ -36,7 +36,7 @@ pub(crate) fn settle(
     let snapshot_uid = match (&source.snapshot, taken) {
         (_, Some(taken)) => {
             check_format(&found, &field)
-                .map_err(|error| error.hint("stop its VM, then clone that"))?;
+                .map_err(|error| error.hint("stop its VM, then clone the VM"))?;
             Some(taken.meta.uid)
         }
         (Some(_), None) => Some(covering(request, txn, home, &found, &source, path)?),
@@ -46,24 +46,24 @@ pub(crate) fn settle(
     Ok(Some(Copying { volume_uid: found.meta.uid, snapshot_uid }))
 }
 
-/// A copy lies beside its source and is like it, but for a larger size.
+/// A copy has the pool, format and image of its source; only its size may be larger.
 fn take_over(source: &Object<Volume>, spec: &mut VolumeSpec, path: &str) -> Result<()> {
     let (name, of) = (source.name(), &source.spec);
     if spec.pool != of.pool {
-        let message = format!("a copy lies in the pool of its source: \"{}\"", of.pool);
+        let message = format!("a copy must be in the pool of its source: \"{}\"", of.pool);
         return Err(Error::invalid(format!("{path}.pool"), message));
     }
     if spec.format != of.format {
-        let message = format!("a copy has the format of its source: {}", of.format.as_str());
+        let message = format!("a copy must have the format of its source: {}", of.format.as_str());
         return Err(Error::invalid(format!("{path}.format"), message));
     }
     let other_disk = spec.image_disk.is_some() && spec.image_disk != of.image_disk;
     if other_disk || spec.image.is_some() && spec.image != of.image {
-        let message = "a copy has the image of its source, which need not be named";
+        let message = "a copy inherits the image of its source; omit the image";
         return Err(Error::invalid(format!("{path}.image"), message));
     }
     if of.size == Bytes(0) {
-        let message = format!("the size of volume \"{name}\" is its image's, which is on its way");
+        let message = format!("volume \"{name}\" has no size until its image is imported");
         return Err(Error::conflict(message)
             .at(format!("{path}.source.volume"))
             .hint("wait until it is ready"));
@@ -80,7 +80,7 @@ fn take_over(source: &Object<Volume>, spec: &mut VolumeSpec, path: &str) -> Resu
     Ok(())
 }
 
-/// Nobody writes into the volume, and nobody begins to before the copy is ready.
+/// Requires that no guest writes to the volume, now or before the copy is ready.
 fn at_rest(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -96,7 +96,7 @@ fn at_rest(
     check_stopped(&vm).map_err(|error| error.at(field))
 }
 
-/// The disks of a VM are copied as they are only while it is stopped.
+/// The current contents of a VM's disks can be copied only while the VM is stopped.
 fn check_stopped(vm: &Object<Vm>) -> Result<()> {
     if vm::is_stopped(vm) {
         return Ok(());
@@ -110,7 +110,7 @@ fn check_stopped(vm: &Object<Vm>) -> Result<()> {
         .hint("stop it first, or clone one of its snapshots with --snapshot"))
 }
 
-/// The snapshot of the volume's VM that is to be copied.
+/// Validates the snapshot to copy from and returns its uid.
 fn covering(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -124,8 +124,8 @@ fn covering(
     let name = volume.name();
     check_format(volume, &field)?;
     let Some(vm) = holder(request.at, home, volume)? else {
-        let message = format!("volume \"{name}\" is no VM's and has no snapshots");
-        return Err(Error::conflict(message).at(field).hint("copy it without one"));
+        let message = format!("volume \"{name}\" is not attached to a VM and has no snapshots");
+        return Err(Error::conflict(message).at(field).hint("copy it without naming a snapshot"));
     };
     check_alive(&vm).map_err(|error| error.at(&field))?;
     unchanged(txn, Some(home.uid), &vm);

@@ -1,4 +1,5 @@
-//! Snapshots that are taken for the clone of a VM that is not stopped, and go with its last copy.
+//! Temporary snapshots for cloning a VM that is not stopped. Each is deleted when its last copy
+//! finishes.
 
 use novacron_model::request::DraftMeta;
 use novacron_model::{Meta, Object, Result, Snapshot, Time, Vm, Volume, key};
@@ -9,7 +10,7 @@ use crate::admission::{Home, Request, rewrite};
 use crate::index::{self, row};
 use crate::snapshot;
 
-/// Status section that says what a snapshot was taken for.
+/// Status section that names the clone that a snapshot was taken for.
 const TAKEN_FOR: &str = "taken_for";
 
 /// Takes a snapshot of a VM that is not stopped, for a clone of it.
@@ -20,13 +21,13 @@ pub(crate) fn take(
     clone: &Meta,
 ) -> Result<Object<Snapshot>> {
     let uid = clone.uid.simple().to_string();
-    // A name that nobody else has: the tail of a `UUIDv7` is random.
+    // The name is unique because the tail of a `UUIDv7` is random.
     let name = format!("{}.clone-{}", vm.name(), &uid[20..]);
     snapshot::take(request, txn, vm, DraftMeta { name, ..DraftMeta::default() })
 }
 
-/// Says what a snapshot was taken for: it is looked at whenever a copy changes, and goes with the
-/// last.
+/// Links a temporary snapshot to its clone, so that it is reconciled whenever a copy changes and
+/// deleted after the last one.
 pub(crate) fn taken_for(
     txn: &mut Txn,
     at: &At,
@@ -41,7 +42,7 @@ pub(crate) fn taken_for(
     object::put_section(txn, at, &family, TAKEN_FOR, &clone.reference(), rows.collect())
 }
 
-/// The end of a snapshot that was taken for a clone, when nothing is copied from it any more.
+/// Marks a temporary snapshot for deletion once no copy reads from it.
 pub(crate) fn served(
     at: &At,
     home: &Home,

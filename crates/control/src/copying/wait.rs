@@ -1,4 +1,4 @@
-//! Copies that wait until what they are made from can be read.
+//! Determines whether the source of a volume copy is ready to be read.
 
 use novacron_model::snapshot::SnapshotState;
 use novacron_model::{Error, Object, Result, Snapshot, Volume};
@@ -8,7 +8,7 @@ use super::{failure, snapshot_name, source};
 use crate::admission::Home;
 use crate::coming::Coming;
 
-/// Whether what a copy in the making is made from can be read yet; `None` for what is none.
+/// The availability of a copy's source; `None` if the volume is not a copy in progress.
 pub(crate) fn coming(at: &At, home: &Home, volume: &Object<Volume>) -> Result<Option<Coming>> {
     let from = match source(at, home, volume) {
         Ok(Some(from)) => from,
@@ -24,7 +24,7 @@ pub(crate) fn coming(at: &At, home: &Home, volume: &Object<Volume>) -> Result<Op
     of_snapshot(at, home, volume, &from).map(Some)
 }
 
-/// How the snapshot that is copied stands, if it is one.
+/// The availability of the source snapshot, if the copy has one.
 fn of_snapshot(
     at: &At,
     home: &Home,
@@ -36,15 +36,15 @@ fn of_snapshot(
     let name = snapshot_name(from, source).unwrap_or_default();
     let found = object::get::<Snapshot>(at, Some(home.uid), &name)?;
     let Some(snapshot) = found.filter(|found| found.meta.uid == uid) else {
-        let message = format!("snapshot \"{name}\", the source of the copy, is gone");
+        let message = format!("the source snapshot \"{name}\" no longer exists");
         return Ok(Coming::Failed(Error::conflict(message)));
     };
     let held = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
     let lacks = !held.is_empty() && held.iter().all(|held| held.as_str() != from.name());
     if lacks {
-        let message = format!("snapshot \"{name}\" does not hold volume \"{}\"", from.name());
+        let message = format!("snapshot \"{name}\" does not include volume \"{}\"", from.name());
         return Ok(Coming::Failed(
-            Error::conflict(message).hint("the guest did not have it when that was taken"),
+            Error::conflict(message).hint("the volume was not attached at snapshot time"),
         ));
     }
     Ok(match snapshot.status.state {

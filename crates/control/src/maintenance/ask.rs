@@ -1,4 +1,5 @@
-//! What a controller asks of VMs for the sake of their nodes: nothing that a user could not.
+//! The VM requests that the maintenance and balance controllers make. They go through the same
+//! admission as user requests.
 
 use novacron_model::request::{MigrateRequest, StopRequest};
 use novacron_model::task::TaskState;
@@ -13,11 +14,11 @@ use crate::index::{self, row};
 use crate::scheduler::{self, Berth};
 use crate::{refusal, vm as verbs};
 
-/// Who asks, as the tasks and events of VMs tell it.
+/// The actor shown in the tasks and events of these requests.
 pub(super) const ACTOR: &str = "maintenance";
 /// Status section of a VM with its [`Away`].
 const AWAY: &str = "away";
-/// How long a VM is left alone whose migration has failed.
+/// Delay before a failed migration is retried.
 const PAUSE: Seconds = Seconds(60);
 
 fn ask(
@@ -36,31 +37,32 @@ fn ask(
     verb(&mut Request::by(ACTOR, at, now, &project, &mut fresh_uid))
 }
 
-/// Ids are made of what tells this request from all others: planners know no randomness.
+/// Derives a uid that is unique to this request, because planners may not use randomness.
 fn uid(vm: &Object<Vm>, now: Time, count: u8) -> Uuid {
     let mut tail = [0; 10];
     tail[0] = count;
-    // Each request raises it.
+    // Every request increments the generation.
     tail[1] = vm.meta.generation.to_be_bytes()[7];
     tail[2..].copy_from_slice(&vm.meta.uid.as_bytes()[8..]);
     let millis = u64::try_from(now.0).unwrap_or(0);
     uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
 }
 
-/// As a user would: with a task of its own.
+/// Requests a migration as a user would, with its own task.
 pub(crate) fn migrate(
     at: &Snapshot,
     vm: &Object<Vm>,
     to: Option<&Name>,
     now: Time,
 ) -> Result<Admitted> {
-    // Nobody has agreed to the risk of a post-copy for this very guest.
+    // Use pre-copy: no user has accepted the risk of a post-copy for this guest.
     let mode = Some(MigrationMode::PreCopy);
     let body = MigrateRequest { to: to.cloned(), mode, ..MigrateRequest::default() };
     ask(at, vm, now, |request| verbs::migrate(request, vm, &body))
 }
 
-/// Sends a VM to a node, or to the one that suits it best. It belongs to `away.home`.
+/// Migrates a VM to the given node, or to the best one, and records `away.home` as its original
+/// node.
 pub(super) fn send(
     at: &Snapshot,
     vm: &Object<Vm>,
@@ -73,7 +75,7 @@ pub(super) fn send(
     Ok(txn)
 }
 
-/// Where a VM would go now, and the world as it is once it is there.
+/// Dry-runs a migration. Returns the target node and the state after the migration.
 pub(crate) fn rehearse(
     at: &Snapshot,
     vm: &Object<Vm>,
@@ -85,7 +87,7 @@ pub(crate) fn rehearse(
     let after = |txn: &Txn| at.after(txn).map_err(|error| refusal(&error));
     let begun = after(&migrate(at, vm, to, now)?.txn)?;
     let begun = object::by_key::<Vm>(&begun, &family)?;
-    let lost = || Error::internal(format!("VM \"{}\" goes nowhere", vm.name()));
+    let lost = || Error::internal(format!("VM \"{}\" has no migration target", vm.name()));
     let begun = begun.ok_or_else(lost)?;
     let coming = begun.status.migration.as_ref().map(|it| (&it.to, Share::reserved(it)));
     let there = begun.status.placement.as_ref();
@@ -97,7 +99,7 @@ pub(crate) fn rehearse(
     Ok((to.clone(), after(&txn)?))
 }
 
-/// Shuts a guest down until its node takes VMs again.
+/// Shuts a guest down until its node leaves maintenance.
 pub(super) fn stop(
     at: &Snapshot,
     vm: &Object<Vm>,
@@ -120,7 +122,7 @@ fn put(txn: &mut Txn, at: &Snapshot, vm: &Object<Vm>, away: &Away) -> Result<()>
     object::put_section(txn, at, &family, AWAY, away, vec![row(index::AWAY, &away.home)])
 }
 
-/// The VM belongs where it is.
+/// Deletes the record of the VM's original node, so the VM stays where it is.
 pub(super) fn forget(txn: &mut Txn, at: &Snapshot, vm: &Object<Vm>) -> Result<()> {
     let family = key::object::<Vm>(Some(Home::of(at, vm)?.uid), vm.name());
     let section = key::section(&family, AWAY);
@@ -133,17 +135,17 @@ pub(super) fn epoch(vm: &Object<Vm>) -> u64 {
     vm.status.placement.as_ref().map_or(0, |placement| placement.epoch)
 }
 
-/// The last migration that was to bring a VM elsewhere has not.
+/// The failure of the last migration that maintenance requested for a VM.
 pub(super) struct Setback {
     pub why: Error,
     finished: Time,
-    /// A user did not want it.
+    /// A user cancelled the migration.
     pub cancelled: bool,
 }
 
 impl Setback {
-    /// When it may be tried again, if that is not now. One that lies ahead was noted before the clock was set back,
-    /// and delays nothing.
+    /// The time of the next retry, or `None` to retry now. A failure time in the future was
+    /// recorded before the clock was set back and causes no delay.
     pub fn pause(&self, now: Time) -> Option<Time> {
         let again = self.finished.plus(PAUSE);
         (self.finished <= now && now < again).then_some(again)

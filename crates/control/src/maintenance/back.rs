@@ -1,5 +1,5 @@
-//! VMs come back to a node that takes VMs again. One that cannot, or that a user has moved since, stays
-//! where it is.
+//! Moves VMs back to a node after maintenance. A VM that cannot return, or that a user has moved
+//! since, stays where it is.
 
 use novacron_model::node::{Maintenance, NodeState};
 use novacron_model::vm::{Away, Run, VmState};
@@ -52,7 +52,7 @@ pub(super) fn plan(
     Ok(Plan { txn: None, wake })
 }
 
-/// VMs that belong to a node and have left it, or were shut down, in the order in which they come back.
+/// The VMs that a drain moved off this node or shut down, in the order in which they return.
 pub(super) fn absent(at: &Snapshot, node: &str) -> Vec<Object<Vm>> {
     let mut vms = object::indexed::<Vm>(at, index::AWAY, node);
     vms.sort_by_key(|vm| vm.spec.restart_order);
@@ -60,11 +60,11 @@ pub(super) fn absent(at: &Snapshot, node: &str) -> Vec<Object<Vm>> {
 }
 
 enum Next {
-    /// For a change of the VM.
+    /// Wait for the VM to change.
     Wait,
     Pause(Time),
     Return,
-    /// It belongs where it is now; for want of a better place, if there is a reason.
+    /// The VM stays on its current node; the error, if any, says why it could not return.
     Settle(Option<Error>),
 }
 
@@ -83,13 +83,13 @@ fn next(at: &Snapshot, vm: &Object<Vm>, away: &Away, now: Time) -> Next {
         }
         None => {}
     }
-    // Its node may have to clean up after it still.
+    // The original node may still be cleaning up after this VM.
     let cleaned = vm.status.left.iter().all(|left| left.node != away.home);
     let rests = state.is_some_and(|state| settled.contains(&state));
     if cleaned && rests { Next::Return } else { Next::Wait }
 }
 
-/// A guest that was shut down for the maintenance goes on, wherever its VM is.
+/// Ends maintenance for a VM on its current node, and starts it if the drain shut it down.
 fn settle(
     at: &Snapshot,
     vm: &Object<Vm>,
@@ -106,7 +106,7 @@ fn settle(
     ask::forget(&mut txn, at, vm)?;
     if let Some(why) = why {
         let about = vm.reference();
-        let text = format!("{} did not come back to \"{}\": {why}", called(&about), away.home);
+        let text = format!("{} was not moved back to \"{}\": {why}", called(&about), away.home);
         let (level, kind, object) = (Level::Warning, "vm.stays", Some(about));
         journal::note(&mut txn, now, Note { actor: ACTOR, level, kind, object, text })?;
     }

@@ -1,4 +1,4 @@
-//! What the task of a drain or a restoration tells: how far it is, who cannot leave, when it is over.
+//! The status of a drain or restore task: progress, blocked VMs and completion.
 
 use novacron_model::task::{Action, LOG_LINES, Live, LogLine, TaskSpec};
 use novacron_model::vm::Run;
@@ -17,7 +17,7 @@ pub(crate) fn judge(at: &Snapshot, task: &Object<Task>, now: Time) -> Result<Ver
     let node = object::get::<Node>(at, None, &target.name)?;
     let Some(node) = node.filter(|node| node.meta.uid == target.uid) else {
         return Ok(Verdict::Cancelled(Some(Error::conflict(format!(
-            "{} is gone",
+            "{} no longer exists",
             called(target)
         )))));
     };
@@ -36,7 +36,7 @@ pub(crate) fn judge(at: &Snapshot, task: &Object<Task>, now: Time) -> Result<Ver
     })
 }
 
-/// Nothing runs on the node, nothing is about to, and whoever is left cannot leave.
+/// Whether nothing runs or is about to run on the node, and no remaining VM can be moved.
 fn is_empty(at: &Snapshot, node: &str, now: Time) -> bool {
     let vms = object::indexed::<Vm>(at, index::NODE, node);
     let rests = |vm: &Object<Vm>| {
@@ -49,7 +49,7 @@ fn is_empty(at: &Snapshot, node: &str, now: Time) -> bool {
     vms.iter().all(rests) && vms.iter().all(|vm| ask::rehearse(at, vm, None, now).is_err())
 }
 
-/// How far it is. Nobody works on it as a whole, so it is told from what there is.
+/// The task's progress. No single agent runs the task, so it is derived from the state.
 pub fn live(at: &Snapshot, task: &TaskSpec, now: Time) -> Option<Live> {
     if task.target.kind != Node::KIND {
         return None;
@@ -71,7 +71,7 @@ fn step(stands: &[(Object<Vm>, Stand)], drains: bool, left: usize) -> String {
     let waits = |(vm, stand): &&(Object<Vm>, Stand)| {
         matches!(stand, Stand::Stays(_)) && vm.spec.run != Run::Stopped
     };
-    // Whoever holds everything up is what one wants to hear of.
+    // If only blocked VMs are left, show the first one.
     if let Some((vm, stand)) = stands.iter().find(waits).filter(|_| !stands.iter().any(moves)) {
         return stand.say(vm);
     }
@@ -83,11 +83,11 @@ fn step(stands: &[(Object<Vm>, Stand)], drains: bool, left: usize) -> String {
     }
 }
 
-/// How a VM stands whose node is drained.
+/// The status of one VM during a drain.
 enum Stand {
     Gone(String),
     OnItsWay(String),
-    /// Its migration has failed and is tried again.
+    /// Its migration failed and will be retried.
     Again(Error),
     Next,
     Stays(String),
@@ -98,15 +98,15 @@ impl Stand {
         let vm = called(&vm.reference());
         match self {
             Self::Gone(to) => format!("{vm} is on node \"{to}\""),
-            Self::OnItsWay(to) => format!("{vm} is on its way to node \"{to}\""),
-            Self::Again(error) => format!("{vm} is tried again in a minute: {error}"),
+            Self::OnItsWay(to) => format!("{vm} is migrating to node \"{to}\""),
+            Self::Again(error) => format!("{vm} will be retried in a minute: {error}"),
             Self::Next => format!("{vm} waits for its turn"),
             Self::Stays(why) => format!("{vm} stays: {why}"),
         }
     }
 }
 
-/// Those that have left, then those that are still there.
+/// The status of the VMs that have left the node, followed by those still on it.
 fn stands(at: &Snapshot, name: &str, now: Time) -> Vec<(Object<Vm>, Stand)> {
     let node = object::get::<Node>(at, None, name).ok().flatten();
     let why = node.and_then(|node| Reasons::of(at, &node).ok()).unwrap_or_default();
@@ -134,7 +134,7 @@ fn lines(stands: &[(Object<Vm>, Stand)], now: Time) -> Vec<LogLine> {
     stands.iter().take(LOG_LINES).map(line).collect()
 }
 
-/// What the task of a drain keeps: where each VM is at its end.
+/// The final log of a drain task: where each VM ended up.
 pub(crate) fn log(at: &Snapshot, node: &str, now: Time) -> Vec<LogLine> {
     lines(&stands(at, node, now), now)
 }

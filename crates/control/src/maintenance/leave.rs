@@ -1,4 +1,4 @@
-//! VMs leave a node: the lowest restart order first, a few at a time.
+//! Drains a node: migrates its VMs a few at a time, lowest restart order first.
 
 use novacron_model::node::Maintenance;
 use novacron_model::vm::{Away, Run, VmState};
@@ -10,8 +10,8 @@ use crate::index;
 use crate::plan::Plan;
 use crate::vm::node as node_of;
 
-/// Guests that cannot leave are looked at again this often, whatever woke nobody; at whole multiples,
-/// so that many looks leave one timer.
+/// Retry interval for VMs that cannot be moved, in case no change triggers a retry. Retries fall on
+/// multiples of the interval, so that many reconciliations share one timer.
 const RETRY_MS: i64 = 10_000;
 
 pub(super) fn plan(
@@ -58,7 +58,8 @@ pub(super) fn is_on(vm: &Object<Vm>, node: &str) -> bool {
     node_of(vm).is_some_and(|name| name.as_str() == node)
 }
 
-/// A VM that is only here because its own node is in maintenance, too, belongs there still.
+/// The VM's original node. A VM that was drained here from another node, which is still in
+/// maintenance, keeps that node.
 fn belongs(at: &Snapshot, vm: &Object<Vm>, here: &Name) -> Away {
     let before = vm.status.away.clone().filter(|away| {
         let home = object::get::<Node>(at, None, away.home.as_str()).ok().flatten();
@@ -68,7 +69,7 @@ fn belongs(at: &Snapshot, vm: &Object<Vm>, here: &Name) -> Away {
     before.unwrap_or_else(|| Away { home: here.clone(), epoch: 0, task: None, stopped: false })
 }
 
-/// It does what it should, or has failed to; whoever is between two states is left alone.
+/// Whether the VM should be up and is in a stable state: running, paused or failed.
 fn is_up(vm: &Object<Vm>) -> bool {
     let state = vm.status.runtime.as_ref().map(|runtime| runtime.state);
     let settled = matches!(state, Some(VmState::Running | VmState::Paused | VmState::Failed));

@@ -1,4 +1,4 @@
-//! What a drain would do, found out by doing it in a copy of the world that nobody sees.
+//! Dry run of a drain, on a private copy of the state.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use uuid::Uuid;
 use super::{MAINTENANCE, ask, leave};
 use crate::{refusal, scheduler};
 
-/// Where the VMs of a node would go, one after the other, if it were drained now.
+/// Where each VM of a node would go, in order, if the node were drained now.
 pub fn rehearse(at: &Snapshot, node: &Object<Node>, now: Time) -> Result<Rehearsal> {
     let why = Reasons::of(at, node)?;
     let mut world = closed(at, node, now)?;
@@ -39,7 +39,7 @@ pub fn rehearse(at: &Snapshot, node: &Object<Node>, now: Time) -> Result<Rehears
     Ok(Rehearsal { summary, vms })
 }
 
-/// The world in which the node takes no VMs.
+/// A copy of the state in which the node is unschedulable.
 fn closed(at: &Snapshot, node: &Object<Node>, now: Time) -> Result<Snapshot> {
     if node.status.is_kept_empty() {
         return Ok(at.clone());
@@ -51,7 +51,7 @@ fn closed(at: &Snapshot, node: &Object<Node>, now: Time) -> Result<Snapshot> {
     at.after(&txn).map_err(|error| refusal(&error))
 }
 
-/// Why VMs find no other node, in fewer words than the refusal of a migration has.
+/// Why each VM has no target node; shorter than the errors from migration admission.
 #[derive(Debug, Default)]
 pub(super) struct Reasons(BTreeMap<Uuid, String>);
 

@@ -1,7 +1,9 @@
-//! A new era: what one member knew becomes the cluster's state after the majority was lost for good.
+//! Disaster recovery: after a permanent loss of quorum, one member's replica becomes the cluster
+//! state.
 //!
-//! The others may live on somewhere, and their guests. So no VM starts before each of them has come back
-//! and ended what is not its own any more, or was fenced or removed by an operator who knows that it is off.
+//! The other members and their guests may still be running. No VM starts until each of them has
+//! either returned and killed the guests it no longer owns, or been fenced or removed by an
+//! operator who knows that it is off.
 
 use novacron_model::member::{Awaited, MemberRole};
 use novacron_model::vm::{Placement, begin_era};
@@ -16,13 +18,13 @@ use crate::vm::PLACEMENT;
 /// Status section of a member that has not come back yet.
 const AWAITED: &str = "awaited";
 
-/// Begins the era of which `own` is the first member.
+/// Recovers the cluster from the replica of member `own`.
 pub fn recover(at: &Snapshot, now: Time, own: &str) -> Result<Txn> {
     let mut txn = Txn::new();
-    // Others may have joined those who are lost.
+    // The lost members may have admitted new members, so skip member numbers.
     roll::leap(&mut txn, at)?;
     for member in object::list::<Member>(at, None) {
-        // A witness runs nothing.
+        // A witness runs no VMs.
         if member.name() != own && member.spec.role != MemberRole::Witness {
             let family = key::object::<Member>(None, member.name());
             let awaited = Awaited { since: now };
@@ -30,19 +32,20 @@ pub fn recover(at: &Snapshot, now: Time, own: &str) -> Result<Txn> {
         }
     }
     begin_eras(&mut txn, at, now)?;
-    let text = format!("the cluster was recovered from what node \"{own}\" knew");
+    let text = format!("the cluster was recovered from the replica on node \"{own}\"");
     let (actor, level, kind) = (journal::CONTROL, Level::Warning, "cluster.recovered");
     journal::note(&mut txn, now, Note { actor, level, kind, object: None, text })?;
     Ok(txn)
 }
 
-/// Lets VMs start without a member that has not come back yet.
+/// Stops waiting for a member that has not returned, so that VMs can start.
 pub(crate) fn await_no_more(txn: &mut Txn, at: &Snapshot, member: &str) {
     let awaited = key::section(&key::object::<Member>(None, member), AWAITED);
     txn.deletes.extend(at.get(&awaited).map(|record| record.key.clone()));
 }
 
-/// Whatever others have decided since that state is older than this, and what that state has ordered is void.
+/// Raises every VM's epoch above any that was assigned after this state, and aborts the migrations
+/// recorded in it.
 pub(super) fn begin_eras(txn: &mut Txn, at: &Snapshot, now: Time) -> Result<()> {
     let prefix = format!("{}/", Vm::KIND);
     for record in at.scan(&prefix, &prefix) {

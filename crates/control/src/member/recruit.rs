@@ -1,7 +1,8 @@
-//! A member without a copy of the state is to vote: it was promoted, a voter has gone, or its zone has too few.
+//! Adds a learner: gives a replica to a worker that must become a voter, because it was promoted, a
+//! voter was removed, or its zone has too few voters.
 //!
-//! Here it is listed as having one. That lets it fetch the cluster's keys and has Raft send it the log; it votes
-//! once it has caught up, like any that joins.
+//! Marking the member as a replica lets it fetch the cluster's keys and makes Raft send it the log.
+//! Like any new member, it votes once it has caught up.
 
 use novacron_model::node::NodeState;
 use novacron_model::{Level, Member, Name, Node, Object, Result, Time};
@@ -12,8 +13,9 @@ use super::{Candidate, roll, voters};
 use crate::admission::rewrite;
 use crate::journal::{self, Note};
 
-/// Gives a copy to one of `members`, which are all of this state, that is to vote and has none; empty if there is no
-/// such one. Whoever has a copy counts as being there, so that the keys do not go further with each node that is off.
+/// Marks one member that should vote but has no replica; the transaction is empty if there is none.
+/// `members` are all members in `at`. Existing replicas count as reachable, so that the keys do not
+/// spread to another node whenever one goes down.
 pub fn recruit(at: &Snapshot, now: Time, members: &[Object<Member>]) -> Result<Txn> {
     let mut txn = Txn::new();
     let Some(member) = next(at, members) else { return Ok(txn) };
@@ -26,7 +28,7 @@ pub fn recruit(at: &Snapshot, now: Time, members: &[Object<Member>]) -> Result<T
         level: Level::Info,
         kind: "member.recruited",
         object: Some(member.reference()),
-        text: format!("node \"{}\" is to vote, and gets the state and its keys", member.name()),
+        text: format!("node \"{}\" gets a replica and keys to become a voter", member.name()),
     };
     journal::note(&mut txn, now, note)?;
     Ok(txn)
@@ -44,14 +46,15 @@ fn next<'a>(at: &Snapshot, members: &'a [Object<Member>]) -> Option<&'a Object<M
         matches!(node.status.state, NodeState::Ready | NodeState::Maintenance)
     };
     let all = able.clone().zip(nodes.iter().map(Option::as_ref));
-    // While zones are being told one by one, any might seem to lack a vote.
+    // Ignore zones until every replica has one; until then, any zone could seem to lack a voter.
     let mut holders = all.clone().filter_map(|(member, node)| node.filter(|_| member.spec.replica));
     let told = holders.all(|node| node.spec.zone.is_some());
     let candidates = all.map(|(member, node)| Candidate {
         number: member.spec.number,
         role: member.spec.role,
         zone: node.filter(|_| told).and_then(|node| node.spec.zone.as_ref()).map(Name::as_str),
-        // One that got its copy after the state of a recovery is silent until it is listed so again.
+        // A member that became a replica after the recovered state is silent until it is marked
+        // again.
         reachable: member.spec.replica || member.spec.role.must_vote() || node.is_some_and(answers),
     });
     let copies = able.filter(|it| it.spec.replica).map(|it| it.spec.number).collect();

@@ -1,8 +1,8 @@
-//! A member leaves: it and its node go together.
+//! Removes a member together with its node.
 //!
-//! What lies on the node keeps it from going. By force it goes all the same, for a machine that
-//! will not come back: its VMs, volumes and images stay listed where they were, are deleted without
-//! it, and give their share of its counters back one by one.
+//! Objects on the node block the removal. A forced removal, for a machine that will not return,
+//! proceeds anyway: its VMs, volumes and images stay listed on it, can be deleted without it, and
+//! release their allocation one by one.
 
 use novacron_model::{
     Error, Image, Member, Network, Node, Object, Pool, Result, Vm, image, key, network, pool,
@@ -37,7 +37,7 @@ pub(super) fn remove(
     Ok(Admitted::done(txn))
 }
 
-/// Refuses while something lies on the node, and until the transaction is applied.
+/// Requires that the node has no objects, now or at commit.
 pub(super) fn check_empty(at: &Snapshot, txn: &mut Txn, node: &str) -> Result<()> {
     let held = at.indexed(index::NODE, node, "");
     if held.is_empty() {
@@ -58,7 +58,7 @@ pub(super) fn vms_on(at: &Snapshot, node: &str) -> Vec<Object<Vm>> {
     object::indexed::<Vm>(at, index::NODE, node)
 }
 
-/// What the node said of networks and pools, and of images that it had copies of.
+/// Deletes the node's status sections on networks, pools and image copies.
 fn forget_reports(txn: &mut Txn, at: &Snapshot, node: &str) {
     let told = [
         (network::NODES, key::prefix::<Network>(None)),

@@ -1,6 +1,6 @@
-//! The roll: one record that every change of membership writes, with the highest number that was
-//! ever given. As part of each such transaction it keeps numbers from being given twice and two
-//! changes from being decided on the same state.
+//! The membership record (the *roll*), which holds the highest member number ever assigned. Every
+//! membership change writes it, so no number is assigned twice and no two changes are based on the
+//! same state.
 
 use novacron_model::{Error, Member, Result};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
@@ -10,12 +10,12 @@ use crate::admission::unchanged_record;
 
 const KEY: &str = "members/roll";
 
-/// More numbers than anybody gives between two backups.
+/// More member numbers than a cluster assigns between two backups.
 const LEAP: u64 = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Roll {
-    /// Also of members that are gone.
+    /// The highest number assigned, including removed members.
     last: u64,
 }
 
@@ -24,28 +24,29 @@ pub(super) fn next(at: &Snapshot) -> Result<u64> {
     Ok(read(at)?.last + 1)
 }
 
-/// Whether a member of this number has joined, as far as this state goes: if it is not there, it was removed.
+/// Whether this member number has been assigned in this state. If so and the member does not exist,
+/// it was removed.
 pub fn was_given(at: &Snapshot, number: u64) -> bool {
     read(at).is_ok_and(|roll| roll.last >= number)
 }
 
-/// Notes a number as given.
+/// Records a number as assigned.
 pub(super) fn enter(txn: &mut Txn, at: &Snapshot, number: u64) -> Result<()> {
     write(txn, at, &Roll { last: read(at)?.last.max(number) })
 }
 
-/// Leaves room: the members of a cluster that a backup was made of may still run, under numbers given
-/// after it.
+/// Skips a range of numbers: members of the backed-up cluster may still be running with numbers
+/// assigned after the backup.
 pub(super) fn leap(txn: &mut Txn, at: &Snapshot) -> Result<()> {
     write(txn, at, &Roll { last: read(at)?.last + LEAP })
 }
 
-/// Notes that membership changes.
+/// Rewrites the record, to serialize this membership change with others.
 pub(super) fn touch(txn: &mut Txn, at: &Snapshot) -> Result<()> {
     write(txn, at, &read(at)?)
 }
 
-/// The transaction holds only if nobody has joined or gone since this state.
+/// Adds the precondition that the membership is unchanged.
 pub(crate) fn unchanged(txn: &mut Txn, at: &Snapshot) {
     unchanged_record(txn, at, KEY);
 }

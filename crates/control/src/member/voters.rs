@@ -1,29 +1,31 @@
-//! Who votes.
+//! Voter selection.
 //!
-//! Who must, does. Members that may fill the number up to the largest of 1, 3, 5 and 7 that there
-//! are candidates for: an even number would bear no more losses than the odd one below it.
+//! Members whose role requires a vote always vote. Eligible members fill the set up to 1, 3, 5 or
+//! 7, the largest size that there are candidates for: an even number of voters tolerates no more
+//! failures than the odd number below it.
 
 use std::collections::BTreeSet;
 
 use novacron_model::member::MemberRole;
 
-/// A group of more than seven decides slower and bears more losses than anybody plans for.
+/// More than seven voters commit more slowly and tolerate more failures than anyone plans for.
 const MOST: usize = 7;
 
-/// What counts of a member when voters are chosen.
+/// The properties of a member that voter selection uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Candidate<'a> {
     pub number: u64,
     pub role: MemberRole,
     pub zone: Option<&'a str>,
-    /// One that cannot be reached gets no vote, which would only raise the quorum; who has one
-    /// does not lose it for that.
+    /// An unreachable member is not made a voter, which would only raise the quorum. An existing
+    /// voter does not lose its vote for being unreachable.
     pub reachable: bool,
 }
 
-/// The numbers of the members that should vote, `current` being those that do. Voters of now come
-/// first, then zones with the fewest voters, then the lowest number; a zone with two votes more than another gives
-/// one away. Never empty unless `current` is and nobody may vote.
+/// Returns the numbers of the members that should vote, given the `current` voters. Prefers current
+/// voters, then zones with the fewest voters, then the lowest number. A zone with two more voters
+/// than another gives one up. The result is empty only if `current` is empty and no member may
+/// vote.
 pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u64> {
     let votes = |member: &Candidate<'_>| current.contains(&member.number);
     let fit = members.iter().filter(|member| member.role.may_vote());
@@ -40,7 +42,7 @@ pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u6
     chosen.members.iter().map(|member| member.number).collect()
 }
 
-/// The largest number of voters that so many candidates fill.
+/// The largest valid voter count for this many candidates.
 fn largest(candidates: usize) -> usize {
     let most = candidates.min(MOST);
     most - usize::from(most.is_multiple_of(2) && most > 0)
@@ -52,16 +54,16 @@ struct Chosen<'a> {
 }
 
 impl<'a> Chosen<'a> {
-    /// How many are to vote at least, beside those who must. Witnesses alone never decide while
-    /// another may vote; and a vote that was asked for adds to that of a single node, in whose
-    /// place it would bear no more losses.
+    /// The minimum voter count, given the mandatory voters chosen so far. Witnesses never form the
+    /// whole voter set if another member may vote. A single mandatory voter gets a second one:
+    /// replacing the existing voter would tolerate no more failures.
     fn company(&self) -> usize {
         let witnesses = self.members.iter().all(|member| member.role == MemberRole::Witness);
         let more = self.members.len() == 1 || (witnesses && !self.members.is_empty());
         (self.members.len() + usize::from(more)).min(MOST)
     }
 
-    /// Adds the best of `from`, one after the other, until there are `target`.
+    /// Adds the best candidates from `from` until there are `target` voters.
     fn fill(&mut self, mut from: Vec<Candidate<'a>>, target: usize, current: &BTreeSet<u64>) {
         while self.members.len() < target {
             let rank = |member: &Candidate<'a>| {
@@ -74,8 +76,8 @@ impl<'a> Chosen<'a> {
         }
     }
 
-    /// Moves votes to zones that have fewer: nodes vote before anybody has told where they stand. One for one and
-    /// only to those who can be reached, so that a majority that was there stays.
+    /// Moves votes to zones with fewer voters, because nodes become voters before their zones are
+    /// set. Swaps one for one and only to reachable members, so an existing quorum is preserved.
     fn spread(&mut self, spare: &[Candidate<'a>], current: &BTreeSet<u64>) {
         loop {
             let zoned = spare.iter().filter(|member| member.zone.is_some());
@@ -94,7 +96,7 @@ impl<'a> Chosen<'a> {
         }
     }
 
-    /// The votes in a member's zone.
+    /// The number of voters in a member's zone.
     fn beside(&self, member: &Candidate<'_>) -> usize {
         self.members.iter().filter(|it| it.zone == member.zone).count()
     }

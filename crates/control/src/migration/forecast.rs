@@ -1,37 +1,38 @@
-//! What a migration will take, from what was measured before it begins. Pure.
+//! Predicts a migration's duration and downtime from measurements taken before it starts.
 //!
-//! A guest runs on while its memory is sent, and what it changes meanwhile is sent again:
+//! The guest keeps running while its memory is sent, and the pages it dirties are sent again:
 //!
 //! ```text
-//!  first pass     takes  memory / line
-//!  each further   takes  changes / line  times as long as the one before
-//!  last pass      is short enough for the guest to stand still
+//!  first pass     takes  memory / bandwidth
+//!  each further   takes  dirty rate / bandwidth  times as long as the one before
+//!  last pass      is short enough to run with the guest paused
 //! ```
 //!
-//! Disks that come along go before all that, at the pace of the line.
+//! Local disks are copied first, at the link's bandwidth.
 //!
-//! Passes are a geometric series, which comes to an end as long as the line takes more than the guest
-//! changes. If it does not, the guest is slowed down by a tenth after each pass that leaves more than
-//! half of what it sent, as QEMU does it.
+//! The passes form a geometric series, which converges if the bandwidth exceeds the dirty rate.
+//! Otherwise the guest is throttled, like QEMU's auto-converge: by a further 10 % after each pass
+//! that leaves more than half of its data dirty.
 //!
-//! A post-copy has two passes at most: the guest runs on the target during the last one.
+//! A post-copy migration has at most two passes; the guest runs on the target during the last one.
 
 use novacron_model::vm::migration::{HAND_OVER_MS, Pace};
 use novacron_model::vm::{Migration, MigrationMode, Passage};
 use novacron_model::{Bytes, Error, Time};
 
-/// A copy that goes on longer than this never ends.
+/// A migration that needs more passes is considered not to converge.
 const PASSES_MAX: u64 = 200;
-/// The least that is left of a guest's speed, in hundredths.
+/// The minimum speed of a throttled guest, in percent.
 const SLOWEST: u64 = 1;
-/// Nobody notices whether a guest stands still for less, in milliseconds.
+/// Downtime below this is not noticeable, in milliseconds.
 const PAUSE_MIN: u64 = 20;
-/// A guest halts for a post-copy before QEMU is told of it, which looks for that so often, in milliseconds.
+/// Extra downtime of a post-copy, in milliseconds. The guest is paused before QEMU is told to
+/// switch, and QEMU polls for that at this interval.
 const SPLIT_MS: u64 = 100;
-/// What users are advised to allow, in milliseconds.
+/// The downtime limits that error hints suggest, in milliseconds.
 const PAUSES: [u64; 11] = [50, 100, 200, 300, 500, 700, 900, 1000, 2000, 3000, 5000];
 
-/// What a migration will take. Nobody stands still for one without a guest.
+/// Predicts the statistics of a migration. An offline migration has no downtime.
 pub(super) fn of(migration: &Migration, pace: &Pace) -> Option<Passage> {
     let memory = of_memory(migration, pace);
     let passage = if migration.still {
@@ -45,7 +46,7 @@ pub(super) fn of(migration: &Migration, pace: &Pace) -> Option<Passage> {
     Some(passage.after(Passage { total_ms, bytes, ..Passage::default() }))
 }
 
-/// With as much of the line as memory may take.
+/// Caps the measured bandwidth at the migration's limit for memory.
 pub(super) fn of_memory(migration: &Migration, pace: &Pace) -> Pace {
     Pace { line: migration.bandwidth.map_or(pace.line, |most| most.min(pace.line)), ..*pace }
 }
@@ -68,7 +69,7 @@ fn takes(pace: &Pace, bytes: u64) -> u64 {
     bytes.saturating_mul(1000) / pace.line.0.max(1)
 }
 
-/// Of memory by pre-copy; nothing, if that would have no end.
+/// Predicts the pre-copy of memory; `None` if it does not converge.
 fn forecast(pace: &Pace, max_downtime_ms: u64) -> Option<Passage> {
     let pause = pause(pace, max_downtime_ms);
     let (mut left, mut speed) = (pace.memory.0, 100);
@@ -92,19 +93,19 @@ fn forecast(pace: &Pace, max_downtime_ms: u64) -> Option<Passage> {
     None
 }
 
-/// All that the guest changes within a second can be sent while it stands still: it need not be slowed
-/// down, whichever of it that is.
+/// Whether one second of dirtied memory can be sent within the downtime limit. If so, the guest
+/// needs no throttling, whichever pages it dirties.
 pub(super) fn is_calm(pace: &Pace, max_downtime_ms: u64) -> bool {
     takes(pace, pace.changes.0) <= longest(max_downtime_ms)
 }
 
-/// For how long the guest is to stand still for the last of its memory: no longer than it must. As long as this takes
-/// what the guest changes within a second, the copy comes to an end.
+/// The target downtime for the last pass, as short as possible. The copy converges as long as this
+/// is enough to send one second of dirtied memory.
 pub(super) fn pause(pace: &Pace, max_downtime_ms: u64) -> u64 {
     takes(pace, pace.changes.0).max(PAUSE_MIN).min(longest(max_downtime_ms))
 }
 
-/// Why the goal of a migration cannot be met, and which one could.
+/// The error for a migration that cannot meet its limits, with a hint at limits it could meet.
 pub(super) fn against(
     migration: &Migration,
     pace: &Pace,
@@ -114,32 +115,32 @@ pub(super) fn against(
     let Migration { to, max_downtime_ms, .. } = migration;
     let left = migration.began.plus(migration.deadline).since(now);
     let why = match forecast {
-        None => "its copy would have no end".to_owned(),
+        None => "it would not converge".to_owned(),
         Some(passage) if passage.downtime_ms > *max_downtime_ms => {
-            format!("it would stand still for {} ms, not {max_downtime_ms}", passage.downtime_ms)
+            format!("downtime would be {} ms, not {max_downtime_ms}", passage.downtime_ms)
         }
         Some(passage) if passage.total_ms > left => {
-            format!("that would take {}, and {} are left", seconds(passage.total_ms), seconds(left))
+            format!("it would take {}, with only {} left", seconds(passage.total_ms), seconds(left))
         }
         Some(_) => return None,
     };
     let message = format!(
-        "the guest cannot go to node \"{to}\" as wished: {why} ({}, and the line takes {})",
+        "the guest cannot migrate to node \"{to}\" within its limits: {why} ({}, bandwidth {}/s)",
         holds(migration, pace),
         rounded(of_memory(migration, pace).line)
     );
     Some(Error::conflict(message).hint(advice(migration, pace, left, forecast)))
 }
 
-/// What there is to be sent.
+/// Describes the data to transfer.
 fn holds(migration: &Migration, pace: &Pace) -> String {
     let disks = rounded(pace.disks);
     if migration.still {
-        return format!("its disks hold {disks}");
+        return format!("disks {disks}");
     }
     let (memory, changes) = (rounded(pace.memory), rounded(pace.changes));
-    let said = format!("it holds {memory}, changes {changes} of it in a second");
-    if pace.disks == Bytes(0) { said } else { format!("{said}, its disks hold {disks}") }
+    let said = format!("memory {memory}, dirty rate {changes}/s");
+    if pace.disks == Bytes(0) { said } else { format!("{said}, disks {disks}") }
 }
 
 fn advice(migration: &Migration, pace: &Pace, left: u64, expected: Option<Passage>) -> String {
@@ -149,17 +150,17 @@ fn advice(migration: &Migration, pace: &Pace, left: u64, expected: Option<Passag
         *pause > had && passage.is_some_and(|it| it.downtime_ms <= *pause && it.total_ms <= left)
     };
     match (PAUSES.into_iter().find(would_do), expected) {
-        (Some(pause), _) if pause < 1000 => format!("`--max-downtime {pause}ms` would do"),
-        (Some(pause), _) => format!("`--max-downtime {}s` would do", pause / 1000),
-        // Half as much again: a guest may have more to do by then.
+        (Some(pause), _) if pause < 1000 => format!("try `--max-downtime {pause}ms`"),
+        (Some(pause), _) => format!("try `--max-downtime {}s`", pause / 1000),
+        // Add 50 %, because the guest may be busier by then.
         (None, Some(passage)) if passage.downtime_ms <= had => {
-            format!("`--deadline {}s` would do", (passage.total_ms * 3 / 2).div_ceil(1000))
+            format!("try `--deadline {}s`", (passage.total_ms * 3 / 2).div_ceil(1000))
         }
-        (None, _) => "try it when the guest has less to do, or stop it first".to_owned(),
+        (None, _) => "retry when the guest is less busy, or stop it first".to_owned(),
     }
 }
 
-/// How long the guest may stand still for its memory alone.
+/// The downtime available for sending memory, excluding the switchover.
 fn longest(max_downtime_ms: u64) -> u64 {
     max_downtime_ms.saturating_sub(HAND_OVER_MS)
 }
@@ -168,7 +169,7 @@ fn seconds(millis: u64) -> String {
     format!("{} s", millis.div_ceil(1000))
 }
 
-/// Whole mebibytes: measured figures are not finer.
+/// Rounds up to whole MiB, the precision of the measurements.
 fn rounded(bytes: Bytes) -> Bytes {
     Bytes(bytes.0.div_ceil(Bytes::MIB).saturating_mul(Bytes::MIB))
 }
@@ -242,7 +243,7 @@ mod tests {
         let busy = forecast(&pace(1000, 200, 100), 300).unwrap();
         assert!(busy.passes > 8 && busy.downtime_ms <= 300, "{busy:?}");
         assert!(!is_calm(&pace(1000, 200, 100), 300) && is_calm(&pace(1000, 20, 100), 300));
-        assert_eq!(forecast(&pace(1000, 100_000, 100), 300), None, "no line takes that");
+        assert_eq!(forecast(&pace(1000, 100_000, 100), 300), None, "does not converge");
     }
 
     #[test]
@@ -254,30 +255,27 @@ mod tests {
             let error = super::against(&migration, &pace, forecast, Time::default())?;
             Some(format!("{}; {}", error.message, error.hint.unwrap()))
         };
-        let figures =
-            "(it holds 1000 MiB, changes 50 MiB of it in a second, and the line takes 100 MiB)";
+        let figures = "(memory 1000 MiB, dirty rate 50 MiB/s, bandwidth 100 MiB/s)";
         let calm = pace(1000, 50, 100);
         assert_eq!(against(calm, 300, 60), None);
-        let never = "the guest cannot go to node \"b\" as wished:";
+        let never = "the guest cannot migrate to node \"b\" within its limits:";
         assert_eq!(
             against(calm, 5, 60).unwrap(),
             format!(
-                "{never} it would stand still for {HAND_OVER_MS} ms, not 5 {figures}; \
-                `--max-downtime 50ms` would do"
+                "{never} downtime would be {HAND_OVER_MS} ms, not 5 {figures}; try \
+                 `--max-downtime 50ms`"
             )
         );
         assert_eq!(
             against(calm, 300, 18).unwrap(),
             format!(
-                "{never} that would take 20 s, and 18 s are left {figures}; \
-                `--deadline 30s` would do"
+                "{never} it would take 20 s, with only 18 s left {figures}; try `--deadline 30s`"
             )
         );
         assert_eq!(
             against(calm, 300, 9).unwrap(),
             format!(
-                "{never} that would take 20 s, and 9 s are left {figures}; \
-                `--deadline 30s` would do"
+                "{never} it would take 20 s, with only 9 s left {figures}; try `--deadline 30s`"
             )
         );
     }

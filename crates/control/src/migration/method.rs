@@ -1,7 +1,7 @@
-//! How a guest's memory is to travel, so that its goal is met at the least risk.
+//! Chooses the memory transfer method that meets a migration's limits with the least risk.
 //!
-//! Pre-copy where that is enough, if need be with the guest slowed down: whatever fails, it goes on. Post-copy
-//! otherwise, which sends no page more than twice, however busy the guest is.
+//! Pre-copy is preferred, with throttling if necessary, because the guest survives any failure.
+//! Otherwise post-copy is used, which sends no page more than twice, however busy the guest is.
 
 use novacron_model::vm::migration::Pace;
 use novacron_model::vm::{Migration, MigrationMethod, MigrationMode, MigrationStep};
@@ -9,18 +9,19 @@ use novacron_model::{Bytes, Time};
 
 use super::forecast;
 
-/// A channel keeps about two CPUs busy on either node, and most are to be left to guests.
+/// A multifd channel keeps about two CPUs busy on each node, and most CPUs must be left to guests.
 const CPUS_PER_CHANNEL: u32 = 8;
 const CHANNELS_MAX: u32 = 8;
-/// What one channel compresses within a second, at least: a faster line would wait for it.
+/// Minimum compression throughput of one channel, per second. On a faster link, compression would
+/// be the bottleneck.
 const COMPRESSES: Bytes = Bytes::mib(125);
 
-/// Channels between two nodes the smaller of which has so many CPUs.
+/// The number of multifd channels, given the CPU count of the smaller node.
 pub(crate) fn channels(cpus: u32) -> u32 {
     (cpus / CPUS_PER_CHANNEL).clamp(1, CHANNELS_MAX)
 }
 
-/// The step after `prepare`: `undo`, if it is known by now that the goal cannot be met.
+/// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met.
 pub(super) fn set_out(migration: &Migration, pace: Option<Pace>, now: Time) -> Migration {
     let planned = |post_copy| plan(migration, post_copy, pace, now);
     let wished = planned(migration.mode == MigrationMode::PostCopy);
@@ -31,7 +32,7 @@ pub(super) fn set_out(migration: &Migration, pace: Option<Pace>, now: Time) -> M
 }
 
 fn plan(migration: &Migration, post_copy: bool, pace: Option<Pace>, now: Time) -> Migration {
-    // QEMU has both at once from 10.1 on only.
+    // QEMU supports multifd together with post-copy only since 10.1.
     let channels = if post_copy { 0 } else { migration.method.channels };
     let method = MigrationMethod { post_copy, channels, compressed: false };
     let step =

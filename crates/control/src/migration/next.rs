@@ -1,4 +1,4 @@
-//! Which step of a migration follows from what its two nodes have told.
+//! Derives the next step of a migration from the reports of its two nodes.
 
 use novacron_model::node::NodeState;
 use novacron_model::vm::{Ha, Migration, MigrationSide, MigrationStep, SideState};
@@ -9,18 +9,18 @@ use super::is_gone;
 use crate::admission::Home;
 use crate::fence;
 
-/// What the next step follows from.
+/// The observed state that determines the next step.
 pub(super) struct Seen<'a> {
     pub vm: &'a Object<Vm>,
     pub migration: &'a Migration,
     pub source: Option<&'a MigrationSide>,
     pub target: Option<&'a MigrationSide>,
-    /// Nodes that say nothing, for now or for good.
+    /// Whether each node is lost or removed.
     source_lost: bool,
     target_lost: bool,
-    /// Nothing runs on the target's machine.
+    /// The target is fenced or removed, so nothing runs on it.
     target_off: bool,
-    /// The node that shuts its guests down, if one of the two does.
+    /// The source or target, if it is shutting down all its guests.
     held: Option<&'a Name>,
     pub cancelled: bool,
     pub now: Time,
@@ -33,7 +33,7 @@ pub(super) enum Next {
     SetOut,
     Step(MigrationStep),
     Undo(Error),
-    /// To step `post_copy`.
+    /// Enter the `post_copy` step.
     Split,
     Switch,
     Over,
@@ -63,7 +63,7 @@ impl<'a> Seen<'a> {
         })
     }
 
-    /// Of a migration that is over: why it has not brought the guest to the target.
+    /// For a finished migration: why the guest did not reach the target.
     pub fn failure(&self) -> Option<Error> {
         let Migration { split, step, failure, to, .. } = self.migration;
         if !split || *step != MigrationStep::Resume {
@@ -73,7 +73,8 @@ impl<'a> Seen<'a> {
         error(self.target).or_else(|| (!whole).then(|| lost(to)))
     }
 
-    /// Of a migration that is over: the VM's node says that a post-copy has cost it its guest.
+    /// For a finished migration: whether the VM's node reports that a failed post-copy destroyed
+    /// the guest.
     pub fn is_torn(&self) -> bool {
         let side = match self.migration.step {
             MigrationStep::Resume => self.target,
@@ -102,12 +103,12 @@ pub(super) fn next(seen: &Seen<'_>) -> Next {
         MigrationStep::Resume if seen.target_lost || seen.is_torn() || has_arrived(seen.vm) => {
             Next::Over
         }
-        // The target's process must be seen gone before the source may go on, or be one that nobody
-        // can let run any more: that took the transaction which is void since this step.
+        // The source may resume only when the target's process is confirmed gone or can never run.
+        // Running it needs the switch transaction, which this step invalidated.
         MigrationStep::Undo if seen.target_lost || is(seen.target, SideState::Back) => {
             Next::Step(MigrationStep::Release)
         }
-        // A source that is back later finds that the guest is its own still.
+        // A source that returns later finds that it still owns the guest.
         MigrationStep::Release if seen.source_lost || is(seen.source, SideState::Back) => {
             Next::Over
         }
@@ -129,7 +130,7 @@ fn go_on(seen: &Seen<'_>) -> Next {
     }
 }
 
-/// Why it is not to go on, while the guest can stay where it is.
+/// A reason to abort while the guest can still safely stay on the source.
 fn obstacle(seen: &Seen<'_>) -> Option<Error> {
     let Migration { from, to, deadline, .. } = seen.migration;
     if seen.cancelled {
@@ -139,17 +140,17 @@ fn obstacle(seen: &Seen<'_>) -> Option<Error> {
         return Some(lost(if seen.source_lost { from } else { to }));
     }
     if let Some(node) = seen.held {
-        return Some(Error::conflict(format!("node \"{node}\" shuts its guests down")));
+        return Some(Error::conflict(format!("node \"{node}\" is shutting its guests down")));
     }
     error(seen.source).or_else(|| error(seen.target)).or_else(|| {
         let message = format!("the guest did not arrive on node \"{to}\" within {} s", deadline.0);
-        let hint = "give it more time with --deadline, or let it stand still longer";
+        let hint = "increase --deadline or --max-downtime";
         seen.is_late().then(|| Error::new(Code::Timeout, message).hint(hint))
     })
 }
 
-/// Why it cannot go on, although that may cost the guest. Whether a source that has halted for good is missed, the
-/// target knows best: it may have all.
+/// A reason to abort a post-copy, even though that may destroy the guest. Once the source has
+/// halted permanently, only the target's errors count, because it may already have all memory.
 fn breach(seen: &Seen<'_>) -> Option<Error> {
     let of_target =
         error(seen.target).or_else(|| seen.target_lost.then(|| lost(&seen.migration.to)));
@@ -158,8 +159,8 @@ fn breach(seen: &Seen<'_>) -> Option<Error> {
     of_target.or(of_source.filter(|_| !is(seen.source, SideState::Done)))
 }
 
-/// The target may have a guest that lacks memory. One that no lease ends goes on there unheard of, and is waited for
-/// as long as the source serves.
+/// Whether the target may still need memory from the source. On a lost target, a guest that no
+/// lease expiry kills may keep running, so wait for as long as the source serves pages.
 fn needs_source(seen: &Seen<'_>) -> bool {
     if is(seen.target, SideState::Whole) || error(seen.target).is_some() {
         return false;
@@ -169,7 +170,8 @@ fn needs_source(seen: &Seen<'_>) -> bool {
     !seen.target_lost || (serves && may_live)
 }
 
-/// The source has only just begun to: whoever has waited for the task could not send the VM back yet.
+/// Whether the source is still cleaning up. The task waits for that, so that a client can migrate
+/// the VM back as soon as the task ends.
 fn cleans_up(seen: &Seen<'_>) -> bool {
     let is_left = seen.vm.status.left.iter().any(|left| left.node == seen.migration.from);
     is_left
@@ -179,7 +181,8 @@ fn cleans_up(seen: &Seen<'_>) -> bool {
         && !seen.is_late()
 }
 
-/// The target's agent speaks for the VM: what the source said last was of a live process there.
+/// Whether the target's agent has taken over the runtime status. The source's last report described
+/// a live process on the source.
 fn has_arrived(vm: &Object<Vm>) -> bool {
     let epoch = vm.status.placement.as_ref().map(|placement| placement.epoch);
     let runtime = vm.status.runtime.as_ref();
@@ -198,7 +201,7 @@ fn lost(node: &Name) -> Error {
     Error::unavailable(format!("node \"{node}\" is lost"))
 }
 
-/// Nobody hears of this node now: it is lost, or belongs to a cluster that a backup was made of.
+/// Whether the node is lost, removed, or known only from a restored backup.
 fn is_lost(at: &Snapshot, node: &Name) -> bool {
     let silent = |node: Object<Node>| {
         let health = node.status.health.map(|health| health.state);

@@ -1,4 +1,5 @@
-//! What groups give. These are grants like any other, owned by the provider: it makes and takes back its own alone.
+//! Maps a provider's groups to roles. The results are ordinary grants owned by the provider, which
+//! creates and revokes only its own.
 
 use novacron_model::grant::{GRANTEE_INDEX, GrantSpec};
 use novacron_model::project::organization_of;
@@ -11,10 +12,10 @@ use crate::admission::{DeleteOptions, Request, Resource};
 use crate::index::{self, Row, row};
 use crate::{grant, session};
 
-/// With a space, as no user is called.
+/// Prefix of a provider's owner name. It contains a space, so it cannot match a user name.
 const OWNER: &str = "provider ";
 
-/// The owner of what a provider has brought forth.
+/// The owner name of the objects that a provider creates.
 pub(super) fn owner(provider: &Object<Provider>) -> String {
     format!("{OWNER}{}", provider.name())
 }
@@ -23,8 +24,8 @@ pub(crate) fn is_owner(owner: &str) -> bool {
     owner.starts_with(OWNER)
 }
 
-/// The rows that keep role and place from being deleted: another tenant could get their names.
-/// Who runs an organization's provider gets nothing beyond the organization.
+/// The index rows that block deletion of the mapped role and scope; otherwise another tenant could
+/// reuse their names. An organization's provider cannot grant roles outside that organization.
 pub(super) fn rows(
     at: &Snapshot,
     txn: &mut Txn,
@@ -37,15 +38,15 @@ pub(super) fn rows(
     let within = within.or(given.organization.as_ref().map(Name::as_str));
     match &spec.organization {
         Some(own) if within != Some(own.as_str()) => {
-            let message = format!("a provider of organization \"{own}\" gives roles there alone");
-            Err(Error::invalid("spec.roles", message).hint("name it, or one of its projects"))
+            let message = format!("a provider of organization \"{own}\" grants roles only there");
+            Err(Error::invalid("spec.roles", message).hint("specify it or one of its projects"))
         }
         _ if given.project.is_some() => Ok([role, row(index::PROJECT, &place)]),
         _ => Ok([role, row(index::ORGANIZATION, &place)]),
     }
 }
 
-/// What those in these groups are to have.
+/// The role mappings that apply to members of these groups.
 pub(super) fn of<'a>(
     provider: &'a Object<Provider>,
     groups: &'a [String],
@@ -54,7 +55,8 @@ pub(super) fn of<'a>(
     roles.filter(|given| given.group == EVERYBODY || groups.contains(&given.group))
 }
 
-/// Takes back what a user's groups do not give. Who is left with nothing is out, with sessions and tokens.
+/// Revokes the provider's grants that the user's groups no longer map to. A user left with no role
+/// loses all sessions and tokens.
 pub(super) fn withdraw(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -74,7 +76,7 @@ pub(super) fn withdraw(
     Ok(())
 }
 
-/// Adds what a user's groups give and the user lacks.
+/// Creates the missing grants that the user's groups map to.
 pub(super) fn give(
     request: &mut Request<'_>,
     txn: &mut Txn,

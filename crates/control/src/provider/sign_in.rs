@@ -1,5 +1,6 @@
-//! Somebody for whom a provider has vouched comes in. A user is found by provider and subject alone: names and
-//! addresses can be chosen, so an equal one takes over nobody's account.
+//! SSO sign-in, after a provider has authenticated the user. Users are matched only by provider and
+//! subject: names and e-mail addresses can be chosen freely, so they must not give access to an
+//! existing account.
 
 use std::net::IpAddr;
 
@@ -17,34 +18,35 @@ use crate::{organization, session, user};
 
 /// Status section of a user.
 const IDENTITY: &str = "identity";
-/// Leaves room for a number behind a name.
+/// Leaves space for a numeric suffix.
 const NAME_CHARS_MAX: usize = 48;
-/// Of what a provider says, an event repeats no more.
+/// Maximum length of an event that quotes data from a provider.
 const TOLD_CHARS_MAX: usize = 1024;
 
-/// What a provider says of somebody.
+/// The claims that a provider returns about a user.
 #[derive(Debug, Clone, Default)]
 pub struct Profile {
     pub subject: String,
-    /// What the name of a new user is made from.
+    /// The basis for the name of a new user.
     pub login: String,
     pub full_name: String,
     pub email: String,
     pub groups: Vec<String>,
 }
 
-/// The name of the user that is meant, or would be made.
+/// The name of the matching user, or the name that a new user would get.
 pub fn name(at: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> String {
     known(at, provider, profile)
         .map_or_else(|| free_name(at, provider, &profile.login), |user| user.meta.name)
 }
 
-/// Whether any of somebody's groups has a role.
+/// Whether any of the profile's groups maps to a role.
 pub fn is_welcome(provider: &Object<Provider>, profile: &Profile) -> bool {
     roles::of(provider, &profile.groups).next().is_some()
 }
 
-/// Makes the user if need be, brings the roles in line with the groups, and opens a session; gives its name.
+/// Creates the user if needed, syncs their roles with their groups, and opens a session. Returns
+/// the session's name.
 pub fn let_in(
     request: &mut Request<'_>,
     provider: &Object<Provider>,
@@ -66,7 +68,7 @@ pub fn let_in(
     Ok((Admitted::done(txn), session))
 }
 
-/// Notes somebody who is not welcome; one who was before loses what came with that.
+/// Records a denied sign-in. An existing user loses the roles that the provider granted.
 pub fn turn_away(
     request: &mut Request<'_>,
     provider: &Object<Provider>,
@@ -78,7 +80,8 @@ pub fn turn_away(
     }
     let (by, Profile { login, groups, .. }) = (provider.name(), profile);
     let text = format!(
-        "{login:?} of provider \"{by}\" was not let in: none of the groups {groups:?} has a role"
+        "sign-in denied for {login:?} of provider \"{by}\": none of the groups {groups:?} has a \
+         role"
     );
     let text = text.chars().take(TOLD_CHARS_MAX).collect();
     let (object, level, kind) =
@@ -95,7 +98,7 @@ fn known(at: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> Optio
     object::indexed(at, index::SUBJECT, &subject(provider, profile)).pop()
 }
 
-/// Writes down the groups that a user is in now, and takes back what former ones gave.
+/// Stores the user's current groups and revokes the roles from former groups.
 fn follow(
     request: &mut Request<'_>,
     txn: &mut Txn,
@@ -143,7 +146,7 @@ fn make(
         email: profile.email.clone(),
         ..bare.clone()
     };
-    // Nobody is kept out for an odd address.
+    // An invalid name or e-mail address must not block the sign-in.
     let spec = if user::check(&told).is_ok() { told } else { bare };
     let draft =
         DraftMeta { name: free_name(request.at, provider, &profile.login), ..DraftMeta::default() };
@@ -154,8 +157,9 @@ fn make(
     Ok(user)
 }
 
-/// `Ana.Lima@example.org` becomes `ana-lima`, or `ana-lima-2`. Names in an organization begin with it, so that a
-/// number does not tell of other tenants.
+/// Derives an unused user name: `Ana.Lima@example.org` becomes `ana-lima` or `ana-lima-2`. In an
+/// organization, the name starts with the organization's, so the suffix reveals nothing about other
+/// tenants.
 fn free_name(at: &Snapshot, provider: &Object<Provider>, login: &str) -> String {
     let login = login.split('@').next().unwrap_or_default().to_lowercase();
     let words =

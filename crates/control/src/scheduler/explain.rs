@@ -1,4 +1,4 @@
-//! Why here, and why not there.
+//! Explains the scheduler's decision for a VM.
 
 use std::cmp::Reverse;
 
@@ -14,7 +14,7 @@ use super::wish::Wish;
 use super::{awaited, filter};
 use crate::admission::Home;
 
-/// What speaks for and against each node, also for a VM that has one.
+/// Returns the filter results and scores of every node, even if the VM is already placed.
 pub fn explain(at: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
     let home = Home::of(at, vm)?;
     let ties = ties(at, &home, vm)?;
@@ -29,7 +29,7 @@ pub fn explain(at: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
             Some(reason) => reason,
             None => choice
                 .as_ref()
-                .map_or_else(nowhere, |choice| format!("it goes to node \"{choice}\"")),
+                .map_or_else(nowhere, |choice| format!("it will be placed on node \"{choice}\"")),
         },
         Some(node) => placed(node, choice.as_ref()),
     };
@@ -37,7 +37,7 @@ pub fn explain(at: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
 }
 
 fn nowhere() -> String {
-    "no node fits; it goes to the first that does".to_owned()
+    "no node fits; it will be placed on the first that does".to_owned()
 }
 
 fn placed(node: &Name, choice: Option<&Name>) -> String {

@@ -1,4 +1,4 @@
-//! Filters: where a VM can run. Each looks at one thing and says what is against a node.
+//! Filters decide where a VM can run. Each checks one condition and returns why a node fails it.
 
 pub(super) mod files;
 pub(super) mod groups;
@@ -14,7 +14,7 @@ use super::wish::Wish;
 
 type Filter = for<'a> fn(&'a Site, &'a Wish<'a>) -> Result<(), Why<'a>>;
 
-/// In the order in which people want to hear of them: nothing helps where a VM's disks are not.
+/// Ordered by usefulness to the user: if a VM's disks are elsewhere, no other reason matters.
 static FILTERS: [Filter; 12] = [
     barred,
     files::beside,
@@ -30,17 +30,17 @@ static FILTERS: [Filter; 12] = [
     numa::check,
 ];
 
-/// The first thing that is against a node.
+/// The first reason against a node.
 pub(super) fn check<'a>(site: &'a Site, wish: &'a Wish<'_>) -> Result<(), Why<'a>> {
     FILTERS.iter().try_for_each(|filter| filter(site, wish))
 }
 
-/// Everything that is against a node.
+/// All reasons against a node.
 pub(super) fn all<'a>(site: &'a Site, wish: &'a Wish<'_>) -> impl Iterator<Item = Why<'a>> {
     FILTERS.iter().filter_map(move |filter| filter(site, wish).err())
 }
 
-/// Whoever moves a VM has said so.
+/// Rejects the nodes that the caller has excluded.
 fn barred<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a>> {
     let barred = wish.ties.barred.iter().find(|(node, _)| *node == site.name);
     barred.map_or(Ok(()), |(_, why)| Err(Why::Said(why)))

@@ -1,11 +1,12 @@
-//! All nodes as decisions see them: as a state has them, with the VMs that were given to them since.
+//! The scheduler's cache of all nodes: the stored state plus the placements decided since it was
+//! read.
 //!
 //! ```text
-//!  state ─▶ follow: reads what differs ─▶ best, hold, best, hold … ─▶ turn ─▶ next state ─▶ follow …
+//!  state ─▶ follow: reads changes ─▶ best, hold, best, hold … ─▶ turn ─▶ next state ─▶ follow …
 //! ```
 //!
-//! What a fleet knows of earlier states saves it work and changes no answer. What was decided since
-//! a state was read is forgotten with the next one, which has it if it was committed.
+//! Data cached from earlier states saves work and never changes a result. Tentative placements are
+//! discarded with the next state, which contains them if they were committed.
 
 use novacron_model::group::GroupPlace;
 use novacron_model::{Object, Vm};
@@ -23,10 +24,10 @@ use crate::group;
 
 #[derive(Debug, Default)]
 pub(crate) struct Fleet {
-    /// In the order of their names.
+    /// The candidate nodes, sorted by name.
     sites: Vec<Site>,
     rankings: Rankings,
-    /// VMs of groups that were given a node since the state was read: (group, VM, number of the site).
+    /// Group members placed since the state was read: (group, VM, index in `sites`).
     joined: Vec<(Uuid, String, usize)>,
     is_read: bool,
     has_cells: bool,
@@ -39,12 +40,12 @@ impl Fleet {
         fleet
     }
 
-    /// Another state is about to be looked at.
+    /// Starts a new round: the next [`Self::follow`] reads its snapshot.
     pub fn turn(&mut self) {
         self.is_read = false;
     }
 
-    /// Reads a state, the first time after each [`Self::turn`].
+    /// Refreshes the cache from a snapshot, once after each [`Self::turn`].
     pub fn follow(&mut self, at: &Snapshot) {
         if std::mem::replace(&mut self.is_read, true) {
             return;
@@ -70,7 +71,7 @@ impl Fleet {
         &self.sites
     }
 
-    /// The node with the most points, and of equals the first by name.
+    /// The feasible node with the highest score; ties go to the first by name.
     pub fn best(&mut self, wish: &Wish<'_>) -> Option<&Site> {
         let sites = &self.sites;
         let fits = |site: &&Site| filter::check(site, wish).is_ok();
@@ -80,7 +81,7 @@ impl Fleet {
         sites.iter().rev().filter(fits).max_by_key(|site| score::sum(site, wish))
     }
 
-    /// The nodes that do not fit, each with the first thing against it.
+    /// The nodes that do not fit, each with the first reason against it.
     pub fn against<'a>(&'a self, wish: &'a Wish<'_>) -> impl Iterator<Item = (&'a Site, Why<'a>)> {
         self.sites.iter().filter_map(move |site| Some((site, filter::check(site, wish).err()?)))
     }
@@ -91,18 +92,18 @@ impl Fleet {
         unfit(self.sites.len(), reasons)
     }
 
-    /// Whether some node that takes VMs can give a machine this part.
+    /// Whether any schedulable node supports this machine feature.
     pub fn offers(&self, part: &str) -> bool {
         self.sites.iter().any(|site| site.shut.is_none() && !filter::machine::lacks(site, part))
     }
 
-    /// Whether some node of this name, or of this zone, takes VMs.
+    /// Whether this node, or any node in this zone, is schedulable.
     pub fn is_open(&self, place: &str, over: GroupPlace) -> bool {
         let here = |site: &Site| group::place_on(&site.node, over) == Some(place);
         self.sites.iter().any(|site| site.shut.is_none() && here(site))
     }
 
-    /// Lets a VM's groups know of their VMs that were given a node since the state was read.
+    /// Adds the group members placed since the state was read to a VM's constraints.
     pub fn join(&self, ties: &mut Ties) {
         for company in &mut ties.companies {
             let uid = company.group.meta.uid;
@@ -112,7 +113,7 @@ impl Fleet {
         }
     }
 
-    /// Reckons with a VM on a node, as if the state had it there.
+    /// Tentatively reserves a VM's resources on a node.
     pub fn hold(&mut self, node: &str, vm: &Object<Vm>, wish: &Wish<'_>) {
         let Some(number) = self.number(node) else { return };
         let site = &mut self.sites[number];
@@ -122,7 +123,7 @@ impl Fleet {
         self.joined.extend(groups.map(|group| (group, vm.name().to_owned(), number)));
     }
 
-    /// Reckons without a VM that [`Self::hold`] has brought.
+    /// Undoes a reservation made by [`Self::hold`].
     pub fn release(&mut self, node: &str, wish: &Wish<'_>) {
         if let Some(number) = self.number(node) {
             self.sites[number].release(wish);
@@ -135,7 +136,7 @@ impl Fleet {
         self.has_cells
     }
 
-    /// Reckons without a node.
+    /// Treats a node as unschedulable.
     pub fn shut(&mut self, node: &str, why: Why<'static>) {
         if let Some(number) = self.number(node) {
             self.sites[number].shut(why);

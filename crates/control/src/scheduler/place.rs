@@ -1,4 +1,4 @@
-//! The transaction that gives a VM its node, and the one that says why it has none.
+//! Builds the transactions that place a VM on a node or record why it is pending.
 
 use std::fmt::Display;
 
@@ -14,16 +14,16 @@ use crate::journal::{self, Note, SCHEDULER, called};
 use crate::vm::PLACEMENT;
 use crate::{capacity, group, placing};
 
-/// Nodes whose reasons are shown.
+/// Maximum number of nodes listed in the reason.
 const REASONS_SHOWN: usize = 8;
 
-/// A node, and what a VM gets there.
+/// A chosen node and the VM's allocation on it.
 pub(crate) struct Berth {
     pub node: Object<Node>,
     pub share: Share,
 }
 
-/// Gives a VM a node, or another one, with its share there and its volumes.
+/// Places a VM on a node, or moves it there, together with its allocation and volumes.
 pub(crate) fn place(
     at: &Snapshot,
     family: &str,
@@ -67,14 +67,14 @@ pub(crate) fn place(
     }
     if !is_only(at, &node_key) {
         let about = vm.reference();
-        let text = format!("{} goes to node \"{name}\"", called(&about));
+        let text = format!("{} was placed on node \"{name}\"", called(&about));
         let (actor, kind, object) = (SCHEDULER, "vm.placed", Some(about));
         journal::note(&mut txn, now, Note { actor, level: Level::Info, kind, object, text })?;
     }
     Ok(txn)
 }
 
-/// A volume that has come with its VM lies in a pool of that one's new node.
+/// Assigns a volume copied by storage migration to its new node and pool.
 fn bring(txn: &mut Txn, at: &Snapshot, home: &Home, local: &Local, node: &Name) -> Result<()> {
     let (Some(pool), volume) = (&local.into, &local.volume) else { return Ok(()) };
     let family = key::object::<Volume>(Some(home.uid), volume.name());
@@ -94,19 +94,19 @@ fn is_label(row: &str) -> bool {
     row.starts_with(&key::label_index(""))
 }
 
-/// Where there is one node, nobody wants to hear that VMs go there.
+/// Whether this is the only node, in which case placement events would be noise.
 fn is_only(at: &Snapshot, node: &str) -> bool {
     let prefix = format!("{}/", Node::KIND);
     at.scan(&prefix, &prefix).all(|record| record.key.family() == node)
 }
 
-/// The index rows of a VM's placement, for whoever changes what it holds.
+/// The index rows of a VM's placement, for callers that rewrite the section.
 pub(crate) fn rows_of(at: &Snapshot, family: &str) -> Vec<Row> {
     let record = at.get(&key::section(family, PLACEMENT));
     record.map(|record| record.index.to_vec()).unwrap_or_default()
 }
 
-/// Brings the rows of a placement in line with the VM's groups and its node's zone.
+/// Updates the index rows of a placement to match the VM's groups and its node's zone.
 pub(crate) fn settle(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Option<Txn>> {
     let placement = vm.status.placement.as_ref().filter(|placement| placement.node.is_some());
     let had = rows_of(at, family);
@@ -129,7 +129,7 @@ pub(crate) fn settle(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Opt
     Ok(Some(txn))
 }
 
-/// Says why a VM has no node.
+/// Records why a VM is pending.
 pub(super) fn pend(
     at: &Snapshot,
     family: &str,
@@ -150,7 +150,7 @@ pub(super) fn pend(
     Ok(txn)
 }
 
-/// Why none of so many nodes fits, a reason for each.
+/// Formats the reasons why no node fits, one per node.
 pub(super) fn unfit(
     nodes: usize,
     reasons: impl Iterator<Item = (impl Display, impl Display)>,
@@ -159,7 +159,7 @@ pub(super) fn unfit(
     let shown: Vec<String> = said.take(REASONS_SHOWN).collect();
     let shown = shown.join("; ");
     match nodes.saturating_sub(REASONS_SHOWN) {
-        0 if nodes == 0 => "no node is there yet".to_owned(),
+        0 if nodes == 0 => "the cluster has no nodes yet".to_owned(),
         0 => format!("no node fits: {shown}"),
         more => format!("no node fits: {shown}; and {more} more"),
     }

@@ -1,10 +1,11 @@
-//! The nodes in the order in which they suit VMs of one kind, kept while nodes fill and empty.
+//! Cached node rankings per VM shape, updated incrementally as allocations change.
 //!
-//! Most VMs have one of a few sizes and ask for nothing else. For each such kind all nodes are judged
-//! once, and from then on only those that have changed since the kind was asked for last.
+//! Most VMs have one of a few sizes and no other constraints. For each such shape, all nodes are
+//! scored once; after that, only the nodes that changed since the shape was last used.
 //!
-//! A kind has all of a VM that scores look at, or there is no ranking for it. What else speaks against
-//! a node is up to the filters: whoever asks goes down the ranking until they let him.
+//! A shape includes every property of a VM that scores depend on; other VMs get no cached ranking.
+//! The filters handle all other constraints: the caller walks down the ranking until a node passes
+//! them.
 
 use super::site::Site;
 use super::ties::Ties;
@@ -13,13 +14,13 @@ use super::wish::Wish;
 use super::{filter, score};
 use crate::capacity::cells::Ask;
 
-/// Kinds that are remembered; of more, those that were asked for last.
+/// Maximum number of cached shapes. The least recently used one is evicted.
 const KINDS: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Rankings {
     rankings: Vec<Ranking>,
-    /// Numbers of the sites that have changed, in the order in which they did.
+    /// Indexes of the nodes that have changed, in order of change.
     changes: Vec<usize>,
 }
 
@@ -27,23 +28,22 @@ pub(super) struct Rankings {
 struct Ranking {
     size: Ask,
     parts: Vec<&'static str>,
-    /// Nothing but what scores look at.
+    /// Only the constraints that scores depend on.
     ties: Ties,
     cells: bool,
-    /// How many of the changes are in here.
+    /// How many entries of `changes` have been applied.
     seen: usize,
-    /// The points of each site on which such a VM can run.
+    /// The score of each node that can run a VM of this shape.
     points: Tournament,
 }
 
 impl Rankings {
-    /// A site is not as it was.
+    /// Records that a node has changed.
     pub fn touch(&mut self, site: usize) {
         self.changes.push(site);
     }
 
-    /// Numbers of the sites from the best to the worst, without those on which no VM of this kind can
-    /// run.
+    /// Node indexes from best to worst, excluding nodes that cannot run a VM of this shape.
     pub fn of(&mut self, sites: &[Site], wish: &Wish<'_>) -> Option<impl Iterator<Item = usize>> {
         if wish.own.is_some() || wish.groups.iter().any(|beside| beside.group.spec.preferred) {
             return None;
@@ -58,7 +58,7 @@ impl Rankings {
         Some(ranking.points.ranked())
     }
 
-    /// Where there are too many, the one that was asked for least recently makes room.
+    /// Adds a ranking, evicting the least recently used one if the cache is full.
     fn add(&mut self, sites: &[Site], wish: &Wish<'_>) -> usize {
         if self.rankings.len() >= KINDS {
             let oldest = self.rankings.iter().enumerate().min_by_key(|(_, ranking)| ranking.seen);
@@ -91,7 +91,7 @@ impl Ranking {
     }
 
     fn follow(&mut self, sites: &[Site], changes: &[usize]) {
-        // VMs often fill one site after the other.
+        // Consecutive changes often affect the same node; score it once.
         for same in changes[self.seen..].chunk_by(|one, next| one == next) {
             let points = self.judge(&sites[same[0]]);
             self.points.set(same[0], points);

@@ -1,4 +1,4 @@
-//! Rehearsals: what would become of VMs if a node were not there. Nothing is done.
+//! Dry runs that show where a node's VMs would go if the node were unavailable.
 
 use novacron_model::placement::{Rehearsal, Rehearsed};
 use novacron_model::{Node, Object, Result, Vm};
@@ -11,12 +11,12 @@ use super::wish::Wish;
 use crate::admission::Home;
 use crate::index;
 
-/// Where the VMs of a node would go without it, one after the other.
+/// Where each VM of a node would be placed, in order, if the node failed.
 pub fn without(at: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
     suppose(at, node, &|vm| ties(at, &Home::of(at, vm)?, vm))
 }
 
-/// The same while the node still gives what lies on it.
+/// Like [`without`], but the node is still up, so its local disks can be copied.
 pub(crate) fn emptied(at: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
     suppose(at, node, &|vm| moving(at, &Home::of(at, vm)?, vm, None))
 }
@@ -37,8 +37,8 @@ fn suppose(
     let (all, stuck) = (vms.len(), vms.iter().filter(|each| each.node.is_none()).count());
     let summary = match (all, stuck) {
         (0, _) => format!("no VM is on node \"{}\"", node.name()),
-        (_, 0) => format!("all VMs of node \"{}\" would find another", node.name()),
-        _ => format!("{stuck} of {all} VMs of node \"{}\" would find no other", node.name()),
+        (_, 0) => format!("all VMs of node \"{}\" would fit on other nodes", node.name()),
+        _ => format!("{stuck} of {all} VMs of node \"{}\" would fit on no other node", node.name()),
     };
     Ok(Rehearsal { summary, vms })
 }
@@ -54,7 +54,7 @@ fn rehearse(fleet: &mut Fleet, vm: &Object<Vm>, mut ties: Ties) -> Rehearsed {
     Rehearsed { vm: vm.reference(), node, reason }
 }
 
-/// Of files that lie on the lost node all others say the same.
+/// Why the VM fits nowhere. If all nodes fail because its disks are on the lost node, says so once.
 fn reason(fleet: &Fleet, wish: &Wish<'_>) -> String {
     let mut others = fleet.against(wish).map(|(_, why)| why).filter(|why| *why != Why::Supposed);
     match others.next() {

@@ -1,5 +1,5 @@
-//! Scores: where a VM should run, of the nodes on which it can. Points are added up, so the most
-//! that a score gives is its weight.
+//! Scores rank the nodes that pass the filters. Points are summed, so the maximum of a score is its
+//! weight.
 
 mod balance;
 mod groups;
@@ -12,7 +12,7 @@ use super::site::Site;
 use super::wish::Wish;
 
 pub(super) struct Score {
-    /// As users read it.
+    /// The name shown to users.
     pub name: &'static str,
     pub most: u32,
     pub points: fn(&Site, &Wish<'_>) -> u32,

@@ -1,7 +1,8 @@
-//! A node as decisions see it: whether it takes VMs, and what it has left for them.
+//! A candidate node (*site*): whether it is schedulable, and its free capacity.
 //!
-//! Whatever decisions look at is read in [`Site::of`], is followed when it changes, its records by their
-//! [`Mark`] and its counters in [`Site::follow`], and is reckoned with in [`Site::hold`].
+//! All scheduler inputs must be read in [`Site::of`], refreshed when they change (records through
+//! their [`Mark`], counters in [`Site::follow`]), and updated for tentative placements in
+//! [`Site::hold`].
 
 use std::collections::BTreeMap;
 
@@ -21,30 +22,30 @@ use crate::placing;
 pub(crate) struct Site {
     pub name: Name,
     pub node: Object<Node>,
-    /// Why no VM goes there, whichever it is.
+    /// Why the node is unschedulable for all VMs, if it is.
     pub shut: Option<Why<'static>>,
-    /// What VMs may hold in all.
+    /// Allocatable capacity.
     pub all: Capacity,
-    /// What they hold, and how many they are.
+    /// Allocated capacity and number of VMs.
     pub held: Allocation,
-    /// The same for its NUMA cells.
+    /// Capacity and allocation of each NUMA cell.
     pub rooms: Vec<Room>,
-    /// Of the state that it was read from.
+    /// The version of the records that this was read from.
     mark: Mark,
 }
 
-/// The records that a site is read from: as long as this is the same, so are they.
+/// A version stamp of a node's records. If the stamp is unchanged, so are the records.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Mark {
     node: Records,
     member: Records,
 }
 
-/// How many records a family has, and the newest revision of them. A write raises the second, and a
-/// deletion alone lowers the first.
+/// An object's record count and highest revision. A write raises the revision; a deletion without a
+/// write lowers the count.
 type Records = (usize, Revision);
 
-/// The mark of each node, in the order of their names.
+/// The version stamp of each node, sorted by name.
 pub(super) fn marks(at: &Snapshot) -> Vec<(&str, Mark)> {
     let members: BTreeMap<&str, Records> = families::<Member>(at).into_iter().collect();
     let nodes = families::<Node>(at).into_iter();
@@ -52,7 +53,7 @@ pub(super) fn marks(at: &Snapshot) -> Vec<(&str, Mark)> {
     nodes.map(|(name, node)| (name, Mark { node, member: member(name) })).collect()
 }
 
-/// The objects of a kind of the whole cluster, by name.
+/// The version stamps of all objects of a cluster-scoped kind, sorted by name.
 fn families<K: Kind>(at: &Snapshot) -> Vec<(&str, Records)> {
     let mut found: Vec<(&str, Records)> = Vec::new();
     let prefix = key::prefix::<K>(None);
@@ -63,7 +64,7 @@ fn families<K: Kind>(at: &Snapshot) -> Vec<(&str, Records)> {
                 (*count, *newest) = (*count + 1, record.revision.max(*newest));
             }
             None if record.key.section().is_none() => found.push((name, (1, record.revision))),
-            // Left behind by an object that is gone.
+            // An orphaned section of a deleted object.
             None => {}
         }
     }
@@ -90,8 +91,8 @@ impl Site {
         })
     }
 
-    /// Brings it in line with a state; whether that has changed it. Of VMs that were held and whose
-    /// placements are in the state by now, nothing is new.
+    /// Refreshes the node from a snapshot and returns whether it changed. A tentative placement
+    /// that has since been committed is not a change.
     pub fn follow(&mut self, at: &Snapshot, mark: Mark) -> bool {
         if self.mark != mark
             && let Some(site) = Self::of(at, self.name.as_str(), mark)
@@ -101,12 +102,12 @@ impl Site {
         }
         let held = capacity::allocated(at, self.name.as_str());
         let changed = std::mem::replace(&mut self.held, held) != held;
-        // One VM may have taken the place of another in a different cell.
+        // The totals can be equal if one VM replaced another in a different cell.
         let looked = changed || self.rooms.len() > 1;
         (looked && cells::read(at, self.name.as_str(), &mut self.rooms)) || changed
     }
 
-    /// A VM is to come here.
+    /// Tentatively reserves a VM's resources.
     pub fn hold(&mut self, wish: &Wish<'_>) {
         let size = self.size(wish);
         self.held.cpu.0 += size.cpu.0;
@@ -117,7 +118,7 @@ impl Site {
         }
     }
 
-    /// A VM that was to be here is not. For trials, whose nodes have no NUMA cells.
+    /// Undoes a reservation. Only for simulations, whose nodes have no NUMA cells.
     pub fn release(&mut self, wish: &Wish<'_>) {
         let size = self.size(wish);
         self.held.cpu.0 = self.held.cpu.0.saturating_sub(size.cpu.0);
@@ -125,25 +126,25 @@ impl Site {
         self.held.vms = self.held.vms.saturating_sub(1);
     }
 
-    /// No VM goes there from here on.
+    /// Marks the node as unschedulable.
     pub fn shut(&mut self, why: Why<'static>) {
         self.shut = Some(why);
         self.mark = Mark::default();
     }
 
-    /// What the VM counts here.
+    /// The CPU and memory that the VM is charged on this node.
     pub fn size(&self, wish: &Wish<'_>) -> Capacity {
         capacity::size(&self.node, &wish.size)
     }
 
-    /// What it gets here.
+    /// The allocation that the VM would get on this node.
     pub fn berth(&self, wish: &Wish<'_>) -> Option<Berth> {
         let (size, cells) = (self.size(wish), numa::shares(self, wish).ok()?);
         let share = Share { cpu: size.cpu, memory: size.memory, cells };
         Some(Berth { node: self.node.clone(), share })
     }
 
-    /// What is promised to others than this VM.
+    /// The capacity allocated to other VMs.
     fn others(&self, wish: &Wish<'_>) -> Capacity {
         let own = wish.own.as_ref().filter(|(name, _)| **name == self.name);
         let (cpu, memory) = own.map_or((0, 0), |(_, own)| (own.cpu.0, own.memory.0));
@@ -159,7 +160,7 @@ impl Site {
         self.held.vms.saturating_sub(u64::from(own))
     }
 
-    /// What is left for the VM.
+    /// The capacity available to the VM.
     pub fn left(&self, wish: &Wish<'_>) -> Capacity {
         let others = self.others(wish);
         Capacity {
@@ -168,7 +169,7 @@ impl Site {
         }
     }
 
-    /// Thousandths of the node's CPUs and of its memory that are promised with the VM there.
+    /// The allocated fractions of the node's CPU and memory with the VM added, in thousandths.
     pub fn fullness(&self, wish: &Wish<'_>) -> (u32, u32) {
         let (others, size) = (self.others(wish), self.size(wish));
         let share = |used: u64, all: u64| {

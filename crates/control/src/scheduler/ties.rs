@@ -1,4 +1,4 @@
-//! What ties a VM to nodes: its files, its networks, what its machine has, what its owner said.
+//! The placement constraints (*ties*) of a VM: storage, networks, machine features and user rules.
 
 use std::collections::BTreeSet;
 
@@ -16,45 +16,45 @@ use crate::{copying, index, migration, placing};
 
 #[derive(Debug, Default)]
 pub(crate) struct Ties {
-    /// (`volume "data"`, its node): what the VM's own volumes are being copied from.
+    /// The sources that the VM's volumes are being copied from: (`volume "data"`, its node).
     pub(super) fixed: Vec<(String, Name)>,
-    /// Volumes on pools of one node alone.
+    /// Volumes in node-local pools.
     pub local: Vec<Local>,
-    /// (pool, node, bytes): what other VMs are bringing into the pools into which these are to come.
+    /// Disks of other VMs that are migrating into the same destination pools: (pool, node, bytes).
     pub(super) brought: Vec<(Name, Name, Bytes)>,
-    /// Volumes that have no node yet, by family.
+    /// Volumes that have no node yet, with their object keys.
     pub(super) free: Vec<(String, Object<Volume>)>,
-    /// Families of volumes that other nodes reach, too: they go where the VM goes.
+    /// Keys of the volumes in shared pools. They are reassigned to the VM's node.
     pub(super) follow: Vec<String>,
-    /// The shared pools of all these.
+    /// The shared pools that the VM's volumes and images are in.
     pub(super) pools: Vec<Object<Pool>>,
-    /// For each image that other nodes would have to fetch, those that have it.
+    /// For each image in a local pool, the nodes that have a copy.
     pub(super) holders: Vec<BTreeSet<Name>>,
-    /// Those that not every node has.
+    /// Bridge networks, which some nodes may lack.
     pub(super) networks: Vec<Object<Network>>,
-    /// What the machine has that some nodes cannot give, as they report it.
+    /// Machine features that some nodes lack, named as in node reports.
     pub(super) parts: Vec<&'static str>,
     pub(super) on: Option<On>,
     pub(super) companies: Vec<Company>,
-    /// The project's.
+    /// The project's placement policy.
     pub(super) policy: PlacementPolicy,
-    /// Nodes that are out of the question, and why.
+    /// Excluded nodes, each with the reason.
     pub barred: Vec<(Name, String)>,
 }
 
-/// A volume that other nodes do not reach.
+/// A volume in a node-local pool.
 #[derive(Debug)]
 pub(crate) struct Local {
     pub volume: Object<Volume>,
     /// `volume "data"`
     pub(super) called: String,
     pub(super) node: Name,
-    /// It comes along into this pool of the VM's next node. Without one the VM stays where it is.
+    /// The destination pool on the VM's next node. If `None`, the volume pins the VM to its node.
     pub into: Option<Object<Pool>>,
 }
 
-/// What ties a VM to nodes that is moved: what lies on its node's own pools comes along, into pools of
-/// the same names or into the one that is named.
+/// The constraints of a migrating VM. Its local volumes are copied to the pool `into`, or else to
+/// pools of the same names.
 pub(crate) fn moving(
     at: &Snapshot,
     home: &Home,
@@ -76,7 +76,7 @@ pub(crate) fn moving(
     Ok(ties)
 }
 
-/// What the disks of other VMs hold that are on their way into a pool, by its node.
+/// The used bytes of other VMs' disks that are migrating into a pool, with their target nodes.
 fn brought(at: &Snapshot, vm: &Object<Vm>, pool: &str) -> Result<Vec<(Name, Name, Bytes)>> {
     let prefix = key::prefix::<Vm>(None);
     let keys = at.index_keys(index::POOL, pool, &prefix);
@@ -126,7 +126,7 @@ pub(crate) fn ties(at: &Snapshot, home: &Home, vm: &Object<Vm>) -> Result<Ties> 
     images.sort();
     images.dedup();
     for name in images {
-        // One on a pool of a single node comes to whoever needs it.
+        // An image in a local pool is copied to any node that needs it.
         if let Some(image) = object::get::<Image>(at, Some(home.uid), name.as_str())? {
             match placing::shared(at, &image.spec.pool)? {
                 Some(pool) => ties.pools.push(pool),
@@ -143,9 +143,9 @@ fn holders(image: Object<Image>) -> BTreeSet<Name> {
     copies.map(|copy| copy.node).chain(first).collect()
 }
 
-/// Something of the VM may be there still, which would be taken for its guest.
+/// Nodes that have not cleaned up after the VM. A leftover process could be mistaken for its guest.
 fn unclean(vm: &Object<Vm>) -> Vec<(Name, String)> {
-    let why = "it has yet to clean up after this VM";
+    let why = "it has not finished cleaning up after this VM";
     vm.status.left.iter().map(|left| (left.node.clone(), why.to_owned())).collect()
 }
 

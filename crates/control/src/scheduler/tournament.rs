@@ -1,8 +1,8 @@
-//! Points of many, of which one changes at a time: the winner is known at once, and after it the next.
+//! A tournament tree: updates one score at a time, and yields the entries from best to worst.
 //!
 //! ```text
-//!            7            each has the most points of the two below it;
-//!        7       5        leaves are the players, those without points have none
+//!            7            each inner node holds the maximum of its two children;
+//!        7       5        leaves are the entries, and may have no score
 //!      3   7   5   -
 //! ```
 
@@ -11,7 +11,8 @@ use std::collections::BinaryHeap;
 
 #[derive(Debug, Default)]
 pub(super) struct Tournament {
-    /// The root is 1; below `n` are `2n` and `2n + 1`. Points are one more than they were given as.
+    /// The root is at index 1; the children of `n` are `2n` and `2n + 1`. Scores are stored plus
+    /// one, so that zero means none.
     tree: Vec<u32>,
 }
 
@@ -44,7 +45,7 @@ impl Tournament {
         }
     }
 
-    /// The players from the most points to the least, of equals the first before the next.
+    /// The entries from highest to lowest score; ties go to the lower index.
     pub fn ranked(&self) -> impl Iterator<Item = usize> {
         let entry = |node: usize| {
             let first = node << (self.leaves().ilog2() - node.ilog2());

@@ -1,5 +1,5 @@
-//! Trials: what the scheduler decides for VMs that are only thought of, one after the other. For
-//! measurements; nothing is stored.
+//! Scheduler simulation for benchmarks: places hypothetical VMs one after another and stores
+//! nothing.
 
 use novacron_model::project::PlacementPolicy;
 use novacron_model::{Name, Object, Vm};
@@ -16,12 +16,12 @@ pub struct Trial {
 }
 
 impl Trial {
-    /// On the nodes of a state, for VMs of a project with this policy that nothing ties to a node.
+    /// Simulates on the nodes of a snapshot, for unconstrained VMs under this placement policy.
     pub fn of(at: &Snapshot, policy: PlacementPolicy) -> Self {
         Self { fleet: Fleet::of(at), ties: Ties { policy, ..Ties::default() } }
     }
 
-    /// Gives a VM its node; `None`: it fits nowhere.
+    /// Places a VM and returns its node; `None` if it fits nowhere.
     pub fn place(&mut self, vm: &Object<Vm>) -> Option<Name> {
         let wish = Wish::of(&self.fleet, vm, &self.ties);
         let node = self.fleet.best(&wish)?.name.clone();
@@ -29,7 +29,7 @@ impl Trial {
         Some(node)
     }
 
-    /// Takes a VM away that was placed.
+    /// Removes a placed VM.
     pub fn remove(&mut self, vm: &Object<Vm>, node: &Name) {
         let wish = Wish::of(&self.fleet, vm, &self.ties);
         self.fleet.release(node.as_str(), &wish);

@@ -1,5 +1,5 @@
-//! Why a VM cannot run on a node, in the words that users read. They name no amount that changes
-//! with every VM: the reasons of whoever waits would be rewritten all the time.
+//! The user-facing reasons why a VM cannot run on a node. They contain no free amounts, which would
+//! change with every placement and force constant rewrites of pending VMs.
 
 use std::fmt;
 
@@ -15,24 +15,24 @@ pub(crate) enum Why<'a> {
     NotReady,
     Maintenance,
     Witness,
-    /// Since the cluster was recovered.
+    /// The node has not returned since the cluster was recovered.
     Awaited,
     NoHypervisor,
-    /// What somebody asks about: the node is not there.
+    /// A dry run assumes that the node is down.
     Supposed,
-    /// What a machine cannot have there.
+    /// The node lacks this machine feature.
     Lacks(&'static str),
-    /// A pool that is not reached.
+    /// The node cannot access this pool.
     Pool(&'a str),
-    /// One that has no room for disks which come along.
+    /// This pool has no space for the disks to copy.
     Full(&'a str),
-    /// What the node says itself.
+    /// A free-form reason, from the node or the caller.
     Said(&'a str),
     Zone(&'a Name),
     Label(&'a str, &'a str),
-    /// (group, a VM of it that is there, where that is)
+    /// (group, a conflicting VM, where that VM is)
     Apart(&'a str, &'a str, &'static str),
-    /// (group, the word for its place, the place)
+    /// (group, `node` or `zone`, the name of that node or zone)
     Together(&'a str, &'static str, &'a str),
     /// The group keeps VMs apart by zone.
     NoZone(&'a str),
@@ -55,8 +55,8 @@ impl fmt::Display for Why<'_> {
             Self::Lacks("tpm") => f.write_str("it has no swtpm, which a TPM needs"),
             Self::Lacks("uefi_secure") => f.write_str("it has no UEFI firmware with secure boot"),
             Self::Lacks(_) => f.write_str("it has no UEFI firmware"),
-            Self::Pool(pool) => write!(f, "it does not reach pool \"{pool}\""),
-            Self::Full(pool) => write!(f, "its pool \"{pool}\" has no room for the VM's disks"),
+            Self::Pool(pool) => write!(f, "it cannot access pool \"{pool}\""),
+            Self::Full(pool) => write!(f, "its pool \"{pool}\" has no space for the VM's disks"),
             Self::Said(reason) => f.write_str(reason),
             Self::Zone(zone) => write!(f, "it is not in zone \"{zone}\""),
             Self::Label(key, value) => write!(f, "it does not carry the label {key}={value}"),
@@ -66,7 +66,7 @@ impl fmt::Display for Why<'_> {
             Self::Together(group, word, place) => {
                 write!(f, "its group \"{group}\" is on {word} \"{place}\"")
             }
-            Self::NoZone(group) => write!(f, "it has no zone, as group \"{group}\" needs it"),
+            Self::NoZone(group) => write!(f, "it has no zone, which group \"{group}\" requires"),
             Self::Memory(asked) => write!(f, "it has less than {asked} of memory left"),
             Self::Cpus(asked) => write!(f, "it has less than {asked} CPUs left"),
             Self::Cells(lack) => lack.fmt(f),

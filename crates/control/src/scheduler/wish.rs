@@ -1,4 +1,4 @@
-//! A VM as decisions see it.
+//! A placement request (*wish*): the properties of a VM that the scheduler uses.
 
 use std::collections::BTreeMap;
 
@@ -16,24 +16,24 @@ use crate::group::{Company, Party};
 pub(crate) struct Wish<'a> {
     pub size: Ask,
     pub ties: &'a Ties,
-    /// What the machine has that some nodes cannot give and others can. Where none can, the VM goes
-    /// anywhere and says so when it starts.
+    /// Required machine features that at least one node supports. If no node supports a feature,
+    /// the VM is placed anywhere and reports the error when it starts.
     pub parts: Vec<&'static str>,
     pub groups: Vec<Beside<'a>>,
-    /// The VM's node, and what it holds there.
+    /// The VM's current node and its allocation there.
     pub own: Option<(&'a Name, Capacity)>,
-    /// What it holds of that one's NUMA cells.
+    /// The VM's allocation in the NUMA cells of its current node.
     pub own_cells: &'a [CellShare],
     /// Some nodes have several NUMA cells.
     pub cells: bool,
 }
 
-/// A group of the VM as decisions see it.
+/// One of the VM's placement groups, as the scheduler uses it.
 #[derive(Debug, Clone)]
 pub(crate) struct Beside<'a> {
     pub group: &'a Object<Group>,
-    /// Where its other VMs are. For an affinity without those that have to leave: whoever goes first
-    /// leads the others.
+    /// The locations of the other members. Affinity ignores members on unschedulable nodes, so the
+    /// first VM to move leads the others.
     pub others: BTreeMap<&'a str, &'a Party>,
 }
 

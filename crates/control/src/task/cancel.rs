@@ -1,4 +1,4 @@
-//! Ends a task early: what has begun is undone, what cannot be undone is refused.
+//! Task cancellation: rolls back work in progress, or is rejected if that is impossible.
 
 use novacron_model::task::Action;
 use novacron_model::vm::{Run, VmState};
@@ -11,7 +11,7 @@ use crate::index::OPEN;
 use crate::journal::called;
 use crate::{image, maintenance, migration, placing, vm, volume};
 
-/// Asks for the end of a task. It is over once its work is undone.
+/// Requests cancellation. The task ends once its work is rolled back.
 pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted> {
     if task.status.outcome.is_some() {
         return Err(Error::conflict(format!("task {} has ended already", task.name())));
@@ -24,7 +24,7 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     let mut new = task.clone();
     new.spec.cancel = true;
     let home = request.home()?;
-    // The outcome is a record of its own: a task that ends meanwhile must not lose its result.
+    // The outcome is a separate record; a task that ends concurrently must keep its result.
     let family = key::object::<Task>(Some(home.uid), task.name());
     txn.preconditions.push(Precondition::Present(Key::from(key::section(&family, OPEN))));
     crate::admission::rewrite(&mut txn, request.at, Some(home.uid), task, &new, None)?;
@@ -37,7 +37,7 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
 fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let action = task.spec.action;
     match (action, task.spec.target.kind.as_str()) {
-        // What is under way arrives; nothing further is begun.
+        // Running migrations finish; no new ones start.
         (Action::Balance, _) => Ok(()),
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = target::<Volume>(request, task)? {
@@ -67,7 +67,7 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
     }
 }
 
-/// What was being made is deleted again.
+/// Deletes the object that the task was creating.
 fn withdraw<K: Kind>(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let Some(target) = target::<K>(request, task)? else { return Ok(()) };
     if target.meta.deleting.is_none() {

@@ -1,18 +1,18 @@
-//! Whether a task has reached its goal: a pure look at its target.
+//! Determines from a task's target whether the task has reached its goal.
 //!
 //! | action | goal |
 //! |---|---|
-//! | create, import, snapshot | the object is ready; for a VM: it does what its spec says |
+//! | create, import, snapshot | the object is ready; for a VM: its state matches `spec.run` |
 //! | start, resume | running at the task's generation or a later one |
 //! | stop, pause | stopped, paused, likewise |
-//! | restart, reset | the order with the task's number was carried out |
-//! | restore | likewise; then the VM does what its spec says |
+//! | restart, reset | the command with the task's sequence number was carried out |
+//! | restore | likewise; then the VM is in the state given by `spec.run` |
 //! | attach | the guest has the volume as a disk, or gets it at its next start |
 //! | detach | the volume is free |
-//! | resize | the node has followed the task's generation |
-//! | migrate | on its new node; one that runs is followed by the migration's own planner |
+//! | resize | the node has observed the task's generation |
+//! | migrate | on its new node; the migration planner ends the task of a live migration |
 //! | delete | gone |
-//! | drain | nothing runs on the node; for a node, restore: all that left for it are back |
+//! | drain | nothing runs on the node; for a node, restore: all drained VMs are back |
 
 use novacron_model::image::ImageState;
 use novacron_model::snapshot::SnapshotState;
@@ -36,7 +36,7 @@ pub(crate) enum Verdict {
     Wait,
     Done,
     Failed(Error),
-    /// Undone as asked, or overtaken by a later request, which the error names.
+    /// Cancelled on request, or superseded by a later request that the error describes.
     Cancelled(Option<Error>),
 }
 
@@ -69,7 +69,7 @@ pub(super) fn judge(at: &At, home: &Home, task: &Object<Task>, now: Time) -> Res
             let error = snapshot.status.data.as_ref().and_then(|data| data.error.as_ref());
             made(snapshot.status.state == SnapshotState::Ready, error)
         })?,
-        other => Verdict::Failed(Error::internal(format!("tasks know no {other}"))),
+        other => Verdict::Failed(Error::internal(format!("tasks do not support the kind {other}"))),
     })
 }
 
@@ -96,7 +96,7 @@ pub(super) fn noun(action: Action) -> &'static str {
     }
 }
 
-/// What holds for every kind of target; the rest is up to `goal`.
+/// Handles the cases common to all target kinds, and calls `goal` for the rest.
 fn with<K: Kind>(
     at: &At,
     home: &Home,
@@ -116,7 +116,7 @@ fn with<K: Kind>(
     Ok(match target.meta.deleting {
         _ if spec.action == Action::Delete => Verdict::Wait,
         _ if spec.cancel && being_made => Verdict::Wait,
-        // It is undone first.
+        // A cancelled migration must be rolled back first.
         None if spec.action == Action::Migrate => goal(task, &target),
         _ if spec.cancel => Verdict::Cancelled(None),
         Some(_) => {
@@ -135,7 +135,7 @@ fn made(ready: bool, error: Option<&Error>) -> Verdict {
     }
 }
 
-/// What the node cannot do now it tries again by itself, without a task.
+/// Evaluates a resize task. The node retries a failed resize on its own, without a task.
 fn grown(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let Some(data) = &volume.status.data else { return Verdict::Wait };
     if data.observed_generation < task.spec.generation {
@@ -144,9 +144,9 @@ fn grown(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     let Some(error) = data.error.as_ref().or(data.grow_error.as_ref()) else {
         return Verdict::Done;
     };
-    let again = "it is tried again by itself; `novacron volume show` tells when it has";
+    let again = "the resize is retried automatically; check it with `novacron volume show`";
     let hint = error.hint.iter().map(String::as_str).chain([again]).collect::<Vec<_>>().join("; ");
-    let message = format!("volume \"{}\" has not grown: {}", volume.name(), error.message);
+    let message = format!("volume \"{}\" was not resized: {}", volume.name(), error.message);
     Verdict::Failed(Error { message, ..error.clone() }.hint(hint))
 }
 
@@ -182,7 +182,7 @@ fn vm(at: &At, home: &Home, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     }
 }
 
-/// Before the VM's node has said anything.
+/// Evaluates a task whose VM has no runtime report yet.
 fn unreported(at: &At, home: &Home, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     let placed = vm.status.placement.as_ref().is_some_and(|placement| placement.node.is_some());
     if !placed
@@ -197,7 +197,7 @@ fn unreported(at: &At, home: &Home, task: &Object<Task>, vm: &Object<Vm>) -> Ver
     }
 }
 
-/// The agent says that it has given this request up.
+/// The error, if the agent reports that this request failed.
 fn given_up(task: &Object<Task>, runtime: &Runtime) -> Option<Error> {
     let failure = runtime.failure.as_ref()?;
     let spec = &task.spec;
@@ -229,7 +229,7 @@ fn paused(vm: &Object<Vm>, runtime: &Runtime, followed: bool) -> Verdict {
 
 fn failed(vm: &Object<Vm>, runtime: &Runtime) -> Verdict {
     let name = vm.name();
-    let reason = runtime.reason.as_deref().unwrap_or("its node gives no reason");
+    let reason = runtime.reason.as_deref().unwrap_or("its node reported no reason");
     let message = format!("VM \"{name}\" has failed: {reason}");
     let refused = runtime.exit.as_ref().and_then(|exit| exit.refused.clone());
     Verdict::Failed(match refused {
@@ -243,7 +243,7 @@ fn ended(runtime: &Runtime) -> bool {
     matches!(runtime.state, VmState::Stopped | VmState::Failed)
 }
 
-/// A later request wants the opposite.
+/// Cancels the task if a later request asks for a conflicting state.
 fn overtaken(task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     let against = match task.spec.action {
         Action::Start | Action::Resume | Action::Restart | Action::Reset => {

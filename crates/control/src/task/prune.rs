@@ -1,5 +1,5 @@
-//! How long ended tasks are kept: the newest [`KEPT`] of a project for good, older ones for a day,
-//! and never more than [`KEPT_MAX`].
+//! Retention of finished tasks: a project keeps its newest [`KEPT`] indefinitely and older ones for
+//! a day, but never more than [`KEPT_MAX`].
 
 use novacron_model::{Seconds, Task, Time, key};
 use novacron_store::{CounterAdd, Key, Precondition, Snapshot, Txn, object};
@@ -13,16 +13,16 @@ const AGE_MAX: Seconds = Seconds(24 * 3600);
 /// Tasks removed by one transaction.
 const BATCH: usize = 32;
 
-/// The oldest task among those of the given one's project, which need not be there any more. To
-/// prune is its plan, so that only one transaction is made of it, however many tasks have ended.
+/// The oldest task in the project of the given task, which may have been deleted. Only the oldest
+/// task's plan prunes, so there is one transaction however many tasks have ended.
 pub(crate) fn oldest(at: &Snapshot, family: &str) -> Option<Key> {
     let (prefix, _) = family.rsplit_once('/')?;
     let prefix = format!("{prefix}/");
     at.scan(&prefix, &prefix).next().map(|record| Key::new(record.key.family()))
 }
 
-/// Deletes what is too old or too much, oldest first: names are UUIDv7, so key order is age.
-/// `None`: there is nothing to delete, or `family` is not the oldest task of its project.
+/// Deletes expired and excess tasks, oldest first (names are UUIDv7, so key order is age). Returns
+/// `None` if there is nothing to delete or `family` is not its project's oldest task.
 pub(super) fn plan(at: &Snapshot, family: &str, now: Time) -> Option<Txn> {
     oldest(at, family).filter(|oldest| oldest.as_str() == family)?;
     let project: Uuid = family.split('/').nth(1)?.parse().ok()?;
@@ -51,12 +51,12 @@ pub(super) fn plan(at: &Snapshot, family: &str, now: Time) -> Option<Txn> {
     (gone > 0).then_some(txn)
 }
 
-/// Counts an ended task in or out.
+/// Adjusts the count of finished tasks.
 pub(super) fn count(project: Uuid, delta: i64) -> CounterAdd {
     add(project, delta)
 }
 
-/// All tasks of a project go with it.
+/// Resets the task counter of a project that is being deleted.
 pub(crate) fn forget_all(at: &Snapshot, project: Uuid) -> Option<CounterAdd> {
     let ended = at.counter(&counter(project));
     (ended != 0).then(|| add(project, -ended))

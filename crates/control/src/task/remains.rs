@@ -1,8 +1,8 @@
-//! What a failed import or snapshot leaves behind goes with the end of its task, so that the name is
-//! free again. The error stays in the task.
+//! Deletes the object of a failed import or snapshot when its task ends, so that the name is free
+//! again. The task keeps the error.
 //!
-//! The mark that has the object deleted is one transaction with the outcome; from there on it goes as
-//! if a user had deleted it, over any crash.
+//! The deletion mark is committed with the task's outcome. From there it proceeds like a user's
+//! deletion and survives crashes.
 
 use novacron_model::task::Action;
 use novacron_model::{Image, Kind, Object, Result, Snapshot, Task, Time};
@@ -22,14 +22,14 @@ pub(super) fn clear(
     match (task.spec.action, task.spec.target.kind.as_str()) {
         (Action::Import, Image::KIND) => {
             let (name, value) = row(index::IMAGE, &task.spec.target.uid);
-            // Who waits for it goes on with the next import under its name.
+            // Keep an image that objects wait for: they continue with the next import of that name.
             if at.indexed(&name, &value, "").is_empty() {
                 txn.preconditions.push(Precondition::NoIndex(name, value));
                 mark::<Image>(at, home, task, now, txn)?;
             }
             Ok(())
         }
-        // A schedule looks at what became of its snapshots, and removes them itself.
+        // A schedule inspects its failed snapshots and deletes them itself.
         (Action::Snapshot, Snapshot::KIND) if task.meta.owner != SCHEDULE => {
             mark::<Snapshot>(at, home, task, now, txn)
         }

@@ -1,4 +1,4 @@
-//! What changes how a user signs in: invitations, passwords, the second factor.
+//! Changes to a user's credentials: invitations, passwords and the second factor (MFA).
 
 use std::net::IpAddr;
 
@@ -21,8 +21,8 @@ pub const INVITATION_LIFETIME: Seconds = Seconds(3 * 24 * 60 * 60);
 const PASSWORD: &str = "password";
 const SECOND_FACTOR: &str = "second_factor";
 
-/// Takes a user's password away, ends its sessions, and lets who has the code with this hash choose
-/// another one.
+/// Clears a user's password, ends their sessions, and creates an invitation: the holder of the code
+/// with this hash can set a new password.
 pub fn invite(
     request: &mut Request<'_>,
     name: &str,
@@ -42,7 +42,7 @@ pub fn invite(
     }
     credentials.put(&mut txn, request.at, &user)?;
     forgive(&mut txn, request.at, &user);
-    // Who was in as this user may have made tokens, too.
+    // Revoke tokens too: anyone who was signed in as this user could have created them.
     session::end_all(&mut txn, request.at, &user, |_| true);
     let meta = DraftMeta {
         name: format!("invitation-{}", (request.fresh_uid)().simple()),
@@ -64,15 +64,15 @@ pub fn invite(
 fn check_has_password(user: &Object<User>) -> Result<()> {
     let name = user.name();
     if user.spec.kind == UserKind::Service {
-        return Err(Error::conflict(format!("user \"{name}\" is a service, which never signs in"))
+        return Err(Error::conflict(format!("service account \"{name}\" cannot sign in"))
             .hint(format!("give it a token: `novacron token create NAME --user {name}`")));
     }
     let Some(identity) = &user.status.identity else { return Ok(()) };
-    let message = format!("user \"{name}\" signs in by provider \"{}\"", identity.provider);
-    Err(Error::conflict(message).hint("the password is reset there"))
+    let message = format!("user \"{name}\" signs in through provider \"{}\"", identity.provider);
+    Err(Error::conflict(message).hint("reset the password at that provider"))
 }
 
-/// Who is invited by the code with this hash.
+/// Finds the invitation and account for the code with this hash.
 pub fn invited(at: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<Token>, Account)> {
     let invitation = token::find(at, now, code_hash)
         .filter(|token| token.spec.purpose == TokenPurpose::Invitation);
@@ -82,7 +82,7 @@ pub fn invited(at: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<Toke
     let found = invitation.and_then(|it| account(&it).map(|account| (it, account)));
     found.ok_or_else(|| {
         Error::new(Code::Unauthenticated, "the invitation is used up, expired or wrong")
-            .hint("an administrator makes another with `novacron user reset-password`")
+            .hint("an administrator can create a new one with `novacron user reset-password`")
     })
 }
 
@@ -137,7 +137,7 @@ fn choose(
     request.note(txn, "user.password_chosen", &user.reference(), text)
 }
 
-/// Asks for a second factor from now on, or for none. The one that there is must be shown.
+/// Enables or disables the second factor. The user must present the current one, if any.
 pub fn set_second_factor(
     request: &mut Request<'_>,
     account: &Account,
@@ -171,7 +171,7 @@ pub fn set_second_factor(
     Ok(Admitted::done(txn))
 }
 
-/// Forgets wrong passwords, so that the user can sign in at once.
+/// Clears the failed sign-in count, so that the user can sign in immediately.
 pub fn unlock(request: &mut Request<'_>, user: &Object<User>) -> Result<Admitted> {
     let mut txn = Txn::new();
     if user.status.lock.is_none() {

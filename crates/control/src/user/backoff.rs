@@ -1,14 +1,14 @@
-//! How long to wait after wrong passwords: a few are free, then each doubles the time.
+//! Exponential backoff after failed sign-ins: the first few cause no delay, then each doubles it.
 
 use novacron_model::user::SignInLock;
 use novacron_model::{Code, Error, Seconds, Time};
 
-/// Wrong passwords in a row that cost nothing, for one user; typing errors are human.
+/// Consecutive failures allowed per user before backoff starts, to tolerate typing errors.
 pub const FREE_FOR_USER: u32 = 5;
-/// The same for one address, behind which many may sit.
+/// The same per IP address, which many users may share.
 pub const FREE_FOR_ADDRESS: u32 = 20;
 const WAIT_MAX: Seconds = Seconds(15 * 60);
-/// So long after the last one they are forgotten.
+/// Failures are forgotten this long after the last lock expires.
 const FORGOTTEN: Seconds = Seconds(60 * 60);
 
 /// The lock after one more failure.
@@ -22,10 +22,10 @@ pub fn next(before: Option<&SignInLock>, free: u32, now: Time) -> SignInLock {
     SignInLock { failures, until: now.plus(wait) }
 }
 
-/// What somebody is told who comes too early.
+/// The error for a sign-in attempt during the backoff.
 pub fn too_early(until: Time, now: Time) -> Error {
     let wait = until.since(now).div_ceil(1000).max(1);
-    Error::new(Code::TooMany, "there were too many wrong passwords").hint(format!("wait {wait} s"))
+    Error::new(Code::TooMany, "too many failed sign-in attempts").hint(format!("wait {wait} s"))
 }
 
 pub fn is_forgotten(lock: &SignInLock, now: Time) -> bool {

@@ -1,4 +1,4 @@
-//! What a user signs in with. It lies in a record of its own, beside the user's, which nothing shows.
+//! A user's credentials. They are stored in a separate record that the API never returns.
 
 use novacron_model::{Object, Result, Secret, User};
 use novacron_store::{Key, Put, Snapshot, Txn};
@@ -16,12 +16,12 @@ pub struct Credentials {
     pub second_factor: Option<SecondFactor>,
 }
 
-/// Codes by time (RFC 6238).
+/// A TOTP second factor (RFC 6238).
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SecondFactor {
-    /// Sealed.
+    /// Encrypted with the data key.
     pub secret: Secret,
-    /// The step whose code was shown last: each is good once.
+    /// The time step of the last accepted code. Each code is valid only once.
     #[serde(default)]
     pub step: u64,
     /// Hex SHA-256 of the recovery codes that are left.
@@ -29,12 +29,12 @@ pub struct SecondFactor {
     pub recovery: Vec<String>,
 }
 
-/// What somebody has shown beside the password. It is used up with the sign-in.
+/// The second factor presented with the password. The sign-in consumes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Shown {
     /// There is no second factor.
     Nothing,
-    /// The code of this step.
+    /// The TOTP code of this time step.
     Step(u64),
     /// The recovery code with this hash.
     Recovery(String),
@@ -45,7 +45,7 @@ impl Credentials {
         Ok(at.read(&key(user.meta.uid))?.unwrap_or_default())
     }
 
-    /// Takes away what was shown, if it is still good.
+    /// Consumes the presented factor. Returns whether it was valid.
     pub(crate) fn spend(&mut self, shown: &Shown) -> bool {
         match (&mut self.second_factor, shown) {
             (None, Shown::Nothing) => true,
@@ -62,7 +62,7 @@ impl Credentials {
         }
     }
 
-    /// Written only if nobody else has changed them meanwhile.
+    /// Writes the credentials, unless they have changed concurrently.
     pub(crate) fn put(&self, txn: &mut Txn, at: &Snapshot, user: &Object<User>) -> Result<()> {
         let key = key(user.meta.uid);
         unchanged_record(txn, at, &key);

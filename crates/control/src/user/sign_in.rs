@@ -1,12 +1,12 @@
-//! Signing in with a password: what it leaves behind, whether somebody is let in or not.
+//! Password sign-in: the state changes after a successful or failed attempt.
 //!
 //! ```text
-//!  account ─▶ the API compares password and second factor ─┬─ right ─▶ let_in ─▶ a session, or locked
-//!                                                          └─ wrong ─▶ refuse ─▶ a longer wait
+//!  account ─▶ the API verifies password and MFA ─┬─ right ─▶ let_in ─▶ a session, or locked
+//!                                                └─ wrong ─▶ refuse ─▶ a longer backoff
 //! ```
 //!
-//! Comparing takes long, so what it was based on is looked at again: of many guesses at the same time
-//! those behind the first few are told to wait, right or wrong.
+//! Verification is slow, so the account is checked again afterwards. Of many concurrent guesses,
+//! all but the first few get a backoff error, whether right or wrong.
 
 use std::net::IpAddr;
 
@@ -20,10 +20,10 @@ use crate::admission::{Admitted, Request, unchanged_record};
 use crate::journal::{self, Note};
 use crate::session;
 
-/// Status section with the wrong passwords of late.
+/// Status section with the recent failed sign-ins.
 const LOCK: &str = "lock";
 
-/// A user with what it signs in with.
+/// A user and their credentials.
 #[derive(Clone)]
 pub struct Account {
     pub user: Object<User>,
@@ -37,7 +37,7 @@ impl Account {
         Ok(Some(Self { user, credentials }))
     }
 
-    /// The hash to compare with, if anybody may sign in as this user.
+    /// The password hash, if this user may sign in.
     pub fn password(&self) -> Option<&str> {
         let spec = &self.user.spec;
         let open = spec.kind == UserKind::Person && !spec.disabled;
@@ -48,8 +48,8 @@ impl Account {
         self.user.status.lock.as_ref().map(|lock| lock.until).filter(|until| *until > now)
     }
 
-    /// The account as it is now, unless it signs in with something else meanwhile or is locked. It must
-    /// stay so until the transaction is applied.
+    /// Reads the account again, and fails if it has changed or is locked. Requires that the
+    /// credentials are unchanged at commit.
     pub(super) fn again(&self, request: &Request<'_>, txn: &mut Txn) -> Result<Self> {
         let found = Self::find(request.at, self.user.name())?;
         let same = found.filter(|found| {
@@ -68,8 +68,8 @@ impl Account {
     }
 }
 
-/// Notes a wrong password. `account` is absent where there is no such user: what was typed is not
-/// written down, for it may have been the password.
+/// Records a failed sign-in. `account` is `None` for an unknown user; the typed name is then not
+/// logged, because it may have been a password.
 pub fn refuse(
     request: &mut Request<'_>,
     account: Option<&Account>,
@@ -78,13 +78,13 @@ pub fn refuse(
     let mut txn = Txn::new();
     let from = from(address);
     let Some(account) = account else {
-        let text = format!("somebody unknown was not let in{from}");
+        let text = format!("sign-in failed for an unknown user{from}");
         warn(request, &mut txn, "user.refused", None, text)?;
         return Ok(Admitted::done(txn));
     };
     let name = account.user.name();
     let user = object::expect::<User>(request.at, None, name)?;
-    // Others were wrong meanwhile: this one is told what a right one would be.
+    // Concurrent failures locked the account: respond as for a correct password.
     if let Some(lock) = user.status.lock.as_ref().filter(|lock| lock.until > request.now) {
         return Err(backoff::too_early(lock.until, request.now));
     }
@@ -94,18 +94,16 @@ pub fn refuse(
     object::put_section(&mut txn, request.at, &family, LOCK, &lock, Vec::new())?;
     let (kind, text) = if lock.until > request.now {
         let wait = lock.until.since(request.now) / 1000;
-        (
-            "user.locked",
-            format!("{name} was not let in{from}: nobody signs in as {name} for {wait} s"),
-        )
+        ("user.locked", format!("sign-in failed for {name}{from}; {name} is locked for {wait} s"))
     } else {
-        ("user.refused", format!("{name} was not let in{from}"))
+        ("user.refused", format!("sign-in failed for {name}{from}"))
     };
     warn(request, &mut txn, kind, Some(&user), text)?;
     Ok(Admitted::done(txn))
 }
 
-/// Opens a session for somebody whose password was right, and uses up what else was shown; gives its name.
+/// Opens a session after a correct password and consumes the second factor. Returns the session's
+/// name.
 pub fn let_in(
     request: &mut Request<'_>,
     account: &Account,
@@ -125,14 +123,14 @@ pub fn let_in(
     Ok((Admitted::done(txn), session))
 }
 
-/// The code was shown by somebody else a moment before.
+/// The error for a second-factor code that was already used.
 pub(super) fn used_up() -> Error {
     Error::new(Code::Unauthenticated, "this code was used already")
         .at("second_factor")
         .hint("wait for the next one")
 }
 
-/// Forgets wrong passwords, unless there is one more of them by then.
+/// Clears the failed sign-in count. The commit fails if another failure is recorded first.
 pub(super) fn forgive(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
     if user.status.lock.is_some() {
         let lock = key::section(&key::object::<User>(None, user.name()), LOCK);

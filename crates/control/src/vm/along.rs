@@ -1,5 +1,5 @@
-//! Disks that come along when their VM is moved: those on its node's own pools. Which they are, into
-//! which pools they come, and what keeps them where they are.
+//! Admission of storage migration: which node-local disks are copied with a VM, into which pools,
+//! and what prevents it.
 
 use std::collections::BTreeSet;
 
@@ -14,42 +14,42 @@ use crate::copying;
 use crate::index::{self, row};
 use crate::scheduler::Ties;
 
-/// Refuses a pool into which no disk can come.
+/// Validates the destination pool.
 pub(super) fn check_pool(at: &At, vm: &Object<Vm>, ties: &Ties, pool: Option<&Name>) -> Result<()> {
     let Some(name) = pool else { return Ok(()) };
     let bad = |message: String| Err(Error::invalid("pool", message));
     let Some(pool) = object::get::<Pool>(at, None, name.as_str())? else {
         let error = Error::invalid("pool", format!("pool \"{name}\" does not exist"));
-        return Err(error.hint("`novacron pool list` shows what there is"));
+        return Err(error.hint("list pools with `novacron pool list`"));
     };
     if pool.spec.shared {
-        return bad(format!("pool \"{name}\" is shared; disks come into pools of one node"));
+        return bad(format!("pool \"{name}\" is shared; disks migrate only into local pools"));
     }
     if ties.local.is_empty() {
         let vm = vm.name();
         return bad(format!(
-            "no disk of VM \"{vm}\" lies on its node alone: all stay in their pools"
+            "VM \"{vm}\" has no local disks to migrate; its disks stay in their pools"
         ));
     }
     Ok(())
 }
 
-/// Refuses a move that would lose something of a disk.
+/// Rejects a migration that could lose disk data.
 pub(super) fn check(vm: &Object<Vm>, ties: &Ties, live: bool) -> Result<()> {
     for volume in ties.local.iter().map(|local| &local.volume) {
         if volume.status.state != VolumeState::Ready {
-            let why = format!("has a disk that is worked on: volume \"{}\"", volume.name());
+            let why = format!("has a disk that is not ready: volume \"{}\"", volume.name());
             return Err(refused(vm, &why).hint("try again in a moment"));
         }
     }
     if live && !ties.local.is_empty() && has_others(vm) {
-        let why = "has other disks than its guest was given";
+        let why = "has disk changes that its guest has not applied";
         return Err(refused(vm, why).hint("restart the VM, then migrate it"));
     }
     Ok(())
 }
 
-/// A disk has come or gone that the running guest does not know of.
+/// Whether the spec's disks differ from those of the running guest.
 fn has_others(vm: &Object<Vm>) -> bool {
     let names = |disks: &[Disk]| -> BTreeSet<Name> {
         disks.iter().filter_map(|disk| disk.volume.clone()).collect()
@@ -59,7 +59,7 @@ fn has_others(vm: &Object<Vm>) -> bool {
     has.is_some_and(|has| names(&has.disks) != names(&vm.spec.disks))
 }
 
-/// Whether a snapshot lies in one of the disks, also one of a VM that had the volume before.
+/// Whether any of the disks contains a snapshot, including one of a VM that had the volume earlier.
 fn have_snapshots(at: &At, home: &Home, vm: &Object<Vm>, ties: &Ties) -> bool {
     let snapshots = object::list::<Snapshot>(at, Some(home.uid));
     let covers = |snapshot: &Object<Snapshot>| {
@@ -71,8 +71,8 @@ fn have_snapshots(at: &At, home: &Home, vm: &Object<Vm>, ties: &Ties) -> bool {
     snapshots.iter().any(covers)
 }
 
-/// The disks that come along, which stay as they are until the transaction is applied. Nor does a guest that goes
-/// with them get its first snapshot, which would stay behind.
+/// Lists the disks to copy and requires that they are unchanged at commit. For a live migration
+/// without snapshots, also requires that none is created, because it would not be copied.
 pub(super) fn take(
     at: &At,
     txn: &mut Txn,
@@ -110,7 +110,7 @@ pub(super) fn take(
     Ok(disks)
 }
 
-/// What they hold.
+/// The total used bytes of the local disks.
 pub(super) fn held(ties: &Ties) -> Bytes {
     let data = ties.local.iter().filter_map(|local| local.volume.status.data.as_ref());
     Bytes(data.map(|data| data.used.0).sum())

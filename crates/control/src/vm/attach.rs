@@ -1,12 +1,12 @@
-//! Attaching volumes to a VM, and detaching them, also while its guest runs.
+//! Attaches volumes to a VM and detaches them, including hot-plug.
 //!
 //! ```text
-//!  attach:  spec names the volume, the volume names the VM ─▶ the guest has it
-//!  detach:  spec names it no more ─▶ the guest has let go of it ─▶ the volume is free
+//!  attach:  the spec and the volume refer to each other ─▶ the guest has the disk
+//!  detach:  removed from the spec ─▶ the guest has released it ─▶ the volume is free
 //! ```
 //!
-//! A volume that a guest may still have open is *leaving*: nobody else gets it before its node has
-//! reported that it is gone from the guest, or that there is no guest.
+//! A volume that a guest may still have open is *leaving*. No other VM can attach it until its node
+//! reports that the guest has released it or is not running.
 
 use novacron_model::request::{AttachRequest, DetachRequest};
 use novacron_model::task::Action;
@@ -27,7 +27,7 @@ use crate::volume::{self, ATTACHMENT};
 /// Status section that the VM's node writes.
 const RUNTIME: &str = "runtime";
 
-/// Gives a volume to a VM as its last disk.
+/// Attaches a volume to a VM as its last disk.
 pub fn attach(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -41,7 +41,7 @@ pub fn attach(
     let mut txn = Txn::new();
     let found = disks::take(request.at, &mut txn, &home, &body.volume, "volume")?;
     check_together(vm, &found)?;
-    // It is read as it is now, and the guest would write.
+    // The guest would write to the volume while a copy is reading it.
     copying::none_from(request.at, &mut txn, &found)?;
     let mut new = vm.clone();
     new.spec.disks.push(Disk {
@@ -58,7 +58,7 @@ pub fn attach(
     let new = put_spec(&mut txn, request.at, vm, new, None)?;
     let family = key::object::<Volume>(Some(home.uid), found.name());
     volume::attach(&mut txn, request.at, &family, vm)?;
-    // Neither gets a node meanwhile, which may not be the other's.
+    // Neither may be placed concurrently, or they could end up on different nodes.
     let own = key::object::<Vm>(Some(home.uid), vm.name());
     for place in [key::section(&family, LOCATION), key::section(&own, PLACEMENT)] {
         unchanged_record(&mut txn, request.at, &place);
@@ -68,7 +68,7 @@ pub fn attach(
     watch(request, txn, Action::Attach, &found, &new)
 }
 
-/// A volume that leaves this VM, and that its guest keeps until its next start.
+/// Finds a volume that is being detached from this VM but stays in the guest until its next start.
 fn kept_by_guest(
     at: &At,
     home: &Home,
@@ -86,7 +86,7 @@ fn kept_by_guest(
     let Some(disk) = disks.iter().find(|disk| disk.volume.as_ref() == Some(name)) else {
         return Ok(None);
     };
-    // A guest that was asked to let go may do so at any moment; this one cannot.
+    // A guest may complete a pending unplug at any time, unless unplugging is unsupported.
     let stays = runtime.refused.iter().any(|refused| {
         refused.device == disk.name.as_str()
             && refused.error.code == Code::Unsupported
@@ -95,7 +95,7 @@ fn kept_by_guest(
     Ok(stays.then(|| (found, disk.clone())))
 }
 
-/// Undoes a detachment: the disk is again at its place and in the boot order.
+/// Reverts a pending detach: restores the disk's position and its place in the boot order.
 fn take_back(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -103,15 +103,15 @@ fn take_back(
     (volume, mut disk): (Object<Volume>, Disk),
 ) -> Result<Admitted> {
     if body.disk.as_ref().is_some_and(|name| *name != disk.name) {
-        let message = format!("the guest has the volume as disk \"{}\" still", disk.name);
+        let message = format!("the guest still has the volume as disk \"{}\"", disk.name);
         return Err(Error::conflict(message).at("disk").hint("leave the name out, or stop the VM"));
     }
     let sits = |disk: &Disk| disk.bus.unwrap_or(vm.spec.preset.disk_bus());
     if body.bus.is_some_and(|bus| bus != sits(&disk)) {
-        let message = format!("the guest has disk \"{}\" on another bus still", disk.name);
+        let message = format!("the guest still has disk \"{}\" on another bus", disk.name);
         return Err(Error::conflict(message).at("bus").hint("leave the bus out, or stop the VM"));
     }
-    // Once detached, it outlives the VM.
+    // A volume that was ever detached is no longer deleted with the VM.
     disk.owned = false;
     let home = request.home()?;
     let has = hardware::still_held(vm).unwrap_or_else(|| vm.spec.hardware());
@@ -140,7 +140,7 @@ fn take_back(
     watch(request, txn, Action::Attach, &volume, &new)
 }
 
-/// Takes a volume from a VM. It stays, also if it was made with the VM.
+/// Detaches a volume from a VM. The volume is kept, even if it was created with the VM.
 pub fn detach(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -158,7 +158,7 @@ pub fn detach(
     let mut new = vm.clone();
     new.spec.disks.retain(|disk| disk.volume.as_ref() != Some(&body.volume));
     if new.spec.disks.len() == vm.spec.disks.len() {
-        // It is leaving already: asked anew, the guest is asked anew.
+        // Already detaching: a new generation makes the agent ask the guest again.
         let mut txn = Txn::new();
         let new = put_spec(&mut txn, request.at, vm, new, None)?;
         return watch(request, txn, Action::Detach, &found, &new);
@@ -180,13 +180,13 @@ pub fn detach(
         let leaving = attachment.map(|attachment| Attachment { leaving: true, ..attachment });
         let rows = vec![row(index::LEAVING, &vm.meta.uid)];
         object::put_section(&mut txn, request.at, &family, ATTACHMENT, &leaving, rows)?;
-        let text = format!("volume \"{}\" is to be detached from {}", body.volume, called(&about));
+        let text = format!("volume \"{}\" is being detached from {}", body.volume, called(&about));
         request.note(&mut txn, "volume.leaving", &about, text)?;
     }
     watch(request, txn, Action::Detach, &found, &new)
 }
 
-/// A task about the volume, which also looks at the VM. Its order is the VM's generation.
+/// Creates a task for the volume that also watches the VM. Its `order` is the VM's generation.
 fn watch(
     request: &mut Request<'_>,
     mut txn: Txn,
@@ -200,7 +200,7 @@ fn watch(
     Ok(Admitted::task(txn, task))
 }
 
-/// The volume behind `family`, if this VM has it.
+/// The volume with the key `family`, if it is attached to this VM.
 fn attached(at: &At, family: &str, vm: &Object<Vm>) -> Result<Option<Object<Volume>>> {
     let found = object::by_key::<Volume>(at, family)?;
     Ok(found.filter(|volume| {
@@ -209,8 +209,8 @@ fn attached(at: &At, family: &str, vm: &Object<Vm>) -> Result<Option<Object<Volu
     }))
 }
 
-/// Frees the volumes that leave this VM, as far as no guest can have them open any more. All at
-/// once: what is freed gives nobody cause to look at the VM again.
+/// Frees the detaching volumes that no guest can still have open. Frees them all at once, because
+/// freeing a volume does not requeue the VM.
 pub(super) fn let_go(at: &At, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
     let home = Home::of(at, vm)?;
     let mut free = leaving(at, vm);
@@ -219,7 +219,7 @@ pub(super) fn let_go(at: &At, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>>
         return Ok(None);
     }
     let mut txn = Txn { frees: true, ..Txn::new() };
-    // A guest that is started meanwhile may have one again.
+    // A guest that starts concurrently could open one again.
     let family = key::object::<Vm>(Some(home.uid), vm.name());
     unchanged_record(&mut txn, at, &family);
     unchanged_record(&mut txn, at, &key::section(&family, RUNTIME));
@@ -236,12 +236,12 @@ pub(super) fn let_go(at: &At, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>>
     Ok(Some(txn))
 }
 
-/// Volumes that are leaving this VM.
+/// The volumes that are being detached from this VM.
 pub(super) fn leaving(at: &At, vm: &Object<Vm>) -> Vec<Object<Volume>> {
     object::indexed::<Volume>(at, index::LEAVING, &vm.meta.uid.to_string())
 }
 
-/// Whether a guest of the VM may have the volume open, as far as its node has told.
+/// Whether the guest may have the volume open, according to its node's last report.
 fn may_be_open(vm: &Object<Vm>, volume: &Object<Volume>) -> bool {
     let Some(runtime) = vm.status.runtime.as_ref().filter(|_| is_live(vm)) else { return false };
     let same =
@@ -251,7 +251,7 @@ fn may_be_open(vm: &Object<Vm>, volume: &Object<Volume>) -> bool {
         || plugging.as_ref().is_some_and(same)
 }
 
-/// A snapshot can only be gone back to while its disks are there.
+/// Rejects detaching a volume that is part of a snapshot, because a restore needs all its disks.
 fn check_not_covered(at: &At, vm: &Object<Vm>, volume: &Object<Volume>) -> Result<()> {
     let snapshots = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
     let covers = |snapshot: &&Object<Snapshot>| match &snapshot.status.data {
@@ -268,7 +268,7 @@ fn check_not_covered(at: &At, vm: &Object<Vm>, volume: &Object<Volume>) -> Resul
     Err(Error::conflict(message).at("volume").hint("delete the snapshot first"))
 }
 
-/// VM and volume must not lie on different nodes.
+/// Requires that the VM and the volume are not on different nodes.
 fn check_together(vm: &Object<Vm>, volume: &Object<Volume>) -> Result<()> {
     let (Some(vm_node), Some(location)) = (node(vm), &volume.status.location) else {
         return Ok(());

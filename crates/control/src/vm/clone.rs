@@ -1,7 +1,7 @@
-//! A VM like another one: its machine, with copies of all its disks.
+//! Clones a VM: the same machine definition, with copies of all its disks.
 //!
-//! What tells guests apart is new: uid, MACs, name, host name, the instance id by which cloud-init
-//! knows a first boot. Ports of the host stay with the original, and so does its protection.
+//! The clone gets a new identity: uid, MAC addresses, name, host name, and the instance id by which
+//! cloud-init detects a first boot. Forwarded host ports and deletion protection are not cloned.
 
 use novacron_model::request::{CloneRequest, DraftMeta};
 use novacron_model::task::{Action, LogLine};
@@ -15,11 +15,11 @@ use super::{disks, hardware, is_stopped};
 use crate::admission::{Admitted, Home, Request, check_alive, unchanged};
 use crate::{copying, task, volume};
 
-/// Makes a VM of another name from this one.
+/// Creates a clone of this VM under a new name.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
     check_alive(vm)?;
     if body.run == Run::Paused {
-        return Err(Error::invalid("run", "a new VM is running or stopped"));
+        return Err(Error::invalid("run", "a new VM must be running or stopped"));
     }
     let home = request.home()?;
     let mut txn = Txn::new();
@@ -38,9 +38,9 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     };
     let (mut spec, mut log) = spec_from(vm, body.run);
     log.extend(
-        taken.as_ref().map(|taken| {
-            format!("snapshot \"{}\" is taken for it and goes afterwards", taken.name())
-        }),
+        taken
+            .as_ref()
+            .map(|taken| format!("temporary snapshot \"{}\" is taken for the clone", taken.name())),
     );
     let rows = hardware::rows(request.at, &mut txn, &home, &mut spec, None)?;
     let mut made = disks::Disks::default();
@@ -63,7 +63,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     Ok(Admitted::task(txn, task))
 }
 
-/// What the new VM has of the old one, and in words what it has not.
+/// The clone's spec, and log lines that describe what was not cloned.
 fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     let mut spec = VmSpec { run, protected: false, ..vm.spec.clone() };
     if let Some(told) = &mut spec.cloud_init {
@@ -73,16 +73,16 @@ fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     let mut log: Vec<String> = ports
         .map(|port| {
             let (host, guest) = (port.host, port.guest);
-            format!("port {host} of the host, to {guest}, stays with VM \"{}\"", vm.name())
+            format!("host port {host} (to guest port {guest}) stays with VM \"{}\"", vm.name())
         })
         .collect();
     if spec.tpm {
-        log.push("the TPM begins empty".to_owned());
+        log.push("the clone starts with an empty TPM".to_owned());
     }
     (spec, log)
 }
 
-/// The volume that a disk of the new VM has, which goes with it.
+/// Builds the volume for one disk of the clone. It is deleted with the clone.
 fn copy(
     request: &mut Request<'_>,
     txn: &mut Txn,

@@ -18,10 +18,10 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     let mut spec = draft.spec;
     let meta = request.new_meta::<Vm>(&mut txn, draft.meta)?;
     if spec.run == Run::Paused {
-        return Err(Error::invalid("spec.run", "a new VM is running or stopped"));
+        return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
     }
     check::size(request.at, &spec)?;
-    // A guest made from an image is told at least its name.
+    // A guest created from an image always gets cloud-init data, at least its host name.
     if spec.image.is_some() {
         spec.cloud_init.get_or_insert_default();
     }
@@ -49,7 +49,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     if ha::leaves_ports(&vm.spec) {
         let about = vm.reference();
         let text = format!(
-            "{} may be started on another node; its ports are then open there, and here no more",
+            "{} may fail over to another node; its forwarded ports then move to that node",
             called(&about)
         );
         request.note(&mut txn, "vm.ports_stay", &about, text)?;
@@ -58,7 +58,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     Ok(Admitted::task(txn, task))
 }
 
-/// The image that the VM is made from. Entries of the catalogue become images here.
+/// Resolves the VM's image, and turns catalogue entries into images.
 fn image(
     request: &mut Request<'_>,
     txn: &mut Txn,

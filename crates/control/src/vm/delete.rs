@@ -1,4 +1,4 @@
-//! Deletion of a VM: asked for here, finished by [`super::finalise`].
+//! Admission of VM deletion. [`super::finalise`] completes it.
 
 use novacron_model::request::DeletePreview;
 use novacron_model::task::Action;
@@ -21,7 +21,7 @@ pub(super) fn delete(
     migration::check_none(old)?;
     if old.spec.protected && !options.unprotect {
         let message = format!("VM \"{}\" is protected against deletion", old.name());
-        let hint = "delete it with --unprotect, if that is meant";
+        let hint = "to delete it anyway, use --unprotect";
         return Err(Error::conflict(message).at("spec.protected").hint(hint));
     }
     if is_live(old) && !options.force {
@@ -34,7 +34,7 @@ pub(super) fn delete(
     Ok(Admitted::task(txn, task))
 }
 
-/// Volumes made with the VM and its snapshots go; other volumes stay.
+/// Volumes created with the VM and its snapshots are deleted; other volumes are kept.
 pub(super) fn preview(at: &At, vm: &Object<Vm>) -> DeletePreview {
     let mut preview = DeletePreview::default();
     let Ok(home) = Home::of(at, vm) else { return preview };

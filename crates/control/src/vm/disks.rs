@@ -1,4 +1,4 @@
-//! Disks of a new VM: volumes that exist are taken, others are made with it.
+//! The disks of a new VM: attaches existing volumes and creates the others.
 
 use novacron_model::image::ImageDisk;
 use novacron_model::request::DraftMeta;
@@ -23,7 +23,7 @@ pub(super) type Made = (Object<Volume>, Vec<Row>);
 #[derive(Default)]
 pub(super) struct Disks {
     pub made: Vec<Made>,
-    /// Keys of those that existed.
+    /// Keys of the existing volumes to attach.
     pub taken: Vec<String>,
 }
 
@@ -59,13 +59,13 @@ pub(super) fn settle(
     Ok(disks)
 }
 
-/// A VM from an image with a disk starts from it, also when only volumes that exist were asked for.
+/// Adds a root disk if the VM's image has a disk, even if the request lists only existing volumes.
 fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
     let has_disk = image.is_some_and(|image| is_awaited(image) || volume::disk_of(image).is_some());
     let named = |image: &Object<Image>| {
         image.status.content.as_ref().is_some_and(|content| content.machine.is_some())
     };
-    // The disks of a whole VM have been named already.
+    // The disks of a full-VM image are already in the spec.
     let has_disk = has_disk && !image.is_some_and(named);
     let root = Name::new("root")?;
     let given = spec.disks.iter().any(|disk| disk.volume.is_none() || disk.name == root);
@@ -114,13 +114,13 @@ fn check_taken(disk: &Disk, path: &str) -> Result<()> {
     match given.iter().find(|(_, given)| *given) {
         None => Ok(()),
         Some((field, _)) => {
-            let message = format!("a volume that exists already has its {field}");
+            let message = format!("the {field} cannot be set for an existing volume");
             Err(Error::invalid(format!("{path}.{field}"), message))
         }
     }
 }
 
-/// An existing volume that no VM holds.
+/// Resolves an existing, unattached volume.
 pub(super) fn take(
     at: &Snapshot,
     txn: &mut Txn,
@@ -130,11 +130,11 @@ pub(super) fn take(
 ) -> Result<Object<Volume>> {
     let Some(found) = object::get::<Volume>(at, Some(home.uid), name.as_str())? else {
         return Err(Error::invalid(field, format!("volume \"{name}\" does not exist"))
-            .hint("`novacron volume list` shows what there is"));
+            .hint("list volumes with `novacron volume list`"));
     };
     volume::check_free(&found, field)?;
     if found.status.state == VolumeState::Failed {
-        let message = format!("volume \"{name}\" could not be made and cannot be used");
+        let message = format!("volume \"{name}\" failed to be created and cannot be used");
         return Err(Error::conflict(message).at(field));
     }
     unchanged(txn, Some(home.uid), &found);
@@ -172,15 +172,15 @@ fn make(
     Ok((Object { meta, spec, status: VolumeStatus::default() }, rows))
 }
 
-/// The disk of this name in an image of a whole VM.
+/// The disk of this name in a full-VM image.
 fn held_by<'a>(image: &'a Object<Image>, disk: &Disk) -> Option<&'a ImageDisk> {
     let machine = image.status.content.as_ref()?.machine.as_ref()?;
     machine.disk(disk.name.as_str())
 }
 
-/// `image`: what the VM is made from, for the disks that start from it.
+/// `image` is the VM's image, if this disk is created from it.
 fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec> {
-    // Zero: left to an image that is still on its way.
+    // A size of zero is filled in once the image is imported.
     let held = image.and_then(|image| held_by(image, disk)).filter(|_| disk.image.is_none());
     let known = |image| match held {
         Some(held) => Some(held.size),

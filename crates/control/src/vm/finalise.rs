@@ -1,12 +1,13 @@
-//! The end of a deleted VM, once its node has cleaned up (or if it has none, or one that is gone).
+//! Completes a VM's deletion once its node has cleaned up, or if it has no node or the node was
+//! removed.
 //!
 //! ```text
-//!  #cleaned ─▶ own volumes marked ─▶ own volumes gone ─▶ VM, snapshots, share removed
+//!  #cleaned ─▶ owned volumes marked ─▶ owned volumes gone ─▶ VM, snapshots, allocation removed
 //! ```
 //!
-//! The VM stays listed until its own volumes are gone: nothing that holds a disk vanishes early,
-//! and its name and theirs come free together. Where its node is fenced nobody waits for that: disks that
-//! lie there stay listed by themselves until the machine is back, or the node removed.
+//! The VM stays listed until its owned volumes are gone, so nothing that uses disk space disappears
+//! early, and all names become free together. On a fenced node the deletion does not wait: local
+//! volumes stay listed on their own until the machine returns or the node is removed.
 
 use novacron_model::{Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Key, Snapshot as At, Txn, object};
@@ -17,7 +18,7 @@ use crate::index::{self, row};
 use crate::volume::ATTACHMENT;
 use crate::{capacity, fence, journal, migration, placing};
 
-/// Wakes the VM when one of its volumes is gone.
+/// Status section whose index rows wake the VM when one of its volumes is gone.
 const RELEASING: &str = "releasing";
 
 pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
@@ -68,7 +69,7 @@ fn held_volumes(at: &At, home: &Home, vm: &Object<Vm>) -> Result<Vec<(Object<Vol
     Ok(held)
 }
 
-/// Its file lies on a machine that is off, and nowhere else.
+/// Whether the volume is in a local pool of a fenced node.
 fn is_out_of_reach(at: &At, volume: &Object<Volume>) -> bool {
     let location = volume.status.location.as_ref();
     let shared = placing::shared(at, &volume.spec.pool).is_ok_and(|pool| pool.is_some());

@@ -1,5 +1,5 @@
-//! Lets the spec follow what happened: a guest that shut itself down stays down, and a verb that
-//! its node gave up is taken back, so that spec and world agree again.
+//! Updates `spec.run` to match events in the guest: a guest that shut itself down stays stopped,
+//! and a request that failed on the node is reverted.
 
 use novacron_model::task::Action;
 use novacron_model::vm::{ExitCause, RestartPolicy, Run, Runtime, VmState};
@@ -18,7 +18,7 @@ pub(super) fn plan(at: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<T
         let text = format!("{name} shut itself down and stays down");
         (Run::Stopped, Level::Info, "vm.shut_down", text)
     } else if let Some(run) = given_up(vm, runtime) {
-        let text = format!("{name} goes on as it was: a request could not be carried out");
+        let text = format!("{name} keeps its previous state: a request failed");
         (run, Level::Warning, "vm.request_failed", text)
     } else {
         return Ok(None);
@@ -33,7 +33,7 @@ pub(super) fn plan(at: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<T
 }
 
 fn shut_itself_down(vm: &Object<Vm>, runtime: &Runtime) -> bool {
-    // Also one that was to be paused and was too quick.
+    // Includes a guest that shut down before a requested pause took effect.
     vm.spec.run != Run::Stopped
         && vm.spec.restart != RestartPolicy::Always
         && runtime.state == VmState::Stopped
@@ -41,10 +41,10 @@ fn shut_itself_down(vm: &Object<Vm>, runtime: &Runtime) -> bool {
         && runtime.exit.as_ref().is_some_and(|exit| exit.cause == ExitCause::Guest)
 }
 
-/// What the guest does instead of what the given-up request asked for.
+/// The guest's actual run state, if a failed request left it different from the spec.
 fn given_up(vm: &Object<Vm>, runtime: &Runtime) -> Option<Run> {
     let failure = runtime.failure.as_ref()?;
-    // A stop with a number is the node's, for all its guests: nothing that the spec has asked for.
+    // A stop with a sequence number is a node-wide shutdown, which the spec did not request.
     let verb = matches!(failure.action, Action::Stop | Action::Pause | Action::Resume)
         && failure.order == 0;
     if !verb || failure.generation != vm.meta.generation {

@@ -1,4 +1,4 @@
-//! Whether a VM can be started on another node once its own is lost.
+//! High availability checks: whether a VM can be restarted on another node when its node is lost.
 
 use novacron_model::vm::{Ha, VmSpec};
 use novacron_model::{Error, Name, Pool, Result, Volume};
@@ -9,11 +9,11 @@ use crate::admission::Home;
 
 const ORDERS: std::ops::RangeInclusive<i32> = -1000..=1000;
 
-/// `made`: volumes that come to be together with the VM.
+/// `made` are the volumes that are created together with the VM.
 pub(super) fn check(at: &Snapshot, home: &Home, spec: &VmSpec, made: &[Made]) -> Result<()> {
     if !ORDERS.contains(&spec.restart_order) {
         let (min, max) = (ORDERS.start(), ORDERS.end());
-        let message = format!("the restart order lies between {min} and {max}");
+        let message = format!("the restart order must be between {min} and {max}");
         return Err(Error::invalid("spec.restart_order", message));
     }
     if spec.ha == Ha::None {
@@ -32,7 +32,7 @@ pub(super) fn check(at: &Snapshot, home: &Home, spec: &VmSpec, made: &[Made]) ->
         }
     }
     if spec.tpm {
-        let message = "the TPM's state lies on one node; a VM with a TPM stays there";
+        let message = "a VM with a TPM cannot fail over: the TPM state is stored on one node";
         return Err(Error::conflict(message).at("spec.ha"));
     }
     Ok(())
@@ -47,7 +47,7 @@ fn pool_of(at: &Snapshot, home: &Home, name: &Name, made: &[Made]) -> Result<Opt
     Ok(there.map(|volume| volume.spec.pool))
 }
 
-/// Ports of the host that lead into the guest are open wherever it runs, not where they were.
+/// Whether the VM has forwarded host ports that would move to another node on failover.
 pub(super) fn leaves_ports(spec: &VmSpec) -> bool {
     spec.ha == Ha::Restart && spec.nics.iter().flatten().any(|nic| !nic.ports.is_empty())
 }

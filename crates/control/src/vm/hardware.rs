@@ -1,5 +1,5 @@
-//! The machine of a VM: checks of its parts, the rows by which others find what it uses, and what a
-//! live guest still holds of the machine that it was started with.
+//! A VM's virtual hardware: validation, the index rows for the resources it uses, and the resources
+//! that a running guest still holds from its previous configuration.
 
 use std::collections::BTreeSet;
 
@@ -17,7 +17,7 @@ use crate::{capacity, reference, scheduler};
 const CDROMS_MAX: usize = 4;
 const NOTES_BYTES_MAX: usize = 8 << 10;
 
-/// What can be judged by the spec alone.
+/// The checks that need only the spec.
 pub(super) fn check(spec: &VmSpec) -> Result<()> {
     if spec.notes.len() > NOTES_BYTES_MAX {
         let message = format!("notes have at most {NOTES_BYTES_MAX} bytes");
@@ -47,7 +47,7 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
             let known: Vec<_> = names.iter().copied().collect();
             let known = if known.is_empty() { "none".to_owned() } else { known.join(", ") };
             return Err(Error::invalid(field, format!("the VM has no drive \"{name}\""))
-                .hint(format!("drives that it has: {known}")));
+                .hint(format!("available drives: {known}")));
         }
         if !tried.insert(name) {
             return Err(Error::invalid(field, format!("\"{name}\" is named twice")));
@@ -56,7 +56,7 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
     Ok(())
 }
 
-/// All rows of a VM's spec but its labels'. `own`: key of the VM, when it exists already.
+/// All index rows of a VM's spec except label rows. `own` is the VM's key, if it already exists.
 pub(super) fn rows(
     at: &Snapshot,
     txn: &mut Txn,
@@ -92,8 +92,8 @@ pub(super) fn rows(
     Ok(rows)
 }
 
-/// New rows when something that they tell of has changed. A live guest holds its old ports and
-/// networks until it has gone: they stay beside the new ones.
+/// The new index rows, if the NICs, CD-ROMs or groups have changed. A running guest holds its old
+/// ports and networks until it stops, so their rows are kept too.
 pub(super) fn changed_rows(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -116,7 +116,7 @@ pub(super) fn changed_rows(
     Ok(Some(rows))
 }
 
-/// A medium must lie on the VM's node.
+/// Requires that each CD-ROM image is on the VM's node.
 fn check_together(at: &Snapshot, home: &Home, old: &Object<Vm>, spec: &VmSpec) -> Result<()> {
     let Some(node) = super::node(old) else { return Ok(()) };
     for (n, cdrom) in spec.cdroms.iter().enumerate() {
@@ -135,7 +135,8 @@ fn check_together(at: &Snapshot, home: &Home, old: &Object<Vm>, spec: &VmSpec) -
     Ok(())
 }
 
-/// Gives back what only the former machine of a guest held: its share of the node, ports, networks.
+/// Releases the ports, networks and node capacity that only the guest's previous configuration
+/// used.
 pub(super) fn settle(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Option<Txn>> {
     if !follows(vm, |has, wanted| has.nics == wanted.nics) {
         return Ok(None);
@@ -155,13 +156,13 @@ pub(super) fn settle(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Opt
     if follows(vm, same_share) { reshare(at, family, vm) } else { Ok(None) }
 }
 
-/// The guest has what the spec asks for as far as `same` looks, or there is none.
+/// Whether the guest matches the spec according to `same`, or is not running.
 fn follows(vm: &Object<Vm>, same: impl Fn(&Hardware, &Hardware) -> bool) -> bool {
     let has = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     !is_live(vm) || has.is_some_and(|has| same(has, &vm.spec.hardware()))
 }
 
-/// A share that is not what the spec asks for, mostly larger.
+/// Corrects an allocation that differs from the spec, usually by shrinking it.
 fn reshare(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Option<Txn>> {
     let Some(placement) = &vm.status.placement else { return Ok(None) };
     let Some(name) = &placement.node else { return Ok(None) };
@@ -184,14 +185,13 @@ fn reshare(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Option<Txn>> 
     Ok(Some(txn))
 }
 
-/// What a live guest holds until it has gone; one that an older version started has what its spec
-/// asks for.
+/// The hardware of the running guest. For a guest started by an older version, assumes the spec's.
 pub(super) fn still_held(vm: &Object<Vm>) -> Option<Hardware> {
     let runtime = vm.status.runtime.as_ref().filter(|_| is_live(vm))?;
     Some(runtime.hardware.clone().unwrap_or_else(|| vm.spec.hardware()))
 }
 
-/// What a VM of this spec needs as long as its guest has not gone.
+/// The resources needed for this spec while the current guest is still running.
 pub(super) fn needs(vm: &Object<Vm>, spec: &VmSpec) -> Ask {
     let (held, asked) = (still_held(vm), Ask::of(spec));
     let (cpus, memory) = held.map_or((0, Bytes(0)), |held| (held.cpus, held.memory));

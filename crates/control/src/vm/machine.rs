@@ -1,4 +1,4 @@
-//! A VM made from an image of a whole VM takes from that what its draft leaves out.
+//! Fills the omitted fields of a VM draft from a full-VM image.
 
 use novacron_model::image::{ImageDisk, ImageMachine};
 use novacron_model::{Error, Image, Result};
@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 
 use crate::admission::Request;
 
-/// Fields of the spec that are taken as a whole.
+/// Spec fields that are copied whole, not merged.
 const FIELDS: [&str; 9] =
     ["cpus", "memory", "preset", "firmware", "tpm", "restart", "nics", "cdroms", "notes"];
 
@@ -21,7 +21,7 @@ pub(super) fn fill(request: &Request<'_>, draft: &mut Value) -> Result<()> {
 
 fn fill_from(machine: &ImageMachine, draft: &mut Value) -> Result<()> {
     let told = serde_json::to_value(machine)
-        .map_err(|error| Error::internal(format!("the machine of an image: {error}")))?;
+        .map_err(|error| Error::internal(format!("image machine definition: {error}")))?;
     merge(&mut draft["meta"]["labels"], &told["labels"]);
     let spec = &mut draft["spec"];
     for field in FIELDS {
@@ -33,7 +33,7 @@ fn fill_from(machine: &ImageMachine, draft: &mut Value) -> Result<()> {
     let disks = disks(machine, spec["disks"].take());
     spec["disks"] = disks.into();
     if spec["boot"].is_null() {
-        // Of drives that the draft replaces by others nothing is left to boot.
+        // Drop boot entries for drives that the draft has replaced.
         let drives = [&spec["disks"], &spec["cdroms"]].map(names).concat();
         spec["boot"] = machine.boot.iter().filter(|name| drives.contains(name)).cloned().collect();
     }
@@ -41,7 +41,7 @@ fn fill_from(machine: &ImageMachine, draft: &mut Value) -> Result<()> {
     Ok(())
 }
 
-/// Reaching for a missing field leaves a `null` there.
+/// Removes the `null` values that mutable indexing inserts for missing fields.
 fn drop_absent(draft: &mut Value) {
     for part in ["meta", "spec"] {
         if let Value::Object(fields) = &mut draft[part] {
@@ -63,7 +63,7 @@ fn merge(into: &mut Value, from: &Value) {
     }
 }
 
-/// The image's disks, as the draft would have them, and then the draft's others.
+/// The image's disks with the draft's overrides, followed by the draft's other disks.
 fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
     let Value::Array(mut others) = drafted else {
         return machine.disks.iter().map(|disk| disk_of(disk, None)).collect();

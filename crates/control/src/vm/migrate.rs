@@ -1,7 +1,7 @@
-//! The wish to bring a VM to another node: which node, whether it can, and what it takes.
+//! Admission of migrations: chooses the target node, checks compatibility and reserves resources.
 //!
-//! One that is stopped is there with the same transaction, unless disks have to be copied. All others get
-//! a [`migration`](crate::migration), whose planner takes it from there.
+//! A stopped VM moves in a single transaction, unless disks must be copied. Every other VM gets a
+//! [`migration`](crate::migration), which its planner carries on.
 
 use novacron_model::request::MigrateRequest;
 use novacron_model::snapshot::SnapshotState;
@@ -21,14 +21,14 @@ use crate::journal::called;
 use crate::scheduler::{self, Berth, Ties};
 use crate::{capacity, migration, task};
 
-/// Shorter pauses are nothing that a network would keep.
+/// The allowed downtime limits. No network could meet a shorter one.
 const DOWNTIME_MS: std::ops::RangeInclusive<u64> = 1..=60_000;
 const DEADLINE_MAX: Seconds = Seconds(24 * 3600);
-/// In a second. With less, hardly a page would go in each of the hypervisor's rounds.
+/// In bytes per second. With less, the hypervisor would send barely a page per iteration.
 const BANDWIDTH_MIN: Bytes = Bytes(64 << 10);
-/// The power that both nodes need for a guest that runs.
+/// The driver capability that both nodes need for live migration.
 const POWER: &str = "migration";
-/// The one that its target needs for a post-copy.
+/// The driver capability that the target needs for post-copy.
 const POST_COPY: &str = "post_copy";
 
 pub fn migrate(
@@ -38,7 +38,7 @@ pub fn migrate(
 ) -> Result<Admitted> {
     super::check_stays(vm)?;
     check_goal(body)?;
-    let from = node(vm).ok_or_else(|| refused(vm, "waits for a node itself"))?;
+    let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
     let home = request.home()?;
     let live = is_moved_live(request.at, vm)?;
     let mut ties = scheduler::moving(request.at, &home, vm, body.pool.as_ref())?;
@@ -58,39 +58,40 @@ pub fn migrate(
 fn check_goal(body: &MigrateRequest) -> Result<()> {
     if body.max_downtime_ms.is_some_and(|downtime| !DOWNTIME_MS.contains(&downtime)) {
         let message = format!(
-            "a guest may stand still for {} to {} ms",
+            "the downtime limit must be between {} and {} ms",
             DOWNTIME_MS.start(),
             DOWNTIME_MS.end()
         );
         return Err(Error::invalid("max_downtime_ms", message));
     }
     if body.deadline.is_some_and(|deadline| deadline == Seconds(0) || deadline > DEADLINE_MAX) {
-        return Err(Error::invalid("deadline", "a migration takes between 1 s and a day"));
+        return Err(Error::invalid("deadline", "the deadline must be between 1 s and a day"));
     }
     if body.bandwidth.is_some_and(|bandwidth| bandwidth < BANDWIDTH_MIN) {
-        let message = format!("memory needs at least {BANDWIDTH_MIN} in a second");
+        let message = format!("the bandwidth limit must be at least {BANDWIDTH_MIN} per second");
         return Err(Error::invalid("bandwidth", message));
     }
     Ok(())
 }
 
-/// Whether a guest goes along; whoever is between two states waits until it is in one.
+/// Whether the migration is live. Fails for a VM in a transitional state.
 fn is_moved_live(at: &At, vm: &Object<Vm>) -> Result<bool> {
     let busy = |why: &str| Err(refused(vm, why).hint("try again in a moment"));
-    let Some(runtime) = &vm.status.runtime else { return busy("is being made") };
+    let Some(runtime) = &vm.status.runtime else { return busy("is being created") };
     match (runtime.state, vm.spec.run) {
         (VmState::Running, _) | (VmState::Paused, Run::Paused) if vm.spec.tpm => {
             Err(refused(vm, "has a TPM, whose state cannot be moved yet"))
         }
         (VmState::Running, Run::Running) | (VmState::Paused, Run::Paused) => Ok(true),
         (VmState::Paused, _) => Err(refused(vm, "was halted by its hypervisor")
-            .hint("see to the reason that `novacron info` tells, then resume it")),
+            .hint("fix the cause shown by `novacron info`, then resume it")),
         (VmState::Stopped | VmState::Failed, _) => check_rests(at, vm).map(|()| false),
         _ => busy("is changing its state"),
     }
 }
 
-/// Nothing is being done about a VM without a guest, and nothing is kept for it beside its disks.
+/// Checks that a stopped VM has no disk operation in progress and no node-local state besides its
+/// disks.
 fn check_rests(at: &At, vm: &Object<Vm>) -> Result<()> {
     let (orders, done) = (&vm.status.orders, vm.status.runtime.as_ref().map(|it| it.done));
     let restored = done.is_some_and(|done| done.restore >= orders.restore);
@@ -99,16 +100,16 @@ fn check_rests(at: &At, vm: &Object<Vm>) -> Result<()> {
         matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
     };
     if !restored || snapshots.iter().any(busy) {
-        return Err(refused(vm, "has its disks worked on").hint("try again in a moment"));
+        return Err(refused(vm, "has a disk operation in progress").hint("try again in a moment"));
     }
     if vm.spec.tpm || vm.spec.firmware != Firmware::Bios {
-        let hint = "start it: a guest that runs takes its UEFI variables along";
-        return Err(refused(vm, "keeps its firmware's variables on its node").hint(hint));
+        let hint = "start it first: live migration transfers the UEFI variables";
+        return Err(refused(vm, "has firmware variables stored on its node").hint(hint));
     }
     Ok(())
 }
 
-/// Nodes that the VM does not go to, whatever room they have.
+/// The nodes that cannot be the target, regardless of capacity.
 fn barred(
     at: &At,
     vm: &Object<Vm>,
@@ -141,17 +142,17 @@ fn takes_post_copy(node: &Object<Node>) -> bool {
     drivers.any(|driver| driver.powers.iter().any(|power| power == POST_COPY))
 }
 
-/// Why a guest of `source` cannot go on here.
+/// Why a guest running on `source` is incompatible with `node`, if it is.
 fn unlike(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) -> Option<String> {
     let (theirs, ours) = (source.status.report.as_ref()?, node.status.report.as_ref()?);
     let able = |driver: &&novacron_model::node::HypervisorReport| {
         driver.powers.iter().any(|power| power == POWER)
     };
     let Some(from) = theirs.hypervisors.iter().find(able) else {
-        return Some(format!("node \"{}\" cannot send guests", source.name()));
+        return Some(format!("node \"{}\" does not support live migration", source.name()));
     };
     let Some(to) = ours.hypervisors.iter().find(able) else {
-        return Some("it cannot take guests that run".to_owned());
+        return Some("it does not support live migration".to_owned());
     };
     if (&from.driver, &from.accelerator) != (&to.driver, &to.accelerator) {
         let (has, wants) = (&to.accelerator, &from.accelerator);
@@ -162,16 +163,16 @@ fn unlike(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) -> Option
     if let Some(cpu) = has {
         return lacking(cpu, to.cpu.as_ref());
     }
-    // Guests on TCG see what that offers, whatever the machine is.
+    // Under TCG the guest CPU is emulated, so the host CPU model does not matter.
     let same = from.accelerator != "kvm" || theirs.cpu_model == ours.cpu_model;
-    let unlike = || format!("its CPUs are not the ones that the guest sees ({})", ours.cpu_model);
+    let unlike = || format!("its CPU model differs from the guest's ({})", ours.cpu_model);
     (!same || from.cpu != to.cpu).then(unlike)
 }
 
-/// What a guest with this CPU would miss, by name.
+/// Describes the CPU vendor mismatch or the missing CPU features, if any.
 fn lacking(cpu: &Cpu, there: Option<&Cpu>) -> Option<String> {
     let Some(there) = there else {
-        return Some("it has not said which CPU its guests can have".to_owned());
+        return Some("it has not reported a guest CPU model".to_owned());
     };
     if cpu.vendor != there.vendor {
         return Some(format!("its CPUs are {}, the guest's is {}", there.vendor, cpu.vendor));
@@ -180,26 +181,26 @@ fn lacking(cpu: &Cpu, there: Option<&Cpu>) -> Option<String> {
     (!lacks.is_empty()).then(|| format!("its CPUs lack {}", lacks.join(", ")))
 }
 
-/// The node that was asked for, or the one that suits the VM best.
+/// The requested target node, or else the best one.
 fn choose(at: &At, vm: &Object<Vm>, ties: &Ties, body: &MigrateRequest) -> Result<Berth> {
     let Some(name) = &body.to else {
-        let why = |why| refused(vm, &format!("cannot go elsewhere: {why}"));
+        let why = |why| refused(vm, &format!("cannot migrate: {why}"));
         return scheduler::choose(at, vm, ties, None).map_err(why);
     };
     if object::get::<Node>(at, None, name.as_str())?.is_none() {
         return Err(Error::not_found(Node::KIND, name.as_str()).at("to"));
     }
     scheduler::choose(at, vm, ties, Some(name)).map_err(|why| {
-        let error = refused(vm, &format!("cannot go to node \"{name}\": {why}"));
+        let error = refused(vm, &format!("cannot migrate to node \"{name}\": {why}"));
         if ties.local.is_empty() || !why.contains(" pool \"") {
             return error.at("to");
         }
         let field = if body.pool.is_some() { "pool" } else { "to" };
-        error.at(field).hint("`--pool` names the pool into which its disks come")
+        error.at(field).hint("choose the destination pool for its disks with `--pool`")
     })
 }
 
-/// A guest that runs goes on with the NUMA nodes that it sees.
+/// Requires that a running guest keeps its NUMA topology on the target.
 fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Berth) -> Result<()> {
     let seen = |cells: &[CellShare]| match vm.spec.numa {
         NumaPolicy::Strict => cells.len().max(1),
@@ -214,11 +215,11 @@ fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Berth) -> Result<()> {
     Err(refused(vm, &why).hint("stop the VM first, or name another node"))
 }
 
-/// How a VM is to go.
+/// The parameters of a migration.
 struct Terms<'a> {
     body: &'a MigrateRequest,
     ties: &'a Ties,
-    /// With its guest.
+    /// Whether the guest is running or paused.
     live: bool,
 }
 
@@ -228,14 +229,14 @@ impl Terms<'_> {
         if has_choice { self.body.mode.unwrap_or_default() } else { MigrationMode::PreCopy }
     }
 
-    /// Disks take longer the more they hold.
+    /// The requested deadline, or a default that grows with the amount of disk data.
     fn deadline(&self) -> Seconds {
         let longer = along::held(self.ties).0 / DISKS_PER_SECOND.0;
         self.body.deadline.unwrap_or(Seconds(DEADLINE.0 + longer))
     }
 }
 
-/// Begins a migration: the target holds the VM's share from here on.
+/// Starts a migration and reserves the VM's resources on the target.
 fn send(
     request: &mut Request<'_>,
     home: &Home,
@@ -252,11 +253,11 @@ fn send(
     if *live {
         check_cells(vm, &placement, to)?;
     } else {
-        // It may be about to start again.
+        // The guest may be about to restart.
         unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
     }
     let Berth { node: to, share } = to;
-    // Whoever has decided on the VM as it was decides anew, and is refused.
+    // Rewrite the spec, so that concurrent requests for this VM are retried and then rejected.
     let new = put_spec(&mut txn, at, vm, vm.clone(), None)?;
     unchanged_record(&mut txn, at, &key::section(&family, PLACEMENT));
     unchanged(&mut txn, None, to);
@@ -289,12 +290,12 @@ fn send(
     };
     txn.merge(migration::enter(at, &family, home, &begun)?);
     let about = vm.reference();
-    let text = format!("migration of {} to node \"{}\" was asked for", called(&about), to.name());
+    let text = format!("migration of {} to node \"{}\" was requested", called(&about), to.name());
     request.note(&mut txn, "vm.migrate", &about, text)?;
     Ok(Admitted::task(txn, task))
 }
 
-/// As far as it follows from the two nodes; the rest does from what they measure.
+/// The part of the method that depends on the two nodes. The rest depends on their measurements.
 fn method(at: &At, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
     let from = object::get::<Node>(at, None, from.as_str())?;
     let cpus = from.iter().chain([to]).filter_map(|node| Some(node.status.report.as_ref()?.cpus));
@@ -302,7 +303,7 @@ fn method(at: &At, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
     Ok(MigrationMethod { channels, ..MigrationMethod::default() })
 }
 
-/// A VM without a guest is there as soon as that is written.
+/// Moves a stopped VM without local disks in a single transaction.
 fn carry(
     request: &mut Request<'_>,
     home: &Home,
@@ -317,7 +318,7 @@ fn carry(
     let mut txn = scheduler::place(at, &family, home, vm, berth, ties, now)?;
     txn.appends.clear();
     let new = put_spec(&mut txn, at, vm, vm.clone(), None)?;
-    // It may be about to start again.
+    // The guest may be about to restart.
     unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
     migration::leave(&mut txn, at, &family, &from, Vec::new())?;
     let to = Name::new(berth.node.name())?;

@@ -1,4 +1,4 @@
-//! NICs: their networks, and the ports of the host that lead into the guest.
+//! Validates NICs: their networks and forwarded host ports.
 
 use novacron_model::network::NetworkKind;
 use novacron_model::vm::{Nic, PortForward, Protocol};
@@ -12,8 +12,8 @@ use crate::reference;
 const NICS_MAX: usize = 8;
 const PORTS_MAX: usize = 64;
 
-/// Fills in networks, checks ports against each other and against all other VMs, and returns the
-/// NICs' index rows. `own`: key of the VM, when it exists already.
+/// Fills in default networks, checks ports for conflicts within this VM and with all other VMs, and
+/// returns the NICs' index rows. `own` is the VM's key, if it already exists.
 pub(super) fn settle(
     at: &Snapshot,
     txn: &mut Txn,
@@ -63,7 +63,7 @@ fn claim(
 ) -> Result<()> {
     if port.host == 0 || port.guest == 0 {
         let field = if port.host == 0 { ".host" } else { ".guest" };
-        return Err(Error::invalid(field, "a port lies between 1 and 65535"));
+        return Err(Error::invalid(field, "a port must be between 1 and 65535"));
     }
     let (host, address) = (port.host, port.address);
     for rival in rivals(port) {
@@ -75,11 +75,11 @@ fn claim(
         let mut holders = at.indexed(&name, &value, "");
         holders.retain(|holder| Some(holder.as_str()) != own);
         if !holders.is_empty() {
-            // Who lives in other projects is not told here.
+            // Do not reveal VMs of other projects.
             holders.retain(|holder| holder.as_str().contains(&format!("/{}/", home.uid)));
             let by = if holders.is_empty() { String::new() } else { " by ".to_owned() };
             let message = format!("port {host} on {address} is used{by}{}", named(&holders));
-            return Err(Error::conflict(message).at("").hint("choose another port of the host"));
+            return Err(Error::conflict(message).at("").hint("choose another host port"));
         }
         txn.preconditions.push(match own {
             None => Precondition::NoIndex(name, value),
@@ -92,15 +92,15 @@ fn claim(
     Ok(())
 }
 
-/// The rows by which others find that this port is taken.
+/// The index rows that mark this port as taken.
 fn carried(port: &PortForward) -> [Row; 2] {
     let address =
         if port.address.is_unspecified() { "*".to_owned() } else { port.address.to_string() };
     [port_row(&address, port), port_row("any", port)]
 }
 
-/// Rows that must not be there: a wildcard meets every address, an address meets itself and the
-/// wildcard.
+/// The index rows that conflict with this port. A wildcard conflicts with every address; an address
+/// conflicts with itself and the wildcard.
 fn rivals(port: &PortForward) -> Vec<Row> {
     if port.address.is_unspecified() {
         return vec![port_row("any", port)];

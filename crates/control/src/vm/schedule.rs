@@ -1,16 +1,16 @@
-//! The controller of a VM's snapshot schedule: takes what is due, once, and lets go what is beyond
-//! what is kept.
+//! The controller for scheduled snapshots: takes each due snapshot once and prunes those beyond the
+//! retention count.
 //!
 //! ```text
-//!            due ─▶ open ─▶ taken ─▶ the oldest of its own go
+//!            due ─▶ open ─▶ taken ─▶ the oldest scheduled snapshots are pruned
 //!                   │  ▲
-//!           failed ─┘  └─ again after a pause, until the next one is due
+//!           failed ─┘  └─ retried after a delay, until the next one is due
 //! ```
 //!
-//! A snapshot is created by admission, as for a user, in the transaction that opens its run, and is
-//! named by its period: a crash at any line finds the run open or not begun, and one period never
-//! has two. Times that were missed are followed by one run, not by many. Only snapshots that this
-//! controller owns and that still carry its label are let go: who takes the label off keeps one.
+//! A snapshot goes through normal admission, in the transaction that opens its run, and is named
+//! after its period. After a crash the run is either open or not started, and no period gets two
+//! snapshots. Several missed periods result in one run. Only snapshots that this controller owns
+//! and that still have its label are pruned, so removing the label keeps a snapshot.
 
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::snapshot::{SnapshotSpec, SnapshotState};
@@ -29,14 +29,14 @@ use crate::journal::{self, Note, SCHEDULE, called};
 use crate::plan::Plan;
 use crate::{copying, placing};
 
-/// Status section with what came of the schedule.
+/// Status section with the state of the schedule's runs.
 const SECTION: &str = "schedule";
-/// Carried by the schedule's snapshots; its value is the cadence.
+/// The label on scheduled snapshots; its value is the cadence.
 const LABEL: &str = "schedule";
-/// Pauses before a failed run is tried again; the last one from then on.
+/// Delays between retries of a failed run. The last one repeats.
 const PAUSES: [Seconds; 4] = [Seconds(60), Seconds(300), Seconds(900), Seconds(3600)];
 
-/// What a spec asks for can be done.
+/// Validates the spec's snapshot schedule.
 pub(super) fn check(spec: &VmSpec) -> Result<()> {
     spec.snapshots.as_ref().map_or(Ok(()), SnapshotSchedule::check)
 }
@@ -48,16 +48,16 @@ struct Scene<'a> {
     home: Home,
     now: Time,
     schedule: SnapshotSchedule,
-    /// All of the VM's.
+    /// All snapshots of the VM.
     snapshots: Vec<Object<Snapshot>>,
 }
 
-/// What is to be done beside noting the state of a run.
+/// The action to take in addition to storing the state of a run.
 enum Deed {
     Nothing,
-    /// Take a snapshot of this name, without the VM's.
+    /// Take a snapshot with this name (without the VM prefix).
     Take(String),
-    /// A failed one makes room for the next try.
+    /// Delete a failed snapshot, so that the retry can use its name.
     Remove(Box<Object<Snapshot>>),
 }
 
@@ -87,7 +87,7 @@ pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<
 }
 
 impl Scene<'_> {
-    /// Brings all runs up to date; one deed at a time.
+    /// Updates all runs, with at most one action per transaction.
     fn follow(&self) -> Result<Option<Txn>> {
         let before = self.vm.status.schedule.clone().unwrap_or_default();
         let mut runs = Vec::new();
@@ -118,7 +118,7 @@ impl Scene<'_> {
         Ok(Some(txn))
     }
 
-    /// A schedule that is new begins with the next time, not with one that has passed.
+    /// The initial run of a new schedule. It starts at the next due time, not at a past one.
     fn first(&self, cadence: Cadence) -> ScheduledRun {
         let due = cadence.due(self.schedule.at, self.now);
         ScheduledRun {
@@ -135,19 +135,20 @@ impl Scene<'_> {
         }
     }
 
-    /// One look at a run. Decides only.
+    /// Advances one run and returns the action to take, without taking it.
     fn step(&self, run: &mut ScheduledRun) -> Deed {
         let (cadence, at) = (run.cadence, self.schedule.at);
         let newest = cadence.due(at, self.now);
         if cadence.due(at, run.due) > cadence.after(at, newest) {
-            // The clock was far ahead: what it made up does not hold up what is due.
+            // The clock was far ahead; a due time from then must not delay the current one.
             run.due = newest;
         }
         if newest > run.due {
             run.due = newest;
-            // Of another time of day than before: what has passed by the new one was not missed.
+            // If the time of day was changed, a period already past under the new time was not
+            // missed.
             let changed = self.now < run.next;
-            // One that is still being taken is that of the missed times, too.
+            // A snapshot still in progress also covers the missed periods.
             if run.taking.is_none() && !changed {
                 (run.open, run.attempts, run.retry_at) = (true, 0, None);
             }
@@ -171,7 +172,7 @@ impl Scene<'_> {
                 self.fail(run, error);
                 Deed::Remove(Box::new(snapshot.clone()))
             }
-            // A user has taken it away.
+            // A user deleted the snapshot.
             None => {
                 Self::close(run);
                 Deed::Nothing
@@ -180,7 +181,7 @@ impl Scene<'_> {
     }
 
     fn begin(&self, run: &mut ScheduledRun) -> Deed {
-        // A clock that was ahead may have put it off for longer than any pause is.
+        // Ignore a retry time beyond the longest delay; it was set while the clock was ahead.
         let latest = self.now.plus(PAUSES[PAUSES.len() - 1]);
         if run.retry_at.is_some_and(|retry| self.now < retry && retry <= latest) {
             return Deed::Nothing;
@@ -189,7 +190,7 @@ impl Scene<'_> {
             carries(snapshot, run.cadence) && snapshot.status.state == SnapshotState::Creating
         };
         if let Some(snapshot) = self.snapshots.iter().find(under_way) {
-            // Begun for a schedule that was another one meanwhile.
+            // Adopt a snapshot that was started before the schedule changed.
             run.taking = Some(snapshot.meta.name.clone());
             return Deed::Nothing;
         }
@@ -197,11 +198,11 @@ impl Scene<'_> {
         match self.find(&format!("{}.{name}", self.vm.name())) {
             None => Deed::Take(name),
             Some(left) if left.meta.deleting.is_some() => Deed::Nothing,
-            // It failed while nobody waited for it: the schedule was another one meanwhile.
+            // It failed unobserved while the schedule was different.
             Some(left) if carries(left, run.cadence) && failed(left) => {
                 Deed::Remove(Box::new(left.clone()))
             }
-            // This period has its snapshot.
+            // This period already has a snapshot.
             Some(left) => {
                 if carries(left, run.cadence) {
                     self.taken(run, left);
@@ -223,7 +224,7 @@ impl Scene<'_> {
         (run.attempts, run.retry_at) = (0, None);
     }
 
-    /// Tried again after a pause, unless trying cannot help.
+    /// Records a failure and schedules a retry, unless the error is permanent.
     fn fail(&self, run: &mut ScheduledRun, error: Error) {
         run.taking = None;
         let hopeless = matches!(error.code, Code::Unsupported | Code::Invalid);
@@ -238,7 +239,7 @@ impl Scene<'_> {
         self.snapshots.iter().find(|snapshot| snapshot.meta.name == name)
     }
 
-    /// The snapshot and its task; or nothing of them, if admission refuses, and a failed run.
+    /// Creates the snapshot and its task. If admission rejects it, marks the run as failed instead.
     fn take(&self, run: &mut ScheduledRun, name: &str) -> Result<Txn> {
         let project = object::expect::<Project>(self.at, None, self.home.name.as_str())?;
         run.attempts = run.attempts.saturating_add(1);
@@ -267,14 +268,14 @@ impl Scene<'_> {
         }
     }
 
-    /// Ids are made of what tells this try from all others: planners know no randomness.
+    /// Derives a uid that is unique to this attempt, because planners may not use randomness.
     fn uid(&self, run: &ScheduledRun, count: u8) -> Uuid {
         let mut tail = [0; 10];
         let attempts = run.attempts.to_be_bytes();
         tail[0] = ((run.cadence as u8) << 2) | (count & 0b11);
         tail[1] = attempts[3];
         tail[2..].copy_from_slice(&self.vm.meta.uid.as_bytes()[8..]);
-        // The run itself: two may be begun in one millisecond.
+        // Mix in the due time: two runs may start in the same millisecond.
         let minutes = (run.due.0 / 60_000).to_be_bytes();
         tail[6..].iter_mut().zip(&minutes[4..]).for_each(|(byte, minute)| *byte ^= minute);
         let millis = u64::try_from(self.now.0).unwrap_or(0);
@@ -290,7 +291,7 @@ impl Scene<'_> {
         Ok(txn)
     }
 
-    /// The oldest of those that the schedule has taken and that are whole, but for the newest ones.
+    /// Deletes the oldest ready scheduled snapshot beyond the retention count.
     fn prune(&self) -> Result<Option<Txn>> {
         for cadence in Cadence::ALL {
             let keep = usize::try_from(self.schedule.keep(cadence)).unwrap_or(usize::MAX);
@@ -301,7 +302,7 @@ impl Scene<'_> {
                 carries(snapshot, cadence) && snapshot.status.state == SnapshotState::Ready
             };
             let mut own: Vec<_> = self.snapshots.iter().filter(ready).collect();
-            // What bears a time to come was taken before the clock went back.
+            // A snapshot dated in the future predates a clock correction, so it sorts as oldest.
             let next = cadence.after(self.schedule.at, cadence.due(self.schedule.at, self.now));
             own.sort_by_key(|snapshot| {
                 let created = snapshot.meta.created;
@@ -313,10 +314,10 @@ impl Scene<'_> {
             let mut txn = self.remove(gone)?;
             copying::none_from(self.at, &mut txn, gone)?;
             unchanged(&mut txn, Some(self.home.uid), self.vm);
-            // A restore that is asked for meanwhile keeps it.
+            // A concurrent restore request must keep the snapshot.
             unchanged_record(&mut txn, self.at, &key::section(self.family, super::ORDERS));
             let text = format!(
-                "{} goes: VM \"{}\" keeps {keep} {cadence} snapshots",
+                "{} expired: VM \"{}\" keeps {keep} {cadence} snapshots",
                 called(&gone.reference()),
                 self.vm.name()
             );
@@ -337,14 +338,14 @@ impl Scene<'_> {
         orders.restore > done && orders.restore_from.as_deref() == Some(snapshot.name())
     }
 
-    /// An event for each run whose first try has failed.
+    /// Records an event for each run whose first attempt failed.
     fn tell(&self, txn: &mut Txn, before: &ScheduleStatus, after: &ScheduleStatus) -> Result<()> {
         for run in &after.runs {
             let old = before.runs.iter().find(|old| old.cadence == run.cadence);
             let new = run.attempts == 1 && old.is_none_or(|old| old.error != run.error);
             let Some(error) = run.error.as_ref().filter(|_| new) else { continue };
             let again = match run.retry_at {
-                Some(_) => "it is tried again",
+                Some(_) => "it will be retried",
                 None => "the next one is tried when it is due",
             };
             let vm = self.vm.reference();
@@ -367,7 +368,7 @@ impl Scene<'_> {
     }
 }
 
-/// Whether it is the schedule's own, and nobody has asked to keep it.
+/// Whether the schedule owns the snapshot and its label has not been removed.
 fn carries(snapshot: &Object<Snapshot>, cadence: Cadence) -> bool {
     let label = snapshot.meta.labels.get(LABEL);
     snapshot.meta.owner == SCHEDULE && label.is_some_and(|label| label == cadence.as_str())

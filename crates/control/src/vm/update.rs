@@ -1,5 +1,5 @@
-//! Changes of a VM's spec. A running guest gets what it can take at once; the rest is pending until
-//! its next start.
+//! Updates to a VM's spec. Changes are applied to a running guest where possible; the rest stay
+//! pending until its next start.
 
 use novacron_model::quota::Counted;
 use novacron_model::vm::{Run, StopOrder, VmSpec};
@@ -53,7 +53,8 @@ fn check_fixed(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     Ok(())
 }
 
-/// Quotas count specs. One that became smaller than its guest would give back what is still in use.
+/// Quotas count specs, so shrinking the spec of a running guest would release quota that is still
+/// in use.
 fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     let held = hardware::still_held(old).unwrap_or_else(|| old.spec.hardware());
     let shrinks =
@@ -61,7 +62,7 @@ fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Resul
     for (what, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
         if quota::limits(request.at, old, what) {
             let message =
-                format!("under a quota VM \"{}\" gives nothing back while it runs", old.name());
+                format!("VM \"{}\" is under a quota and cannot shrink while it runs", old.name());
             return Err(Error::conflict(message)
                 .at(format!("spec.{}", what.as_str()))
                 .hint("stop it first"));
@@ -70,7 +71,7 @@ fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Resul
     Ok(())
 }
 
-/// A placed VM's share of its node grows at once; it shrinks once nothing holds more.
+/// Grows a placed VM's allocation immediately. It shrinks only when the guest no longer uses it.
 fn resize(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -85,7 +86,7 @@ fn resize(
         return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
     };
     check_seats(old, &new.spec)?;
-    // A live guest keeps what it was given until it has gone.
+    // A running guest keeps its resources until it stops.
     let ask = hardware::needs(old, &new.spec);
     let size = capacity::size(&node, &ask);
     let promised = capacity::allocated(request.at, name.as_str());
@@ -102,13 +103,13 @@ fn resize(
     let share = capacity::reshare(request.at, &node, &ask, placement, is_live(old));
     let share = share.map_err(|lack| {
         let error = capacity::unfit(name.as_str(), lack);
-        let hint = "a VM that runs grows in its own cells: stop it first";
+        let hint = "a running VM can grow only within its NUMA cells; stop it first";
         if is_live(old) { error.hint(hint) } else { error }
     })?;
     unchanged(txn, None, &node);
     let family = key::object::<Vm>(Some(home.uid), old.name());
     unchanged_record(txn, request.at, &key::section(&family, PLACEMENT));
-    // A guest that is started meanwhile may hold more.
+    // A guest that starts concurrently may use more.
     unchanged_record(txn, request.at, &key::section(&family, "runtime"));
     txn.counters.extend(capacity::resize(&node, placement, &share));
     let mut placement = placement.clone();
@@ -117,7 +118,7 @@ fn resize(
     object::put_section(txn, request.at, &family, PLACEMENT, &placement, rows)
 }
 
-/// Where a guest's memory lies is settled when it starts.
+/// Rejects changes to NUMA policy and CPU pinning while the guest runs; both are fixed at start.
 fn check_seats(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     let field = match &old.spec {
         spec if spec.numa != new.numa => "spec.numa",
@@ -131,7 +132,7 @@ fn check_seats(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     Err(Error::conflict(message).at(field).hint("stop the VM first"))
 }
 
-/// `spec.run` written directly is the verb without its task.
+/// Handles a direct write of `spec.run`, which acts like the matching operation without a task.
 fn turn_by_hand(
     request: &Request<'_>,
     txn: &mut Txn,
@@ -151,7 +152,7 @@ fn turn_by_hand(
     Ok(())
 }
 
-/// Takes back what waits for a restart: the spec asks for the machine that the guest has.
+/// Discards pending changes: resets the spec to the running guest's hardware.
 pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_stays(vm)?;
     let mut new = vm.clone();
@@ -159,7 +160,7 @@ pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
         new.spec.revert_to(&has);
     }
     if new.spec == vm.spec {
-        let message = format!("nothing of VM \"{}\" waits for a restart", vm.name());
+        let message = format!("VM \"{}\" has no pending changes", vm.name());
         return Err(Error::conflict(message));
     }
     update(request, vm, new)

@@ -1,4 +1,5 @@
-//! Verbs of a VM. Each checks the VM's state, raises its generation and makes a task.
+//! VM power and restore operations. Each checks the VM's state, increments its generation and
+//! creates a task.
 
 use novacron_model::request::{RestoreRequest, StopRequest};
 use novacron_model::snapshot::SnapshotState;
@@ -46,7 +47,7 @@ pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> R
     put(request, vm, new, &orders, Action::Stop, 0)
 }
 
-/// Stops and starts the guest anew, as [`stop`] and [`start`] would.
+/// Stops and starts the guest, like [`stop`] followed by [`start`].
 pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
     check_running(vm, "restarted")?;
     let stop = stop_order(body)?;
@@ -56,7 +57,7 @@ pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -
     put(request, vm, vm.clone(), &orders, Action::Restart, order)
 }
 
-/// The reset button: the guest boots again without being asked.
+/// Hard-resets the guest, without a shutdown.
 pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_running(vm, "reset")?;
     let before = &vm.status.orders;
@@ -77,7 +78,7 @@ pub fn pause(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     put(request, vm, new, &vm.status.orders, Action::Pause, 0)
 }
 
-/// Lets a paused guest go on, also one that was paused because a disk was full.
+/// Resumes a paused guest, including one that was paused because a disk was full.
 pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_stays(vm)?;
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
@@ -91,8 +92,8 @@ pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     put(request, vm, new, &vm.status.orders, Action::Resume, 0)
 }
 
-/// Brings the disks back to what they were when the snapshot was taken. The VM is stopped, or is
-/// stopped for it: its node carries the order out between a stop and a start.
+/// Restores the VM's disks to a snapshot. The VM must be stopped, or its node stops it, restores
+/// the disks and starts it again.
 pub fn restore(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
@@ -128,7 +129,7 @@ pub fn restore(
     Ok(admitted)
 }
 
-/// Sets `spec.run` for the undoing of a task.
+/// Sets `spec.run` to roll back a cancelled task.
 pub(crate) fn turn(request: &Request<'_>, txn: &mut Txn, vm: &Object<Vm>, run: Run) -> Result<()> {
     let mut new = vm.clone();
     new.spec.run = run;
@@ -137,7 +138,7 @@ pub(crate) fn turn(request: &Request<'_>, txn: &mut Txn, vm: &Object<Vm>, run: R
     write(request, txn, vm, new, &orders).map(drop)
 }
 
-/// The state is as asked, or on its way there: a task that watches, and no change.
+/// Creates only a task, for a VM that is already in or approaching the requested state.
 fn join(request: &mut Request<'_>, vm: &Object<Vm>, action: Action) -> Result<Admitted> {
     let mut txn = Txn::new();
     unchanged(&mut txn, Some(request.home()?.uid), vm);
@@ -165,7 +166,7 @@ fn put(
         Action::Resume => "resume",
         _ => "restore",
     };
-    let text = format!("{verb} of {} was asked for", called(&about));
+    let text = format!("{verb} of {} was requested", called(&about));
     request.note(&mut txn, &format!("vm.{verb}"), &about, text)?;
     let task = task::begin(request, &mut txn, action, &new, order)?;
     Ok(Admitted::task(txn, task))
@@ -186,12 +187,13 @@ fn write(
     Ok(new)
 }
 
-/// A start would wait for the host's next boot, and whoever asked for it with it.
+/// Rejects a start on a node that is in maintenance or keeps its guests shut down. The start, and
+/// its caller, could otherwise wait until the host reboots.
 fn check_not_held(request: &Request<'_>, vm: &Object<Vm>) -> Result<()> {
     let Some(name) = super::node(vm) else { return Ok(()) };
     let Some(node) = object::get::<Node>(request.at, None, name.as_str())? else { return Ok(()) };
     if node.status.is_kept_empty() {
-        let hint = format!("`novacron node restore {name}` ends that; then it can start");
+        let hint = format!("end maintenance first: `novacron node restore {name}`");
         return Err(Error::conflict(format!("node \"{name}\" is in maintenance")).hint(hint));
     }
     if node.status.held().is_none() {
@@ -222,7 +224,7 @@ pub(crate) fn stop_order(body: &StopRequest) -> Result<StopOrder> {
     let default = StopOrder::default();
     let timeout = body.timeout.unwrap_or(default.timeout);
     if timeout > TIMEOUT_MAX {
-        let message = format!("a guest gets at most {} s to stop", TIMEOUT_MAX.0);
+        let message = format!("the stop timeout must be at most {} s", TIMEOUT_MAX.0);
         return Err(Error::invalid("timeout", message));
     }
     Ok(StopOrder { timeout, force: body.force })

@@ -1,4 +1,4 @@
-//! What every worker sees, whatever lies on it.
+//! The global objects (*commons*) that every worker sees, regardless of its workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,18 +11,18 @@ use serde_json::value::RawValue;
 use super::kind;
 use crate::placing::is_witness;
 
-/// Families.
+/// The keys of the global objects.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Commons {
-    /// Members that have a copy, which can be asked, and those without which no VM starts.
+    /// Members with a replica, which serve requests, and awaited members, which block VM starts.
     pub members: BTreeSet<Key>,
     pub pools: BTreeSet<Key>,
     pub bridges: BTreeSet<Key>,
-    /// One node of each make.
+    /// One node per hardware class.
     pub nodes: BTreeMap<Make, Key>,
 }
 
-/// A node's hypervisors and the CPUs that they offer, as it reports them.
+/// A hardware class: a node's reported hypervisors and the CPU models they offer.
 pub(super) type Make = String;
 
 impl Commons {
@@ -51,7 +51,7 @@ impl Commons {
         commons
     }
 
-    /// Whether a change can make a difference to this.
+    /// Whether a change can affect the set of global objects.
     pub fn may_change(&self, change: &Change) -> bool {
         let (family, records): (&Key, Vec<&Record>) = match change {
             Change::Family { family, records, .. } => (family, records.iter().collect()),
@@ -66,7 +66,7 @@ impl Commons {
                 let make = make(&records);
                 let shown =
                     |(known, node): (&Make, &Key)| node == family && make.as_ref() != Some(known);
-                // The first by name stands for its make, whichever came first: all copies show the same.
+                // The first node by name represents its class, so all replicas choose the same one.
                 let is_first =
                     |make: &Make| self.nodes.get(make).is_none_or(|first| family < first);
                 make.as_ref().is_some_and(is_first) || self.nodes.iter().any(shown)
@@ -100,7 +100,7 @@ fn is_bridge(records: &[&Record]) -> bool {
     network.is_some_and(|network| network.spec.kind == NetworkKind::Bridge)
 }
 
-/// Of a node that has reported.
+/// The hardware class of a node; `None` until it has reported.
 fn make(records: &[&Record]) -> Option<Make> {
     #[derive(Deserialize)]
     struct Report<'a> {

@@ -1,4 +1,4 @@
-//! What one worker sees: what lies on it, and whatever that names.
+//! Computes a worker's node view: the objects on the node and the objects they refer to.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,21 +19,21 @@ use crate::index::{self, Row, row};
 pub(super) struct NodeOutlook {
     rights: Rights,
     node: String,
-    /// Uids of guests that may run there, until it was looked whose they are.
+    /// Uids of the guests that may be running on the node, until their VMs have been looked up.
     guests: Vec<String>,
-    /// VMs of other nodes whose guests run there still.
+    /// VMs assigned to other nodes whose guests still run on this one.
     strangers: Vec<Key>,
-    /// What each family names, as of the last look.
+    /// The references of each object, cached from the last computation.
     named: BTreeMap<Key, Named>,
 }
 
-/// What a family names.
+/// The references of one object.
 #[derive(Debug, Default)]
 struct Named {
-    /// Of the family: its newest record, and how many it has.
+    /// The object's highest revision and record count, for cache validation.
     stamp: (Revision, usize),
     families: Vec<Key>,
-    /// Whatever carries one of these belongs to it.
+    /// Objects with one of these index rows are visible together with this object.
     rows: Vec<Row>,
 }
 
@@ -75,7 +75,7 @@ impl Outlook for NodeOutlook {
                 sight.mind(name, value);
                 for each in at.indexed(name, value, "") {
                     self.see(at, &mut sight, each.as_str());
-                    // Tasks wait for a snapshot itself, not for its VM.
+                    // Tasks wait on the snapshot itself, not on its VM.
                     if kind(each.as_str()) == VmSnapshot::KIND {
                         open.push(each);
                     }
@@ -84,8 +84,8 @@ impl Outlook for NodeOutlook {
             for each in &known.families {
                 self.see(at, &mut sight, each.as_str());
             }
-            // A disk lies over its image, also one that is still on its way here; and whoever has an image
-            // may be asked for it.
+            // Follow volumes to their backing images, even for a disk that is still migrating here,
+            // and images to the nodes that can serve them.
             let of_vm = kind(family.as_str()) == Vm::KIND;
             let followed = |each: &&Key| match kind(each.as_str()) {
                 Image::KIND => true,
@@ -115,7 +115,7 @@ impl NodeOutlook {
         }
     }
 
-    /// Of what every node has a word on, a node sees its own.
+    /// Adds an object to the view. For per-node status sections, a worker receives only its own.
     fn see(&self, at: &Snapshot, sight: &mut Sight, family: &str) {
         let words = match kind(family) {
             Pool::KIND => pool::NODES,
@@ -130,7 +130,8 @@ impl NodeOutlook {
     }
 }
 
-/// A pool's founder keeps others from marking it, as long as its node is there.
+/// Adds the pool's founder and its node. While that node exists, no other may write the pool's
+/// marker.
 fn see_founder(at: &Snapshot, sight: &mut Sight, pool: &str) {
     let section = key::section(pool, "founder");
     sight.see_record(at, &section);
@@ -170,7 +171,7 @@ impl Named {
         }
     }
 
-    /// What its guest has, and what its spec asks for.
+    /// Adds the references of both the running guest and the spec.
     fn by_vm(&mut self, home: Option<Uuid>, vm: Option<Object<Vm>>) {
         let Some(vm) = vm else { return };
         self.add_project(&vm);
@@ -221,7 +222,7 @@ impl Named {
     }
 }
 
-/// The VMs of these uids that are not among the node's own families.
+/// The keys of the VMs with these uids that are not among the node's own objects.
 fn strangers(at: &Snapshot, own: &[Key], mut guests: Vec<String>) -> Vec<Key> {
     #[derive(Deserialize)]
     struct Head {
@@ -239,7 +240,7 @@ fn strangers(at: &Snapshot, own: &[Key], mut guests: Vec<String>) -> Vec<Key> {
         own.iter().filter_map(|family| uid(at.get(family.as_str())?)).collect();
     guests.retain(|guest| !own.contains(guest));
     if guests.is_empty() {
-        // As nearly always: then nobody has to look at all VMs of the cluster.
+        // The common case: avoid scanning all VMs in the cluster.
         return Vec::new();
     }
     let prefix = key::prefix::<Vm>(None);

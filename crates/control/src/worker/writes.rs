@@ -1,15 +1,17 @@
-//! What a worker may write: status sections whose writer it is.
+//! Authorizes a worker's transactions. A worker may write only the status sections that it owns.
 //!
-//! | section | of |
+//! | section | for |
 //! |---|---|
-//! | `node#report`, `#absence`, `#hold`, and the end of `node#fence` and `member#awaited` | itself |
-//! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE`, the end of `vm#left/NODE` | itself |
-//! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | what lies on it |
-//! | `vm#departure`, `#arrival`; the switch that was laid ready | VMs that go from it, or come to it |
-//! | `task#log` | tasks that wait for what lies on it |
+//! | `node#report`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
+//! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
+//! | deleting `vm#left/NODE` | itself |
+//! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
+//! | `vm#departure`, `#arrival`; the prepared switch transaction | VMs migrating from or to it |
+//! | `task#log` | tasks that wait for objects on it |
 //!
-//! A pool's founder gives way only when its node is gone. Events say that they are the node's. What a right rests on is
-//! required to stay as it is, and questions in preconditions may be about what is written alone.
+//! A pool's founder can be replaced only after its node is removed. Events must name the node as
+//! their actor. The records that a permission depends on must be unchanged at commit, and the
+//! worker's own preconditions may refer only to objects that it writes.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +32,7 @@ use crate::index::{self, row};
 use crate::placing::LOCATION;
 use crate::vm::PLACEMENT;
 
-/// What must stay as it is for the node to have the right to the transaction; or why it has none.
+/// Returns the preconditions that the node's permission depends on, or the reason for denial.
 pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
     let mut still = Txn::new();
     if let Some(prepared) = prepared(at, node, txn) {
@@ -38,7 +40,7 @@ pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondi
         return Ok(still.preconditions);
     }
     if let Some(counter) = txn.counters.first() {
-        return Err(format!("node \"{node}\" may not count {}: it is a worker", counter.name));
+        return Err(format!("node \"{node}\" may not change {}: it is a worker", counter.name));
     }
     let writer = Writer { at, node };
     let mut touched = BTreeSet::from([key::object::<Node>(None, node)]);
@@ -46,8 +48,8 @@ pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondi
     for (key, put) in written.chain(txn.deletes.iter().map(|key| (key, None))) {
         let right = writer.right(key, put).ok_or_else(|| {
             format!(
-                "node \"{node}\" may not write {key}: a worker says what it observes of itself and of \
-                 what lies on it"
+                "node \"{node}\" may not write {key}: a worker writes only its own status and \
+                 that of its objects"
             )
         })?;
         if let Right::As(record) = right {
@@ -61,13 +63,14 @@ pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondi
     txn.appends.iter().try_for_each(|append| writer.check_event(append, &touched))?;
     match txn.preconditions.iter().find(|it| !asks_about(it, &touched)) {
         Some(question) => {
-            Err(format!("node \"{node}\" may not ask for {question:?}: it is a worker"))
+            Err(format!("node \"{node}\" may not use precondition {question:?}: it is a worker"))
         }
         None => Ok(still.preconditions),
     }
 }
 
-/// The record that holds this very transaction ready for the node.
+/// The key of the switch record, if it contains exactly this transaction and the node is the
+/// migration's target.
 fn prepared(at: &Snapshot, node: &str, txn: &Txn) -> Option<String> {
     let placing = |put: &&Put| put.key.section() == Some(PLACEMENT);
     let family = txn.puts.iter().find(placing)?.key.family().to_owned();
@@ -83,11 +86,11 @@ fn migration(at: &Snapshot, family: &str) -> Option<Migration> {
     serde_json::from_str(record.value.get()).ok()
 }
 
-/// What lets a node write a record.
+/// The basis of a node's permission to write a record.
 enum Right {
-    /// Nobody can take it away.
+    /// The permission is unconditional.
     Own,
-    /// This record.
+    /// The permission holds while this record is unchanged.
     As(String),
 }
 
@@ -97,7 +100,7 @@ struct Writer<'a> {
 }
 
 impl Writer<'_> {
-    /// `put`: what is to be written; none for a deletion.
+    /// `put` is the write, or `None` for a deletion.
     fn right(&self, key: &Key, put: Option<&Put>) -> Option<Right> {
         let (family, section) = (key.family(), key.section()?);
         let kind = kind(family);
@@ -138,7 +141,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Whether a pool's founder is still to be found, this node already, or gone.
+    /// Whether the pool has no founder yet, or its founder is this node or has been removed.
     fn may_found(&self, founder: &Key) -> bool {
         let Some(record) = self.at.get(founder.as_str()) else { return true };
         let known = serde_json::from_str::<Founder>(record.value.get());
@@ -148,12 +151,12 @@ impl Writer<'_> {
         })
     }
 
-    /// The record that places a family on the node.
+    /// The key of the record that places the object on this node, if it is here.
     fn here(&self, family: &str) -> Option<String> {
         let record = match kind(family) {
             Vm::KIND => key::section(family, PLACEMENT),
             Volume::KIND | Image::KIND => key::section(family, LOCATION),
-            // It is called `VM.SNAPSHOT`, and lies where its VM does.
+            // A snapshot is named `VM.SNAPSHOT` and is on its VM's node.
             VmSnapshot::KIND => {
                 let (vm, _) = family.strip_prefix(VmSnapshot::KIND)?.split_once('.')?;
                 key::section(&format!("{}{vm}", Vm::KIND), PLACEMENT)
@@ -164,7 +167,7 @@ impl Writer<'_> {
         placed.then_some(record)
     }
 
-    /// The record by which a task waits for something on the node.
+    /// The key of the task's `open` section, if the task waits for an object on this node.
     fn awaited(&self, task: &str) -> Option<String> {
         let open = key::section(task, "open");
         let rows = &self.at.get(&open)?.index;
@@ -181,10 +184,11 @@ impl Writer<'_> {
         if append.stream == event::STREAM && append.keep == event::KEEP && own {
             return Ok(());
         }
-        Err(format!("node \"{node}\" may append to {} only what it has done itself", append.stream))
+        Err(format!("node \"{node}\" may append only its own events to {}", append.stream))
     }
 
-    /// Whether the node has anything to say about an object: it writes of it, or has some of it.
+    /// Whether the node may report an event about an object: the transaction writes it, or it is
+    /// indexed under this node.
     fn knows(&self, about: &ObjectRef, touched: &BTreeSet<String>) -> bool {
         let project = about.project.as_ref();
         let project =

@@ -110,30 +110,30 @@ fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
     );
     refused(
         json!({"run": "paused"}),
-        expect![[r#"invalid spec.run: a new VM is running or stopped"#]],
+        expect![[r#"invalid spec.run: a new VM must be running or stopped"#]],
     );
     refused(
         json!({"image": "nosuch"}),
         expect![[
-            r#"invalid spec.image: image "nosuch" does not exist; `novacron image list` shows what there is"#
+            r#"invalid spec.image: image "nosuch" does not exist; see `novacron image list`"#
         ]],
     );
     refused(
         json!({"nics": [{"network": "lan"}]}),
         expect![[
-            r#"invalid spec.nics[0].network: network "lan" does not exist; `novacron network list` shows what there is"#
+            r#"invalid spec.nics[0].network: network "lan" does not exist; see `novacron network list`"#
         ]],
     );
     refused(
         json!({"disks": [{"name": "a", "size": 1 << 30, "pool": "fast"}]}),
         expect![[
-            r#"invalid spec.disks[0].pool: pool "fast" does not exist; `novacron pool list` shows what there is"#
+            r#"invalid spec.disks[0].pool: pool "fast" does not exist; list pools with `novacron pool list`"#
         ]],
     );
     refused(
         json!({"disks": [{"name": "a", "volume": "none"}]}),
         expect![[
-            r#"invalid spec.disks[0].volume: volume "none" does not exist; `novacron volume list` shows what there is"#
+            r#"invalid spec.disks[0].volume: volume "none" does not exist; list volumes with `novacron volume list`"#
         ]],
     );
     refused(
@@ -142,7 +142,9 @@ fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
     );
     refused(
         json!({"disks": [{"name": "a", "size": 1}]}),
-        expect![[r#"invalid spec.disks[0].size: a volume has between 1 MiB and 64 TiB"#]],
+        expect![[
+            r#"invalid spec.disks[0].size: the volume size must be between 1 MiB and 64 TiB"#
+        ]],
     );
     refused(
         json!({"disks": [{"name": "a", "size": 1 << 30, "image": "debian"}]}),
@@ -162,7 +164,7 @@ fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
     );
     refused(
         json!({"disks": [{"name": "a", "volume": "data", "size": 1 << 30}]}),
-        expect![[r#"invalid spec.disks[0].size: a volume that exists already has its size"#]],
+        expect![[r#"invalid spec.disks[0].size: the size cannot be set for an existing volume"#]],
     );
     refused(
         json!({"disks": [{"name": "a", "volume": "web-root"}]}),
@@ -190,14 +192,12 @@ fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
     );
     refused(
         json!({"cloud_init": {"password": {"set": true}}}),
-        expect![[
-            r#"invalid spec.cloud_init.password: there is no password yet that could be kept"#
-        ]],
+        expect![[r#"invalid spec.cloud_init.password: there is no existing password to keep"#]],
     );
     refused(
         json!({"cloud_init": {"password": {"sealed": "x"}}}),
         expect![[
-            r#"invalid spec.cloud_init.password: write the password itself, or leave it out"#
+            r#"invalid spec.cloud_init.password: give the password in plain text, or omit it"#
         ]],
     );
     assert!(world.find::<Vm>("x").is_none());
@@ -212,13 +212,13 @@ fn a_port_of_the_host_leads_to_one_guest() {
     refused(
         json!([{"host": 8080, "guest": 1}]),
         expect![[
-            r#"conflict spec.nics[0].ports[0]: port 8080 on 127.0.0.1 is used by VM "web"; choose another port of the host"#
+            r#"conflict spec.nics[0].ports[0]: port 8080 on 127.0.0.1 is used by VM "web"; choose another host port"#
         ]],
     );
     refused(
         json!([{"address": "0.0.0.0", "host": 8080, "guest": 1}]),
         expect![[
-            r#"conflict spec.nics[0].ports[0]: port 8080 on 0.0.0.0 is used by VM "web"; choose another port of the host"#
+            r#"conflict spec.nics[0].ports[0]: port 8080 on 0.0.0.0 is used by VM "web"; choose another host port"#
         ]],
     );
     refused(
@@ -227,7 +227,7 @@ fn a_port_of_the_host_leads_to_one_guest() {
     );
     refused(
         json!([{"host": 0, "guest": 1}]),
-        expect![[r#"invalid spec.nics[0].ports[0].host: a port lies between 1 and 65535"#]],
+        expect![[r#"invalid spec.nics[0].ports[0].host: a port must be between 1 and 65535"#]],
     );
     let free = json!([
         {"host": 8080, "guest": 1, "protocol": "udp"},
@@ -240,7 +240,7 @@ fn a_port_of_the_host_leads_to_one_guest() {
     check(
         world.create::<Vm>("y", json!({"nics": narrow})),
         &expect![[
-            r#"conflict spec.nics[0].ports[0]: port 9000 on 127.0.0.1 is used by VM "wide"; choose another port of the host"#
+            r#"conflict spec.nics[0].ports[0]: port 9000 on 127.0.0.1 is used by VM "wide"; choose another host port"#
         ]],
     );
 }
@@ -311,20 +311,16 @@ fn an_image_comes_from_a_plain_url() {
         |spec: Value, expect: Expect| check(world.create::<Image>("x", spec), &expect);
     refused(
         json!({"source": {"url": "file:///etc/passwd"}}),
-        expect![[
-            r#"invalid spec.source.url: the URL of an image starts with http:// or https://"#
-        ]],
+        expect![[r#"invalid spec.source.url: the image URL must start with http:// or https://"#]],
     );
     refused(
         json!({"source": {"url": "https://"}}),
-        expect![[
-            r#"invalid spec.source.url: this is not a URL that an image can be fetched from"#
-        ]],
+        expect![[r#"invalid spec.source.url: the image URL is not valid"#]],
     );
     refused(
         json!({"source": {"url": "https://me:pw@host/x"}}),
         expect![[
-            r#"invalid spec.source.url: a URL with a user name or password is not taken; download the image and import the file"#
+            r#"invalid spec.source.url: the image URL must not contain a user name or password; download the image and import the file"#
         ]],
     );
     refused(
@@ -357,19 +353,19 @@ fn nothing_starts_from_an_iso() {
     check(
         world.create::<Vm>("cd", json!({"image": "setup"})),
         &expect![[
-            r#"invalid spec.image: image "setup" is an ISO, not a disk to start from; a VM has it as a CD-ROM, beside a disk of its own"#
+            r#"invalid spec.image: image "setup" is an ISO, not a disk to start from; attach it as a CD-ROM and add a separate disk"#
         ]],
     );
     check(
         world.create::<Volume>("cd", json!({"size": 1 << 30, "image": "setup"})),
         &expect![[
-            r#"invalid spec.image: image "setup" is an ISO, not a disk to start from; a VM has it as a CD-ROM, beside a disk of its own"#
+            r#"invalid spec.image: image "setup" is an ISO, not a disk to start from; attach it as a CD-ROM and add a separate disk"#
         ]],
     );
     check(
         world.create::<Vm>("cd", json!({"disks": [{"name": "a", "image": "setup"}]})),
         &expect![[
-            r#"invalid spec.disks[0].image: image "setup" is an ISO, not a disk to start from; a VM has it as a CD-ROM, beside a disk of its own"#
+            r#"invalid spec.disks[0].image: image "setup" is an ISO, not a disk to start from; attach it as a CD-ROM and add a separate disk"#
         ]],
     );
 }
@@ -418,7 +414,7 @@ fn a_vm_cannot_grow_beyond_its_node() {
     check(
         world.set::<Vm>("a", &json!({"memory": 3_u64 << 30})),
         &expect![[
-            r#"exhausted spec.memory: node "n1" has not enough memory left; delete VMs there, or ask for less"#
+            r#"exhausted spec.memory: node "n1" does not have enough free memory; delete VMs on that node, or request less"#
         ]],
     );
 }
@@ -463,7 +459,9 @@ fn what_is_in_use_stays_and_names_its_users() {
     );
     check(
         world.delete::<Pool>("fast", false),
-        &expect![[r#"conflict pool "fast" holds volume "quick"; delete what lies in it first"#]],
+        &expect![[
+            r#"conflict pool "fast" holds volume "quick"; delete its volumes and images first"#
+        ]],
     );
     check(
         world.delete::<Network>("lan", false),
@@ -473,15 +471,15 @@ fn what_is_in_use_stays_and_names_its_users() {
     );
     check(
         world.delete::<Pool>("default", false),
-        &expect![[r#"conflict pool "default" is always there"#]],
+        &expect![[r#"conflict built-in pool "default" cannot be deleted"#]],
     );
     check(
         world.delete::<Network>("user", false),
-        &expect![[r#"conflict network "user" is always there"#]],
+        &expect![[r#"conflict built-in network "user" cannot be deleted"#]],
     );
     check(
         world.delete::<Project>("default", false),
-        &expect![[r#"conflict project "default" is always there"#]],
+        &expect![[r#"conflict built-in project "default" cannot be deleted"#]],
     );
     check(
         world.delete::<Vm>("web", false),
@@ -490,7 +488,7 @@ fn what_is_in_use_stays_and_names_its_users() {
     check(
         world.delete::<Node>("n1", false),
         &expect![[
-            r#"unsupported node "n1" goes together with its member; `novacron cluster remove n1`"#
+            r#"unsupported node "n1" can be deleted only by removing its cluster member; `novacron cluster remove n1`"#
         ]],
     );
 }
@@ -504,7 +502,7 @@ fn a_project_goes_when_it_is_empty() {
     world.home = "default";
     check(
         world.delete::<Project>("team", false),
-        &expect![[r#"conflict project "team" still has VM "web"; delete what is in it first"#]],
+        &expect![[r#"conflict project "team" still has VM "web"; delete its resources first"#]],
     );
     world.create::<Project>("empty", json!({})).unwrap();
     let records = |world: &World, uid: uuid::Uuid| {
@@ -526,7 +524,7 @@ fn pools_have_absolute_directories_of_their_own() {
     for path in ["srv", "/", "/a/../b", "/a\n"] {
         assert_eq!(
             says(world.create::<Pool>("x", json!({"path": path}))),
-            r#"invalid spec.path: the path of a pool is an absolute directory; write it without "." and "..", such as /srv/novacron"#
+            r#"invalid spec.path: the pool path must be an absolute directory path; write it without "." and "..", such as /srv/novacron"#
         );
     }
     world.create::<Pool>("a", json!({"path": "/srv/a"})).unwrap();
@@ -542,19 +540,21 @@ fn nodes_and_tasks_are_not_created_by_hand() {
     check(
         world.create::<Node>("n2", json!({})),
         &expect![[
-            r#"unsupported nodes are not created by hand; start `novacron server` on a machine: it joins by itself"#
+            r#"unsupported nodes cannot be created directly; run `novacron server` on the machine; the node registers itself"#
         ]],
     );
     let target = json!({"kind": "vm", "name": "a", "uid": uuid::Uuid::nil()});
     check(
         world.create::<Task>("t", json!({"action": "stop", "target": target})),
         &expect![[
-            r#"unsupported tasks are not created by hand; whatever takes time makes its task by itself"#
+            r#"unsupported tasks cannot be created directly; long-running operations create their own tasks"#
         ]],
     );
     check(
         world.set::<Node>("n1", &json!({"cpu_overcommit": 0.0})),
-        &expect![[r#"invalid spec.cpu_overcommit: spec.cpu_overcommit lies between 0.1 and 64"#]],
+        &expect![[
+            r#"invalid spec.cpu_overcommit: spec.cpu_overcommit must be between 0.1 and 64"#
+        ]],
     );
     check(
         world.create::<Token>("t", json!({})),
@@ -569,16 +569,16 @@ fn volumes_grow_and_never_shrink() {
     check(
         world.set::<Volume>("data", &json!({"size": now / 2})),
         &expect![[
-            r#"invalid spec.size: volume "data" has 1 GiB and cannot shrink to 512 MiB; create a smaller volume and copy what is to be kept"#
+            r#"invalid spec.size: volume "data" has 1 GiB and cannot shrink to 512 MiB; create a smaller volume and copy the data to it"#
         ]],
     );
     check(
         world.set::<Volume>("data", &json!({"size": now + 1})),
-        &expect![[r#"invalid spec.size: the size of a volume is a multiple of 512 bytes"#]],
+        &expect![[r#"invalid spec.size: the volume size must be a multiple of 512 bytes"#]],
     );
     check(
         world.set::<Volume>("data", &json!({"size": u64::MAX})),
-        &expect![[r#"invalid spec.size: a volume has between 1 MiB and 64 TiB"#]],
+        &expect![[r#"invalid spec.size: the volume size must be between 1 MiB and 64 TiB"#]],
     );
     let generation = world.get::<Volume>("data").meta.generation;
     world.set::<Volume>("data", &json!({"size": 2 * now})).unwrap();

@@ -64,7 +64,7 @@ fn a_smaller_gain_takes_fewer_moves() {
     let moves = |gain| propose(&world, Some(gain)).moves.len();
     assert_eq!([moves(1), moves(15), moves(30)], [1, 2, 4]);
     let all = propose(&world, Some(90));
-    assert!(all.summary.ends_with("; more cannot be gained"), "{}", all.summary);
+    assert!(all.summary.ends_with("; no further improvement is possible"), "{}", all.summary);
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn a_failed_import_is_told_and_whoever_waits_goes_on_with_the_next() {
     assert_eq!(state(&world, "web"), (VmState::Pending, reason));
     for task in [task, disk] {
         let error = world.task(task).status.outcome.unwrap().error.unwrap();
-        assert_eq!(error.hint.unwrap(), "`novacron image import debian/12` tries again");
+        assert_eq!(error.hint.unwrap(), "retry with `novacron image import debian/12`");
     }
     let mut data = world.get::<Volume>("data");
     Volume::complete(&world.at(), &mut data);
@@ -168,7 +168,7 @@ fn an_entry_that_the_catalogue_lacks_is_refused() {
         Vm::create(request, Draft { meta, spec })
     });
     expect![[
-        r#"invalid spec.image: the catalogue has no "debian/99"; `novacron image catalogue` lists what there is"#
+        r#"invalid spec.image: the catalogue has no "debian/99"; list its entries with `novacron image catalogue`"#
     ]]
     .assert_eq(&says(refused));
 }

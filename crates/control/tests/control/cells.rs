@@ -97,7 +97,7 @@ fn a_pinned_cpu_belongs_to_one_vm_and_counts_all_that_it_could_have_carried() {
         &expect![[r#"
         a n1 0: 3 CPUs on 1-3, 1 GiB
         b n1 1: 3 CPUs on 4-6, 1 GiB
-        c - no node fits: n1: it has less than 2 CPUs left to be pinned"#]],
+        c - no node fits: n1: it has fewer than 2 CPUs available for pinning"#]],
     );
     create(&mut world, "shared", 1, &json!({"cpus": 4}));
     let counters = || -> Vec<String> {
@@ -153,7 +153,7 @@ fn a_vm_grows_in_its_cell_and_changes_it_only_while_it_is_stopped() {
         [json!({"memory": Bytes::gib(9)}), json!({"numa": "interleave"}), json!({"pinned": true})];
     let refused = changes.map(|change| says(world.set::<Vm>("a", &change)));
     expect![[r#"
-        exhausted spec.memory: node "n1" has no place for it: no NUMA cell has 9 GiB left; a VM that runs grows in its own cells: stop it first
+        exhausted spec.memory: the VM does not fit on node "n1": no NUMA cell has 9 GiB left; a running VM can grow only within its NUMA cells; stop it first
         conflict spec.numa: spec.numa cannot change while VM "a" runs; stop the VM first
         conflict spec.pinned: spec.pinned cannot change while VM "a" runs; stop the VM first"#]].assert_eq(&refused.join("\n"));
     world.set::<Vm>("a", &json!({"run": "stopped"})).unwrap();

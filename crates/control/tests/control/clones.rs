@@ -103,7 +103,7 @@ fn a_clone_has_the_machine_and_none_of_what_must_differ() {
         }"#]]
     .assert_eq(&serde_json::to_string_pretty(&web2.spec).unwrap());
     let log: Vec<_> = world.task(task).status.log.into_iter().map(|line| line.text).collect();
-    assert_eq!(log, ["port 8080 of the host, to 80, stays with VM \"web\""]);
+    assert_eq!(log, ["host port 8080 (to guest port 80) stays with VM \"web\""]);
     let root = world.get::<Volume>("web2-root");
     assert_eq!(
         (root.spec.size.0, root.spec.image.map(|name| name.to_string())),
@@ -126,12 +126,12 @@ fn what_cannot_be_cloned_is_refused() {
     check(
         copy(&mut world, "x", of("none")),
         &expect![[
-            r#"invalid spec.source.volume: volume "none" does not exist; `novacron volume list` shows what there is"#
+            r#"invalid spec.source.volume: volume "none" does not exist; list volumes with `novacron volume list`"#
         ]],
     );
     check(
         copy(&mut world, "x", of("spare")),
-        &expect![[r#"invalid spec.format: a copy has the format of its source: raw"#]],
+        &expect![[r#"invalid spec.format: a copy must have the format of its source: raw"#]],
     );
     let small = json!({"source": {"volume": "spare"}, "format": "raw", "size": 1 << 20});
     check(
@@ -142,7 +142,7 @@ fn what_cannot_be_cloned_is_refused() {
     check(
         copy(&mut world, "x", other),
         &expect![[
-            r#"invalid spec.image: a copy has the image of its source, which need not be named"#
+            r#"invalid spec.image: a copy inherits the image of its source; omit the image"#
         ]],
     );
     let at = |name: &str, format: &str| json!({"source": {"volume": name, "snapshot": "s"}, "format": format});
@@ -181,7 +181,7 @@ fn a_snapshot_of_a_running_vm_is_cloned() {
     let awaited = novacron_control::coming::awaited_by(&world.at(), &spec);
     assert_eq!(awaited, Some(copy), "its progress is the task's");
     let kept = expect![[
-        r#"conflict snapshot "web.before" is being copied into volume "web2-data", volume "web2-root"; wait until that is ready, or delete it"#
+        r#"conflict snapshot "web.before" is being copied into volume "web2-data", volume "web2-root"; wait until the copy is ready, or delete it"#
     ]];
     check(world.delete::<Snapshot>("web.before", false), &kept);
     world.run();
@@ -197,7 +197,7 @@ fn a_running_vm_is_cloned_by_a_snapshot_that_goes_again() {
         let task = clone(&mut world, "web2", None).unwrap();
         let log: Vec<_> = world.task(task).status.log.into_iter().map(|line| line.text).collect();
         let name = world.list::<Snapshot>()[0].meta.name.clone();
-        let said = format!("snapshot \"{name}\" is taken for it and goes afterwards");
+        let said = format!("temporary snapshot \"{name}\" is taken for the clone");
         assert_eq!(log.last(), Some(&said));
         world.drive();
         let place = world.get::<Volume>("web2-root").status.location;
@@ -241,7 +241,7 @@ fn a_raw_disk_of_a_running_vm_is_not_cloned() {
     check(
         refused,
         &expect![[
-            r#"conflict volume "spare" is raw and has no snapshots; stop its VM, then clone that"#
+            r#"conflict volume "spare" is raw and has no snapshots; stop its VM, then clone the VM"#
         ]],
     );
 }
@@ -253,7 +253,7 @@ fn nothing_that_is_being_copied_changes_or_goes() {
     world.run();
     copy(&mut world, "copy", json!({"source": {"volume": "data"}})).unwrap();
     let busy = expect![[
-        r#"conflict volume "data" is being copied into volume "copy"; wait until that is ready, or delete it"#
+        r#"conflict volume "data" is being copied into volume "copy"; wait until the copy is ready, or delete it"#
     ]];
     let go = DeleteOptions { force: true, unprotect: true };
     check(world.delete_with::<Vm>("web", go), &busy);
@@ -262,7 +262,7 @@ fn nothing_that_is_being_copied_changes_or_goes() {
     check(world.verb("web", |request, vm| vm::restore(request, vm, &body)), &busy);
     copy(&mut world, "copy2", json!({"source": {"volume": "spare"}, "format": "raw"})).unwrap();
     let busy = expect![[
-        r#"conflict volume "spare" is being copied into volume "copy2"; wait until that is ready, or delete it"#
+        r#"conflict volume "spare" is being copied into volume "copy2"; wait until the copy is ready, or delete it"#
     ]];
     check(world.delete::<Volume>("spare", false), &busy);
     // The copy that is no longer wanted gives way.
@@ -384,7 +384,7 @@ fn a_clone_that_is_to_run_does() {
     world.verb("web2", |request, vm| vm::stop(request, vm, &stop)).unwrap();
     let body = CloneRequest { run: Run::Paused, ..body };
     let refused = world.verb("web", |request, vm| vm::clone(request, vm, &body));
-    check(refused, &expect![[r#"invalid run: a new VM is running or stopped"#]]);
+    check(refused, &expect![[r#"invalid run: a new VM must be running or stopped"#]]);
     let _ = agent::work(&mut world);
 }
 
@@ -416,7 +416,7 @@ fn a_copy_lies_over_the_same_disk_of_its_image() {
     let other = json!({"source": {"volume": "second"}, "image": "whole", "image_disk": "root"});
     check(
         copy(&mut world, "fourth", other),
-        &expect!["invalid spec.image: a copy has the image of its source, which need not be named"],
+        &expect!["invalid spec.image: a copy inherits the image of its source; omit the image"],
     );
 }
 
@@ -448,7 +448,7 @@ fn what_is_being_copied_is_attached_to_no_guest() {
     check(
         world.verb("web", |request, vm| vm::attach(request, vm, &body)),
         &expect![[
-            r#"conflict volume "free" is being copied into volume "taken"; wait until that is ready, or delete it"#
+            r#"conflict volume "free" is being copied into volume "taken"; wait until the copy is ready, or delete it"#
         ]],
     );
 }
@@ -464,5 +464,5 @@ fn a_snapshot_that_lacks_a_disk_is_not_waited_for() {
     world.report(&world.key::<Snapshot>(snapshot.name()), "data", &taken);
     world.run();
     let outcome = world.outcome(task);
-    assert!(outcome.contains("does not hold volume \"web-root\""), "{outcome}");
+    assert!(outcome.contains("does not include volume \"web-root\""), "{outcome}");
 }

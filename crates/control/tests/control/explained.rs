@@ -91,7 +91,7 @@ fn every_reason_against_a_node_is_said() {
         &world,
         "a",
         &expect![[r#"
-        no node fits; it goes to the first that does
+        no node fits; it will be placed on the first that does
         n1 -: it does not carry the label disk=nvme; it has less than 16 GiB of memory left
         n2 -: it does not carry the label disk=nvme; it has less than 16 GiB of memory left
         n3 -: it has no hypervisor; it does not carry the label disk=nvme
@@ -123,7 +123,7 @@ fn zone_and_labels_of_the_node_are_asked_for_or_preferred() {
         &world,
         "d",
         &expect![[r#"
-        no node fits; it goes to the first that does
+        no node fits; it will be placed on the first that does
         n1 -: it has less than 4 GiB of memory left
         n2 -: it is not in zone "east"
     "#]],
@@ -187,7 +187,7 @@ fn a_rehearsal_places_one_after_the_other_and_changes_nothing() {
         &world,
         "n1",
         &expect![[r#"
-        2 of 3 VMs of node "n1" would find no other
+        2 of 3 VMs of node "n1" would fit on no other node
         a goes to n2
         b no node fits: n1: it is down; n2: it has less than 4 GiB of memory left
         disk volume "disk-root" is on node "n1""#]],

@@ -206,7 +206,7 @@ fn vms_of_a_fenced_node_start_elsewhere_whatever_they_say_and_local_disks_hold_t
         db on a: node "a" is fenced; no node fits: a: it is not ready; b: volume "db-root" is on node "a"
         down on a: node "a" is fenced
         web on b: -
-        win on a: node "a" is fenced; the state of its TPM is there"#]],
+        win on a: node "a" is fenced; its TPM state is stored on that node"#]],
     );
     assert_eq!(place(&world, "web"), ("b".into(), 2));
     world.verb("down", novacron_control::vm::start).unwrap();
@@ -223,9 +223,9 @@ fn only_a_node_that_is_lost_is_fenced_and_only_for_that_loss() {
         refused.push(says(fence(&mut world, "a")) + "\n");
     }
     expect![[r#"
-        conflict node "a" has fallen silent, but is not lost yet; try again in a few seconds
-        conflict node "a" is no member of this cluster
-        conflict node "a" answers, so its machine is not off; `novacron node drain a` has its VMs leave while it runs
+        conflict node "a" is not responding, but is not lost yet; try again in a few seconds
+        conflict node "a" is not a member of this cluster
+        conflict node "a" is responding, so its machine is not off; to move VMs off a running node, use `novacron node drain a`
     "#]].assert_eq(&refused.concat());
     launch(&mut world, "web", &json!({}));
     world.add_node("b", 8, Bytes::gib(32));

@@ -101,7 +101,7 @@ fn zones_are_places_too() {
         &expect![[r#"
             a n3
             b n2
-            c -: no node fits: n1: VM "b" of its group "db" is in the same zone; n2: VM "b" of its group "db" is in the same zone; n3: VM "a" of its group "db" is in the same zone; n4: it has no zone, as group "db" needs it"#]],
+            c -: no node fits: n1: VM "b" of its group "db" is in the same zone; n2: VM "b" of its group "db" is in the same zone; n3: VM "a" of its group "db" is in the same zone; n4: it has no zone, which group "db" requires"#]],
     );
     // Once the node that has one of them belongs to another zone, its former one is free.
     world.set::<Node>("n2", &json!({"zone": "north"})).unwrap();

@@ -60,7 +60,7 @@ fn what_a_live_guest_cannot_take_waits_for_its_restart() {
 fn what_waits_can_be_taken_back() {
     let mut world = world();
     let refused = world.verb("web", vm::revert);
-    expect![[r#"conflict nothing of VM "web" waits for a restart"#]].assert_eq(&says(refused));
+    expect![[r#"conflict VM "web" has no pending changes"#]].assert_eq(&says(refused));
     set(&mut world, &json!({"cpus": 4, "firmware": "uefi", "notes": "kept"}));
     assert_eq!(pending(&world), ["CPUs 2 → 4", "firmware bios → uefi"]);
     world.verb("web", vm::revert).unwrap();
@@ -78,7 +78,7 @@ fn a_live_guest_holds_its_ports_until_it_has_gone() {
     let nics = json!([{"ports": [{"host": 8080, "guest": 80}]}]);
     let other = world.create::<Vm>("other", json!({"nics": nics}));
     expect![[
-        r#"conflict spec.nics[0].ports[0]: port 8080 on 127.0.0.1 is used by VM "web"; choose another port of the host"#
+        r#"conflict spec.nics[0].ports[0]: port 8080 on 127.0.0.1 is used by VM "web"; choose another host port"#
     ]]
     .assert_eq(&says(other));
     stop(&mut world);
@@ -149,12 +149,12 @@ fn odd_machines_are_refused() {
     refused(
         json!({"cdroms": [{"name": "cd0", "image": "none"}]}),
         expect![[
-            r#"invalid spec.cdroms[0].image: image "none" does not exist; `novacron image list` shows what there is"#
+            r#"invalid spec.cdroms[0].image: image "none" does not exist; see `novacron image list`"#
         ]],
     );
     refused(
         json!({"boot": ["cd0"]}),
-        expect![[r#"invalid spec.boot[0]: the VM has no drive "cd0"; drives that it has: root"#]],
+        expect![[r#"invalid spec.boot[0]: the VM has no drive "cd0"; available drives: root"#]],
     );
     refused(
         json!({"boot": ["root", "root"]}),
@@ -182,7 +182,7 @@ fn a_protected_vm_stays() {
     let mut world = world();
     set(&mut world, &json!({"protected": true}));
     expect![[
-        r#"conflict spec.protected: VM "web" is protected against deletion; delete it with --unprotect, if that is meant"#
+        r#"conflict spec.protected: VM "web" is protected against deletion; to delete it anyway, use --unprotect"#
     ]]
     .assert_eq(&says(world.delete::<Vm>("web", true)));
     set(&mut world, &json!({"protected": false}));

@@ -70,7 +70,7 @@ fn a_running_guest_gets_a_volume_and_gives_it_up() {
         ("running", Some(("web".into(), true)))
     );
     // Nobody else gets it, and nothing takes it away, while the guest may have it open.
-    expect![[r#"conflict volume: volume "data" is still in use by VM "web", which gives it up; wait until the guest has let go of it, or stop the VM"#]]
+    expect![[r#"conflict volume: volume "data" is still being detached from VM "web"; wait until the guest has released it, or stop the VM"#]]
         .assert_eq(&says(attach(&mut world, "db")));
     assert!(world.delete::<Volume>("data", false).is_err());
     let again = detach(&mut world, "web").unwrap();
@@ -90,7 +90,7 @@ fn a_guest_that_clings_to_its_volume_keeps_it_until_it_ends() {
     world.run();
     let task = detach(&mut world, "web").unwrap();
     refuse(&mut world, Code::Timeout);
-    expect![[r#"failed: the guest of VM "web": the guest does not let go of the disk; it gives the disk up when it lets go of it, or at its next start"#]]
+    expect![[r#"failed: the guest of VM "web": the guest does not let go of the disk; the disk will be detached when the guest releases it, or at its next start"#]]
         .assert_eq(&world.outcome(task));
     assert_eq!(holder(&world), Some(("web".into(), true)));
     world.verb("web", |request, vm| vm::stop(request, vm, &StopRequest::default())).unwrap();
@@ -104,7 +104,7 @@ fn a_volume_that_a_guest_does_not_take_comes_with_its_next_start() {
     // Not now, but perhaps later; and not before its next start, as other changes of the machine.
     let task = attach(&mut world, "web").unwrap();
     refuse(&mut world, Code::Conflict);
-    expect![[r#"failed: the guest of VM "web": the guest does not let go of the disk; it has the disk from its next start on"#]]
+    expect![[r#"failed: the guest of VM "web": the guest does not let go of the disk; the disk will be attached at its next start"#]]
         .assert_eq(&world.outcome(task));
     detach(&mut world, "web").unwrap();
     world.run();
@@ -295,9 +295,9 @@ fn what_a_snapshot_covers_stays_and_what_it_does_not_comes_and_goes() {
 fn limits_are_checked_and_changed() {
     let mut world = world();
     let set = |world: &mut World, limits| world.set::<Volume>("data", &json!({"limits": limits}));
-    expect!["invalid spec.limits.iops: a limit is between 10 and 1000000 operations per second"]
+    expect!["invalid spec.limits.iops: the IOPS limit must be between 10 and 1000000"]
         .assert_eq(&says(set(&mut world, json!({"iops": 1}))));
-    expect!["invalid spec.limits.bandwidth: a limit is between 1 MiB and 1 TiB per second"]
+    expect!["invalid spec.limits.bandwidth: the limit must be 1 MiB to 1 TiB per second"]
         .assert_eq(&says(set(&mut world, json!({"bandwidth": 1000}))));
     set(&mut world, json!({"iops": 500, "bandwidth": 100 << 20})).unwrap();
     set(&mut world, json!({"bandwidth": 100 << 20})).unwrap();

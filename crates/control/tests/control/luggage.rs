@@ -100,23 +100,23 @@ fn a_pool_that_is_missing_or_full_is_named() {
         migrate(&mut world, &into("n3", Some("nfs"))),
     ]
     .map(says);
-    let cannot = "VM \"db\" cannot go to node \"n3\"";
-    let hint = "`--pool` names the pool into which its disks come";
+    let cannot = "VM \"db\" cannot migrate to node \"n3\"";
+    let hint = "choose the destination pool for its disks with `--pool`";
     let wanted = [
         format!(
-            "conflict to: {cannot}: its pool \"default\" has no room for the VM's disks; {hint}"
+            "conflict to: {cannot}: its pool \"default\" has no space for the VM's disks; {hint}"
         ),
-        format!("conflict pool: {cannot}: it does not reach pool \"fast\"; {hint}"),
-        "invalid pool: pool \"slow\" does not exist; `novacron pool list` shows what there is"
+        format!("conflict pool: {cannot}: it cannot access pool \"fast\"; {hint}"),
+        "invalid pool: pool \"slow\" does not exist; list pools with `novacron pool list`"
             .to_owned(),
-        "invalid pool: pool \"nfs\" is shared; disks come into pools of one node".to_owned(),
+        "invalid pool: pool \"nfs\" is shared; disks migrate only into local pools".to_owned(),
     ];
     assert_eq!(said, wanted);
     world.create::<Vm>("web", json!({"run": "running"})).unwrap();
     world.run();
     let body = into("n2", Some("fast"));
     let said = says(world.verb("web", |request, vm| vm::migrate(request, vm, &body)));
-    assert!(said.contains("no disk of VM \"web\" lies on its node alone"), "{said}");
+    assert!(said.contains("VM \"web\" has no local disks to migrate"), "{said}");
 }
 
 #[test]
@@ -157,7 +157,7 @@ fn disks_that_are_on_their_way_take_room() {
     assert!(said.contains("less than 20 GiB of memory left"), "{said}");
     migrate(&mut world, &body).unwrap();
     let said = refused(&mut world);
-    assert!(said.contains("has no room for the VM's disks"), "{said}");
+    assert!(said.contains("has no space for the VM's disks"), "{said}");
 }
 
 /// The cluster begins anew from what is known now.
@@ -174,7 +174,7 @@ fn a_state_that_others_may_have_gone_on_from_has_no_disks_removed() {
     recover(&mut world);
     assert_eq!(world.get::<Vm>("db").status.migration, None);
     let said = world.outcome(task);
-    assert!(said.starts_with("failed: the cluster has begun anew"), "{said}");
+    assert!(said.starts_with("failed: the cluster was recovered"), "{said}");
     for node in ["n1", "n2", "n3"] {
         assert_eq!(capacity::recount(&world.at(), node), [], "{node}");
     }

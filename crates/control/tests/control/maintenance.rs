@@ -111,7 +111,7 @@ fn who_cannot_leave_is_named_and_shut_down_if_that_is_asked_for() {
     let spec = world.task(task).spec;
     let live = maintenance::live(&world.at(), &spec, world.now).unwrap();
     // Nobody has said that its pool is anywhere.
-    let none = "it does not reach pool \"default\"";
+    let none = "it cannot access pool \"default\"";
     let why = format!("no node fits: n1: {none}; n2: it is down; n3: {none}");
     assert_eq!((home.as_str(), live.step), ("n2", format!("VM \"db\" stays: {why}")));
     assert_eq!(live.total, live.done + 1);
@@ -122,7 +122,7 @@ fn who_cannot_leave_is_named_and_shut_down_if_that_is_asked_for() {
     assert_eq!(world.outcome(task), "succeeded");
     assert_eq!(world.get::<Vm>("db").status.state, VmState::Stopped);
     let said = says(world.verb("db", vm::start));
-    let hint = format!("`novacron node restore {home}` ends that; then it can start");
+    let hint = format!("end maintenance first: `novacron node restore {home}`");
     assert_eq!(said, format!("conflict node \"{home}\" is in maintenance; {hint}"));
 
     let restored = restore(&mut world, home.as_str());
@@ -227,8 +227,7 @@ fn what_makes_no_sense_is_refused() {
     let none = DrainRequest { at_once: Some(0), ..DrainRequest::default() };
     let force = DrainRequest { force: true, ..DrainRequest::default() };
     let said = [none, force].map(|body| says(drain(&mut world, "n1", &body)));
-    expect!["invalid at_once: 1 to 64 VMs may be on their way at the same time"]
-        .assert_eq(&said[0]);
-    expect!["invalid force: force says how guests are shut down, which only stop asks for"]
+    expect!["invalid at_once: concurrent migrations must be between 1 and 64"].assert_eq(&said[0]);
+    expect!["invalid force: force applies only to guest shutdown, so it requires stop"]
         .assert_eq(&said[1]);
 }

@@ -106,7 +106,7 @@ fn a_guest_stays_and_says_why_when_one_of_its_group_is_there_first() {
     both(&mut world, SideState::Done);
     world.run();
     assert_eq!(node(&world), "n1");
-    assert!(world.outcome(task).contains("its group keeps it from"), "{}", world.outcome(task));
+    assert!(world.outcome(task).contains("its anti-affinity group"), "{}", world.outcome(task));
     sound(&world);
 }
 
@@ -201,9 +201,11 @@ fn a_goal_that_cannot_be_met_is_refused_before_the_copy_begins() {
     assert_eq!(step(&world), Some(MigrationStep::Undo));
     world.run();
     assert_eq!(node(&world), "n1");
-    let figures = "it holds 3.9 GiB, changes 100 MiB of it in a second, and the line takes 50 MiB";
-    let why = "that would take 688 s, and 60 s are left";
-    let said = format!("failed: the guest cannot go to node \"n2\" as wished: {why} ({figures})");
+    let figures = "memory 3.9 GiB, dirty rate 100 MiB/s, bandwidth 50 MiB/s";
+    let why = "it would take 688 s, with only 60 s left";
+    let said = format!(
+        "failed: the guest cannot migrate to node \"n2\" within its limits: {why} ({figures})"
+    );
     assert_eq!(world.outcome(task), said);
     let told = world.get::<Task>(&task.unwrap().to_string()).status.migration.unwrap();
     assert!(told.forecast.unwrap().total_ms > 60_000 && told.measured.is_none(), "{told:?}");
@@ -239,7 +241,8 @@ fn a_vm_on_its_way_takes_no_orders() {
     migrate(&mut world, &to("n2")).unwrap();
     let said = says(world.verb("web", vm::pause));
     let task = world.get::<Vm>("web").status.migration.unwrap().task;
-    let way = "conflict VM \"web\" is on its way to node \"n2\"; wait until it is there, or ";
+    let way = "conflict VM \"web\" is migrating to node \"n2\"; \
+               wait for the migration to finish, or run ";
     assert_eq!(said, format!("{way}`novacron task cancel {task}`"));
     let stop =
         |request: &mut Request<'_>, vm: &Object<Vm>| vm::stop(request, vm, &StopRequest::default());
@@ -269,23 +272,23 @@ fn who_cannot_go_is_told_why() {
         refused("disk", &MigrateRequest::default()),
         refused("web", &MigrateRequest { max_downtime_ms: Some(0), ..to("n2") }),
     ];
-    let along = "; `--pool` names the pool into which its disks come";
-    let lies = "it does not reach pool \"default\"";
+    let along = "; choose the destination pool for its disks with `--pool`";
+    let lies = "it cannot access pool \"default\"";
     let there = "it is there already";
     let fits = format!("no node fits: n1: {lies}; n2: {there}; n3: {lies}");
     let wanted = [
         "not_found to: node \"n9\" does not exist".to_owned(),
-        format!("conflict to: VM \"web\" cannot go to node \"n1\": {there}"),
-        format!("conflict to: VM \"disk\" cannot go to node \"n3\": {lies}{along}"),
-        format!("conflict VM \"disk\" cannot go elsewhere: {fits}"),
-        "invalid max_downtime_ms: a guest may stand still for 1 to 60000 ms".to_owned(),
+        format!("conflict to: VM \"web\" cannot migrate to node \"n1\": {there}"),
+        format!("conflict to: VM \"disk\" cannot migrate to node \"n3\": {lies}{along}"),
+        format!("conflict VM \"disk\" cannot migrate: {fits}"),
+        "invalid max_downtime_ms: the downtime limit must be between 1 and 60000 ms".to_owned(),
     ];
     assert_eq!(said, wanted);
     world.create::<Vm>("large", json!({"memory": Bytes::gib(14)})).unwrap();
     world.run();
     let said = says(world.verb("large", |request, vm| vm::migrate(request, vm, &to("n3"))));
     expect![[
-        r#"conflict to: VM "large" cannot go to node "n3": it has less than 14 GiB of memory left"#
+        r#"conflict to: VM "large" cannot migrate to node "n3": it has less than 14 GiB of memory left"#
     ]]
     .assert_eq(&said);
 }
@@ -299,7 +302,7 @@ fn a_stopped_vm_is_there_at_once() {
     assert_eq!(node(&world), "n3");
     assert_eq!(world.get::<Vm>("web").status.left[0].node.as_str(), "n1");
     let said = says(migrate(&mut world, &to("n1")));
-    assert!(said.contains("it has yet to clean up after this VM"), "{said}");
+    assert!(said.contains("it has not finished cleaning up after this VM"), "{said}");
     world.run();
     assert_eq!(world.outcome(task), "succeeded");
     sound(&world);
@@ -372,7 +375,7 @@ fn a_guest_that_loses_a_half_starts_anew_in_a_further_epoch() {
             tell(&mut world, DEPARTURE, SideState::Back, gone);
         }
         assert_eq!((node(&world), epoch(&world) - 1), before);
-        assert!(world.outcome(task).ends_with("starts anew from its disks"));
+        assert!(world.outcome(task).ends_with("restarts from its disks"));
         sound(&world);
     }
 }

@@ -91,7 +91,7 @@ fn without_a_node_everything_waits_for_one() {
     check(
         &world,
         &expect![[r#"
-        vm a pending: no node is there yet
+        vm a pending: the cluster has no nodes yet
         volume a-root creating for a
         volume v creating
         image i importing

@@ -51,9 +51,9 @@ fn nobody_gets_more_than_a_hard_limit() {
     let two = world.make::<Group>("b", spec()).unwrap();
     world.commit(&one.txn).unwrap();
     let refused = world.commit(&two.txn).unwrap_err();
-    expect![[r#"exhausted project "default" may have no more than 1 group; delete what nobody needs, or ask for a larger quota"#]]
+    expect![[r#"exhausted project "default" may have no more than 1 group; delete unused resources, or ask for a larger quota"#]]
         .assert_eq(&says::<()>(Err(novacron_control::refusal(&refused))));
-    expect![[r#"exhausted project "default" may have no more than 1 group; delete what nobody needs, or ask for a larger quota"#]]
+    expect![[r#"exhausted project "default" may have no more than 1 group; delete unused resources, or ask for a larger quota"#]]
         .assert_eq(&says(world.create::<Group>("b", spec())));
     world.set::<Quota>("project.default", &json!({"hard": {"groups": 2}})).unwrap();
     world.create::<Group>("b", spec()).unwrap();
@@ -99,7 +99,7 @@ fn a_quota_is_for_somebody_who_is_there_and_goes_with_him() {
     expect![[r#"invalid meta.name: a quota's name says whom it is for; write system, organization.NAME, project.NAME or user.NAME"#]]
         .assert_eq(&says(world.create::<Quota>("team", limits())));
     let crossed = json!({"hard": {"vms": 1}, "soft": {"vms": 2}});
-    expect![[r#"invalid spec.soft.vms: a soft limit lies below the hard one"#]]
+    expect![[r#"invalid spec.soft.vms: a soft limit must not exceed the hard limit"#]]
         .assert_eq(&says(world.create::<Quota>("system", crossed)));
     world.create::<Project>("team", json!({})).unwrap();
     world.create::<User>("eve", json!({})).unwrap();
@@ -146,7 +146,9 @@ fn a_guest_that_runs_gives_nothing_back() {
     world.create::<Quota>("project.default", json!({"hard": {"cpus": 4}})).unwrap();
     world.create::<Vm>("web", json!({"cpus": 2, "nics": [], "run": "running"})).unwrap();
     world.run();
-    assert!(says(world.set::<Vm>("web", &json!({"cpus": 1}))).contains("gives nothing back"));
+    assert!(
+        says(world.set::<Vm>("web", &json!({"cpus": 1}))).contains("cannot shrink while it runs")
+    );
     for change in
         [json!({"cpus": 4}), json!({"cpus": 2}), json!({"run": "stopped"}), json!({"cpus": 1})]
     {

@@ -199,7 +199,7 @@ fn a_failed_run_is_told_once_and_tried_again_after_growing_pauses() {
     assert_eq!((run.error, run.retry_at, run.attempts, run.open), (None, None, 0, false));
     let events: Vec<_> = world.events().lines().skip(before).map(str::to_owned).collect();
     let failures = events.iter().filter(|event| event.contains("schedule.failed"));
-    expect![[r#"schedule schedule.failed: no daily snapshot of VM "web": the pool is full; it is tried again"#]].assert_eq(&failures.cloned().collect::<Vec<_>>().join("\n"));
+    expect![[r#"schedule schedule.failed: no daily snapshot of VM "web": the pool is full; it will be retried"#]].assert_eq(&failures.cloned().collect::<Vec<_>>().join("\n"));
 }
 
 #[test]

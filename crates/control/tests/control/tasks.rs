@@ -33,8 +33,10 @@ fn a_failed_volume_fails_its_task_with_the_reason() {
     world.settle();
     assert_eq!(world.outcome(task), "failed: the disk of the pool is full");
     let disk = json!([{"name": "v", "volume": "v"}]);
-    expect![[r#"conflict spec.disks[0].volume: volume "v" could not be made and cannot be used"#]]
-        .assert_eq(&says(world.create::<Vm>("x", json!({"disks": disk}))));
+    expect![[
+        r#"conflict spec.disks[0].volume: volume "v" failed to be created and cannot be used"#
+    ]]
+    .assert_eq(&says(world.create::<Vm>("x", json!({"disks": disk}))));
 }
 
 #[test]
@@ -120,8 +122,8 @@ fn a_resize_is_a_task_that_follows_its_volume() {
     let task = resize(&mut world, 3 * gib);
     report(&mut world, json!({"code": "storage_full", "message": "full", "hint": "make room"}));
     let error = world.task(task).status.outcome.unwrap().error.unwrap();
-    assert_eq!(error.message, "volume \"v\" has not grown: full");
-    assert!(error.hint.unwrap().starts_with("make room; it is tried again"));
+    assert_eq!(error.message, "volume \"v\" was not resized: full");
+    assert!(error.hint.unwrap().starts_with("make room; the resize is retried"));
     assert_eq!(resize(&mut world, 3 * gib), None, "nothing changes");
 }
 
@@ -197,7 +199,10 @@ fn a_deletion_cannot_be_cancelled() {
     let kept = world.delete::<Task>(open.name(), false);
     assert_eq!(
         says(kept),
-        format!("conflict task {} is still running; cancel it, or wait for its end", open.name())
+        format!(
+            "conflict task {} is still running; cancel it, or wait for it to finish",
+            open.name()
+        )
     );
 }
 

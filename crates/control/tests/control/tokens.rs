@@ -64,8 +64,7 @@ fn an_expired_token_opens_nothing_and_is_swept() {
     let past = Some(world.now);
     let refused =
         world.ask(|request| token::issue(request, draft("t", TokenPurpose::Api, past), "aa"));
-    expect![[r#"invalid spec.expires: the time of expiry has passed already"#]]
-        .assert_eq(&says(refused));
+    expect![[r#"invalid spec.expires: the expiry time is in the past"#]].assert_eq(&says(refused));
 }
 
 #[test]
@@ -113,8 +112,8 @@ fn every_deed_is_an_event_with_its_actor() {
         node n1 node.joined: node "n1" joined
         ana vm.created: VM "web" was created
         ana vm.updated: VM "web" was changed
-        ana vm.start: start of VM "web" was asked for
-        ana vm.deleting: deletion of VM "web" was asked for
+        ana vm.start: start of VM "web" was requested
+        ana vm.deleting: deletion of VM "web" was requested
         control vm.deleted: VM "web" is gone
     "#]]
     .assert_eq(&world.events());
@@ -139,5 +138,7 @@ fn the_audit_reports_counters_that_differ() {
     });
     world.commit(&txn).unwrap();
     let found = audit(&world.at(), world.now).txn.unwrap();
-    assert!(found.appends[0].value.get().contains("counter vms/n1 says 2, but VMs hold 1"));
+    assert!(
+        found.appends[0].value.get().contains("counter vms/n1 is 2, but VM allocations total 1")
+    );
 }

@@ -81,7 +81,7 @@ fn a_verb_that_does_not_fit_the_state_is_refused() {
     let long = StopRequest { timeout: Some(Seconds(1_000_000)), force: false };
     check(
         world.verb("web", |request, vm| vm::stop(request, vm, &long)),
-        &expect![[r#"invalid timeout: a guest gets at most 86400 s to stop"#]],
+        &expect![[r#"invalid timeout: the stop timeout must be at most 86400 s"#]],
     );
     world.delete::<Vm>("web", false).unwrap();
     check(world.verb("web", vm::start), &expect![[r#"conflict VM "web" is being deleted"#]]);
@@ -150,7 +150,7 @@ fn snapshots_know_what_they_go_on_from() {
     let spec = json!({"vm": "web", "parent": "web.two"});
     check(
         world.create::<Snapshot>("web.five", spec),
-        &expect!["invalid spec.parent: what a snapshot comes from is known; leave it out"],
+        &expect!["invalid spec.parent: a snapshot's parent is set automatically; leave it out"],
     );
 }
 

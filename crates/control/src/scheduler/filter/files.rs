@@ -1,5 +1,5 @@
-//! Disks and images: a VM runs where they are, where their shared pool is reached, or where there is room
-//! for those that come along.
+//! Storage filters: a VM needs a node that has its local disks or free space to copy them, and that
+//! can access its shared pools.
 
 use novacron_model::{Bytes, Object, Pool};
 
@@ -21,8 +21,8 @@ pub(super) fn reached<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<
     missed.map_or(Ok(()), |pool| Err(Why::Pool(pool.name())))
 }
 
-/// Whether the pools are there into which disks are to come, and have room for what these hold now beside those that
-/// are on their way.
+/// Checks that the node has the destination pools of a storage migration, with free space for the
+/// disks' current usage plus other incoming disks.
 pub(super) fn taken<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a>> {
     for pool in coming(wish).map(|(pool, _)| pool) {
         let usage = pool.status.on(site.name.as_str()).filter(|usage| usage.error.is_none());
@@ -38,7 +38,7 @@ pub(super) fn taken<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a
     Ok(())
 }
 
-/// Pools into which disks are to come, with what each of these holds.
+/// The destination pool and used bytes of each disk to copy.
 fn coming<'a>(wish: &'a Wish<'a>) -> impl Iterator<Item = (&'a Object<Pool>, Bytes)> {
     wish.ties.local.iter().filter_map(|local| {
         let data = local.volume.status.data.as_ref();

@@ -1,4 +1,4 @@
-//! Placement groups whose rule is strict.
+//! Filter for strict placement groups.
 
 use novacron_model::group::{GroupPlace, GroupPolicy};
 

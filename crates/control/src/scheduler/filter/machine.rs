@@ -1,4 +1,4 @@
-//! What the machine has beside the usual: firmware and TPM come from programs of the node.
+//! Filter for optional machine features: firmware and TPM need software installed on the node.
 
 use super::{Site, Why, Wish};
 

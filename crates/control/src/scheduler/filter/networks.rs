@@ -1,5 +1,5 @@
-//! Bridges: what a node lacks of a network that other nodes have. Where none has it, the VM goes
-//! anywhere and says so when it starts.
+//! Filter for bridge networks: rejects a node that lacks a bridge that other nodes have. If no node
+//! has it, the VM is placed anywhere and reports the error when it starts.
 
 use super::{Site, Why, Wish};
 

@@ -1,11 +1,11 @@
-//! NUMA cells: whether memory and CPUs of the VM have the place in them that its owner asks for.
+//! NUMA filter: checks that the VM's memory and CPUs fit in the node's cells under its NUMA policy.
 
 use novacron_model::vm::CellShare;
 
 use super::{Site, Why, Wish};
 use crate::capacity::cells::{self, Lack};
 
-/// Where a node is too small as a whole, its cells are no further reason.
+/// Passes if the node as a whole is too small, because the capacity filter reports that.
 pub(super) fn check<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a>> {
     let (left, asked) = (site.left(wish), site.size(wish));
     if left.memory < asked.memory || left.cpu < asked.cpu {
@@ -14,7 +14,7 @@ pub(super) fn check<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a
     shares(site, wish).map(drop).map_err(Why::Cells)
 }
 
-/// What the VM would get of the node's cells.
+/// The allocation that the VM would get in the node's cells.
 pub(in crate::scheduler) fn shares(site: &Site, wish: &Wish<'_>) -> Result<Vec<CellShare>, Lack> {
     let is_own = wish.own.as_ref().is_some_and(|(name, _)| **name == site.name);
     if !is_own || wish.own_cells.is_empty() {

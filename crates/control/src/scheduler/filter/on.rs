@@ -1,4 +1,4 @@
-//! What the VM's owner asks of the node: its zone, its labels.
+//! Node selector filter: the zone and labels that the VM requires.
 
 use novacron_model::vm::On;
 

@@ -1,4 +1,4 @@
-//! Capacity: what the node may still promise.
+//! Capacity filters: the node's unallocated memory and CPU.
 
 use super::{Site, Why, Wish};
 

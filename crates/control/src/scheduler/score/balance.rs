@@ -1,4 +1,5 @@
-//! CPUs and memory that run out together: neither is left where the other is gone.
+//! Resource balance score: prefers nodes whose CPU and memory fill evenly, so that neither is
+//! stranded.
 
 use super::{Site, Wish};
 

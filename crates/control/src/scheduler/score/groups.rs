@@ -1,4 +1,5 @@
-//! Placement groups whose rule is preferred: to keep it whole outweighs room and balance.
+//! Score for preferred placement groups. A fully satisfied rule outweighs the capacity and balance
+//! scores.
 
 use novacron_model::group::GroupPolicy;
 
@@ -17,7 +18,7 @@ pub(super) fn points(site: &Site, wish: &Wish<'_>) -> u32 {
     u32::try_from(sum / count.max(1)).unwrap_or(MOST)
 }
 
-/// Thousandths to which the rule would be kept.
+/// How well the rule would be satisfied, in thousandths.
 fn kept(site: &Site, beside: &Beside<'_>) -> u32 {
     let place = place_on(&site.node, beside.group.spec.over);
     let here = place.and_then(|place| beside.others.get(place)).map_or(0, |party| party.count);

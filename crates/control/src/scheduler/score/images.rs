@@ -1,5 +1,5 @@
-//! Images that a node has already. It fetches each only once, so this decides between nodes that are about equal,
-//! and piles no VMs up on the first.
+//! Image locality score. A node fetches each image only once, so the weight is small: it breaks
+//! near ties without piling VMs onto the first node.
 
 use super::{Site, Wish};
 

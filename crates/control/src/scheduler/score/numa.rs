@@ -1,4 +1,4 @@
-//! NUMA fit: memory and CPUs near to each other, in one cell.
+//! NUMA score: prefers nodes where the VM's memory and CPUs fit in one cell.
 
 use novacron_model::vm::NumaPolicy;
 
@@ -7,8 +7,8 @@ use crate::scheduler::filter::numa::shares;
 
 pub(super) const MOST: u32 = 500;
 
-/// Less with each cell that the VM is spread over, unless its owner wants it so. Says nothing where
-/// no node has several cells.
+/// Decreases with each cell that the VM spans, unless it asks for interleaving. Zero if no node has
+/// several cells.
 pub(super) fn points(site: &Site, wish: &Wish<'_>) -> u32 {
     if !wish.cells {
         return 0;

@@ -1,4 +1,4 @@
-//! Zone and labels that the VM's owner prefers: they outweigh room and balance.
+//! Score for the VM's preferred zone and labels. It outweighs the capacity and balance scores.
 
 use super::{Site, Wish};
 use crate::scheduler::filter::on::matches;

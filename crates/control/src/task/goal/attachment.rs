@@ -1,4 +1,4 @@
-//! Whether a volume has come to its guest, or has left it.
+//! Determines whether an attach or detach task has reached its goal.
 
 use novacron_model::task::Action;
 use novacron_model::vm::RefusedChange;
@@ -12,7 +12,7 @@ use crate::index::{self, OPEN, row};
 use crate::vm::is_live;
 
 pub(super) fn judge(at: &At, home: &Home, task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
-    // Another VM may have taken it since.
+    // The volume may be attached to another VM by now.
     let attachment = volume.status.attachment.as_ref();
     let attachment = attachment.filter(|attachment| is_about(at, home, task, attachment));
     let data = volume.status.data.as_ref();
@@ -41,7 +41,7 @@ pub(super) fn judge(at: &At, home: &Home, task: &Object<Task>, volume: &Object<V
     }
 }
 
-/// Whether the task is about this VM, which it then watches.
+/// Whether the attachment is to the VM that the task watches.
 fn is_about(at: &At, home: &Home, task: &Object<Task>, attachment: &Attachment) -> bool {
     let vm = key::object::<Vm>(Some(home.uid), attachment.vm.as_str());
     let open = key::section(&key::object::<Task>(Some(home.uid), task.name()), OPEN);
@@ -56,7 +56,7 @@ fn with_vm(
 ) -> Verdict {
     match object::get::<Vm>(at, Some(home.uid), attachment.vm.as_str()) {
         Ok(Some(vm)) if vm.meta.uid == attachment.vm_uid => judge(&vm),
-        // Its end frees the volume.
+        // The VM's deletion frees the volume.
         _ => Verdict::Wait,
     }
 }
@@ -68,7 +68,7 @@ fn has(vm: &Object<Vm>, volume: &Object<Volume>) -> bool {
     disks.iter().any(|disk| disk.volume.as_ref().is_some_and(|name| name.as_str() == volume.name()))
 }
 
-/// The node says that the guest does not take this change while it runs.
+/// The task's result if the node reports that the running guest rejected the change.
 fn given(task: &Object<Task>, volume: &Object<Volume>, vm: &Object<Vm>) -> Option<Verdict> {
     let runtime = vm.status.runtime.as_ref().filter(|_| is_live(vm))?;
     let disk_of = |disks: &[novacron_model::vm::Disk]| {
@@ -83,12 +83,12 @@ fn given(task: &Object<Task>, volume: &Object<Volume>, vm: &Object<Vm>) -> Optio
     };
     let RefusedChange { error, .. } = runtime.refused.iter().find(mine)?;
     if task.spec.action == Action::Attach && error.code == Code::Unsupported {
-        // As with other changes that no live guest can take: it is pending, which the VM tells.
+        // Like any change that cannot be applied live, it is shown as pending on the VM.
         return Some(Verdict::Done);
     }
     let how = match task.spec.action {
-        Action::Attach => "it has the disk from its next start on",
-        _ => "it gives the disk up when it lets go of it, or at its next start",
+        Action::Attach => "the disk will be attached at its next start",
+        _ => "the disk will be detached when the guest releases it, or at its next start",
     };
     let message = format!("the guest of VM \"{}\": {}; {how}", vm.name(), error.message);
     Some(Verdict::Failed(Error { message, ..error.clone() }))
