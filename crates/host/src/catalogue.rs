@@ -1,7 +1,7 @@
-//! The catalogue of published images: built in, or from a file or a mirror with the same format.
+//! The catalogue of published images: built in, or read from a file or mirror in the same format.
 //!
-//! An entry says where the image lies and where its publisher's checksums lie; both are asked at
-//! each import, so a release that its publisher has renewed is taken as it is now.
+//! An entry holds the URLs of the image and of its publisher's checksums. Both are fetched on every
+//! import, so a release that the publisher has rebuilt is imported in its current version.
 
 use std::path::PathBuf;
 
@@ -31,7 +31,7 @@ struct Listing {
 }
 
 impl Catalogue {
-    /// A file's path or a mirror's URL.
+    /// Interprets `place` as a mirror URL or a file path.
     pub fn at(place: &str) -> Self {
         if place.starts_with("http://") || place.starts_with("https://") {
             return Self::Url(place.to_owned());
@@ -43,27 +43,29 @@ impl Catalogue {
         self.read().await.map_err(|error| match error {
             Unreached::Unreached(host) => {
                 Error::unavailable(format!("the catalogue at {host} cannot be reached"))
-                    .hint("[images] catalogue in the settings names it")
+                    .hint("check [images] catalogue in the settings")
             }
             Unreached::Other(error) => error,
         })
     }
 
-    /// What an import of this entry fetches, with its publisher's checksum of now.
+    /// Resolves a catalogue entry to its download URL and the publisher's current checksum.
     pub async fn resolve(&self, name: &str) -> Result<Published> {
         let entries = self.read().await.map_err(|error| unreached(name, error))?;
         let entry = entries.into_iter().find(|entry| entry.name == name).ok_or_else(|| {
             let mut error = Error::not_found("catalogue entry", name);
             error.field = Some("spec.source.catalogue".to_owned());
-            error.hint("`novacron image catalogue` lists what there is")
+            error.hint("`novacron image catalogue` lists the available images")
         })?;
         let sum = match (&entry.sums, entry.sha256) {
             (Some(sums), _) => {
                 let text = fetch_text(sums, TEXT_MAX).await;
                 let text = text.map_err(|error| unreached(name, error))?;
                 published_sum(&text, &entry.url).ok_or_else(|| {
-                    Error::unavailable(format!("the publisher's checksums do not name {name}"))
-                        .hint("its file may have been renamed; a newer NovaCron may know")
+                    Error::unavailable(format!("the publisher's checksums do not list {name}"))
+                        .hint(
+                            "the file may have been renamed; a newer NovaCron may have the new URL",
+                        )
                 })?
             }
             (None, Some(sha256)) => Sum::Sha256(sha256.to_ascii_lowercase()),
@@ -77,7 +79,7 @@ impl Catalogue {
             Self::BuiltIn => BUILT_IN.to_owned(),
             Self::File(path) => std::fs::read_to_string(path).map_err(|error| {
                 let message = format!("the catalogue {} cannot be read: {error}", path.display());
-                Error::unavailable(message).hint("[images] catalogue in the settings names it")
+                Error::unavailable(message).hint("check [images] catalogue in the settings")
             })?,
             Self::Url(url) => fetch_text(url, TEXT_MAX).await?,
         };
@@ -85,7 +87,7 @@ impl Catalogue {
     }
 }
 
-/// What is said when a publisher does not answer.
+/// The error for an unreachable publisher.
 pub fn cannot_reach(name: &str) -> Error {
     Error::unavailable(format!(
         "cannot reach the source of {name}; import a file: novacron image import FILE --name {}",
@@ -118,10 +120,10 @@ fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
         let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
         let hex = |sum: &String| sum.len() == 64 && sum.bytes().all(|b| b.is_ascii_hexdigit());
         if !is_entry(name) {
-            return Err(bad(format!("\"{name}\" is no name such as debian/12")));
+            return Err(bad(format!("\"{name}\" is not a valid name, such as debian/12")));
         }
         if listing.image[..n].iter().any(|other| other.name == *name) {
-            return Err(bad(format!("{name} stands there twice")));
+            return Err(bad(format!("{name} is listed twice")));
         }
         if !is_url(&entry.url) || !entry.sums.iter().all(is_url) {
             return Err(bad(format!("{name} has a URL that is not http or https")));
@@ -133,8 +135,8 @@ fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
     Ok(listing.image)
 }
 
-/// The checksum of the file at `url` in a text as `sha256sum` and `sha512sum` write it, plain or
-/// with `--tag`.
+/// Finds the checksum of the file at `url` in `sha256sum` or `sha512sum` output, with or without
+/// `--tag`.
 fn published_sum(text: &str, url: &str) -> Option<Sum> {
     let file = url.split(['?', '#']).next()?.rsplit('/').next()?;
     text.lines().find_map(|line| {

@@ -1,7 +1,7 @@
-//! Is this machine fit to run guests? A list of findings, each with what to type.
+//! Checks whether this host can run guests, and suggests a fix for each problem.
 //!
-//! Looking (programs, ports, files) is apart from judging, which is pure. Nothing is printed and
-//! nothing is changed here.
+//! This module probes programs, ports and files; `judge` evaluates the results and is pure. Neither
+//! prints or changes anything.
 
 mod judge;
 
@@ -20,15 +20,15 @@ use crate::hardware::{self, Hardware};
 use crate::hypervisor::qemu::keep::uefi;
 use crate::network;
 
-/// What is to be examined.
+/// The programs, directory and addresses to check.
 #[derive(Debug, Clone)]
 pub struct Config {
     /// A path, or a name that is looked up in `PATH`.
     pub qemu: PathBuf,
     pub qemu_img: PathBuf,
-    /// It need not exist yet.
+    /// The directory need not exist yet.
     pub data_dir: PathBuf,
-    /// Addresses that the daemon wants. Leave out those that it holds already.
+    /// Addresses that the daemon will listen on. Omit those it has already bound.
     pub listen: Vec<SocketAddr>,
 }
 
@@ -37,9 +37,9 @@ pub struct Finding {
     /// One or two words: `QEMU`, `disk space`.
     pub what: &'static str,
     pub verdict: Verdict,
-    /// What was seen and what it means, without a full stop.
+    /// The observation and its consequence, without a full stop.
     pub sentence: String,
-    /// A command, or a short advice where there is none.
+    /// A command that fixes the problem, or short advice if there is no such command.
     pub todo: Option<String>,
 }
 
@@ -49,13 +49,13 @@ pub enum Verdict {
     Ok,
     /// Guests run, but less well than they could.
     Warn,
-    /// Guests do not run before this is mended.
+    /// Guests cannot run until this is fixed.
     Fail,
 }
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Looks at everything; in the order in which it is worth reading.
+/// Runs all checks and returns the findings in display order.
 pub async fn examine(config: &Config) -> Vec<Finding> {
     let (qemu, qemu_img) = tokio::join!(version(&config.qemu), version(&config.qemu_img));
     let root = rustix::process::geteuid().is_root();
@@ -94,7 +94,7 @@ fn bind(address: SocketAddr) -> Result<(), ErrorKind> {
     TcpListener::bind(address).map(drop).map_err(|error| error.kind())
 }
 
-/// Looks at the nearest folder that exists.
+/// Checks `path`, or its nearest ancestor that exists.
 fn data_dir(path: &Path) -> Finding {
     let there = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let writable = rustix::fs::access(there, rustix::fs::Access::WRITE_OK).is_ok();

@@ -1,6 +1,6 @@
-//! What this machine is: boot, CPUs, memory, and the evidence for an accelerator.
+//! Probes the host: boot id, CPUs, memory and accelerator support.
 //!
-//! Reads `/proc`, `/sys` and `/dev/kvm` only. What to make of it is the agent's and the driver's.
+//! Reads only `/proc`, `/sys` and `/dev/kvm`. The agent and the driver act on the results.
 
 mod cells;
 
@@ -14,7 +14,7 @@ use novacron_model::units::Bytes;
 
 pub use cells::cells;
 
-/// The machine as the node's report shows it.
+/// The host's hardware, as shown in the node's report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Hardware {
     pub hostname: String,
@@ -24,12 +24,12 @@ pub struct Hardware {
     pub cpus: u32,
     pub cpu_model: String,
     pub memory: Bytes,
-    /// NUMA cells; one where the kernel does not tell them apart.
+    /// NUMA cells; a single cell if the kernel reports no topology.
     pub cells: Vec<Cell>,
 }
 
 impl Hardware {
-    /// What cannot be read is empty or zero.
+    /// Probes the host. Values that cannot be read are empty or zero.
     pub fn probe() -> Self {
         let cpus = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -58,12 +58,12 @@ fn usable_cpus() -> CpuSet {
     all.filter(|cpu| usable.is_set(*cpu as usize)).collect()
 }
 
-/// Since the machine's boot; goes on while it sleeps.
+/// Time since boot, including time spent suspended.
 pub fn since_boot() -> Duration {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes one `timespec`, to which the pointer leads.
     let told = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
-    // It can only fail for a clock that the kernel does not have; this one is older than pidfds.
+    // The call fails only for an unsupported clock, and `CLOCK_BOOTTIME` predates pidfds.
     debug_assert_eq!(told, 0);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(now.tv_nsec).unwrap_or(0))
@@ -74,11 +74,11 @@ pub fn boot_id() -> String {
     id.trim().to_owned()
 }
 
-/// How guests' instructions are run.
+/// How guest instructions are executed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Accelerator {
     Kvm,
-    /// QEMU's translator: correct, but many times slower.
+    /// QEMU's software emulation: correct, but many times slower.
     Tcg,
 }
 
@@ -91,7 +91,7 @@ impl Accelerator {
     }
 }
 
-/// The accelerator of this machine and the evidence for it, as a sentence.
+/// Returns this host's accelerator and a sentence that explains the choice.
 pub fn accelerator() -> (Accelerator, String) {
     let device = fs::OpenOptions::new().read(true).write(true).open("/dev/kvm").map(drop);
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
@@ -114,7 +114,7 @@ fn choose(device: Result<(), String>, cpuinfo: &str) -> (Accelerator, String) {
         ),
         (Err(error), _) => (
             Accelerator::Tcg,
-            format!("guests are emulated and slow: /dev/kvm does not open ({error})"),
+            format!("guests are emulated and slow: cannot open /dev/kvm ({error})"),
         ),
     }
 }

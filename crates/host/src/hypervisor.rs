@@ -1,8 +1,8 @@
-//! The contract of a hypervisor driver.
+//! The interface of a hypervisor driver.
 //!
-//! A missing power is an absent object, never a method that fails. Every `ensure` is idempotent:
-//! performed twice it equals once. Guests outlive the process that started them; a [`Handle`]
-//! can be stored and finds the guest again.
+//! An optional capability (a "power" in the code) is an optional trait object, never a method that
+//! fails. Every `ensure` is idempotent. Guests outlive the process that started them; a stored
+//! [`Handle`] finds the guest again.
 
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -32,7 +32,7 @@ use uuid::Uuid;
 pub use freeze::{Freeze, Frozen, while_frozen};
 pub use migration::{Migration, Mirror, PostCopy, Sending, Streams, Transfer, TransferState};
 
-/// What a driver on this machine offers; for the scheduler and for honest errors.
+/// The capabilities of a driver on this host, used for scheduling and for accurate errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Capabilities {
     /// `qemu` or `sim`.
@@ -40,33 +40,33 @@ pub struct Capabilities {
     pub version: String,
     /// `kvm`, `tcg` or `sim`.
     pub accelerator: String,
-    /// The evidence for the accelerator, as a sentence.
+    /// A sentence that explains why this accelerator was chosen.
     pub reason: String,
     pub max_cpus: u32,
-    /// Names of the optional powers; each agrees with the accessor of the same name.
+    /// Names of the optional capabilities; each matches the accessor of the same name.
     pub powers: Vec<&'static str>,
-    /// What machines cannot have here: `uefi`, `uefi_secure`, `tpm`.
+    /// VM features that are unavailable on this host: `uefi`, `uefi_secure`, `tpm`.
     pub lacks: Vec<&'static str>,
-    /// The most that a guest's CPU can have here; none where that cannot be told.
+    /// The largest CPU feature set available to guests; `None` if it cannot be determined.
     pub cpu: Option<Cpu>,
 }
 
-/// A guest as it is to be run. Paths are absolute; nothing is left to decide.
+/// The fully resolved configuration of a guest. All paths are absolute.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Machine {
     pub uid: Uuid,
-    /// For the process's title and the guest's DMI data only.
+    /// Used only for the process title and the guest's DMI data.
     pub name: String,
     pub epoch: u64,
     pub cpus: u32,
-    /// The CPU that the guest sees: exactly this one, or it is not started. None: all that this
-    /// machine's own has.
+    /// The guest's CPU model. The guest does not start unless the host provides exactly this model.
+    /// `None` exposes all features of the host CPU.
     pub cpu: Option<Cpu>,
     pub memory: Bytes,
-    /// The NUMA nodes that the guest sees; their CPUs and memory add up to the machine's. None: it
-    /// sees one, and its memory lies wherever the host likes.
+    /// The guest's NUMA nodes; their CPUs and memory add up to the machine's. If empty, the guest
+    /// sees one node and the host places its memory freely.
     pub cells: Vec<GuestCell>,
-    /// None: all CPUs of the host.
+    /// CPU affinity. `None` allows all host CPUs.
     pub seats: Option<Seats>,
     pub boot: Boot,
     pub drives: Vec<Drive>,
@@ -75,14 +75,14 @@ pub struct Machine {
     pub cidata: Option<PathBuf>,
     pub nics: Vec<NicPort>,
     pub preset: Preset,
-    /// Keeps its settings for the life of the VM.
+    /// Firmware settings persist for the life of the VM.
     pub firmware: Firmware,
-    /// Keeps its secrets for the life of the VM.
+    /// Whether the guest has a TPM. Its secrets persist for the life of the VM.
     pub tpm: bool,
-    /// Start with the guest's CPUs halted.
+    /// Start with the vCPUs paused.
     pub paused: bool,
-    /// Wait for the memory of a guest that runs elsewhere, and never run by itself. Needs power
-    /// `migration`.
+    /// Wait for an incoming migration, and never resume automatically. Requires the `migration`
+    /// capability.
     pub incoming: bool,
 }
 
@@ -91,17 +91,17 @@ pub struct Machine {
 pub struct GuestCell {
     pub cpus: u32,
     pub memory: Bytes,
-    /// Where the memory comes from: these cells of the host, and how it is taken from them.
+    /// The host cells to allocate the memory from, according to `policy`.
     pub from: Vec<u32>,
     pub policy: NumaPolicy,
 }
 
-/// CPUs of the host on which the threads of a guest's process run.
+/// CPU affinity of a guest: the host CPUs that its threads may run on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Seats {
-    /// For each virtual CPU.
+    /// Host CPUs for each vCPU.
     pub cpus: Vec<CpuSet>,
-    /// For all that the hypervisor does beside them.
+    /// Host CPUs for all other hypervisor threads (emulator threads).
     pub rest: CpuSet,
 }
 
@@ -122,14 +122,14 @@ pub struct Drive {
     /// Serial number in the guest, at most 20 bytes; unique in the machine.
     pub serial: String,
     pub bus: DiskBus,
-    /// Place in the boot order, from 1; unique in the machine, also among CD-ROM drives.
+    /// Position in the boot order, from 1; unique among the machine's disks and CD-ROM drives.
     pub boot_index: u32,
     pub path: PathBuf,
-    /// Always given to the hypervisor; nothing is probed.
+    /// Always passed to the hypervisor; formats are never probed.
     pub format: DiskFormat,
-    /// The read-only image under a qcow2 overlay, with its format.
+    /// The read-only backing image of a qcow2 overlay, with its format.
     pub backing: Option<(PathBuf, DiskFormat)>,
-    /// Held to from the start by a driver with power `hotplug`; by others not at all.
+    /// Enforced from the start by drivers with the `hotplug` capability; ignored by others.
     pub limits: IoLimits,
 }
 
@@ -137,7 +137,7 @@ pub struct Drive {
 pub struct CdromDrive {
     /// Unique in the machine.
     pub name: String,
-    /// A raw, read-only file; none in an empty drive.
+    /// A raw, read-only file; `None` for an empty drive.
     pub medium: Option<PathBuf>,
     pub boot_index: u32,
 }
@@ -147,9 +147,9 @@ pub struct NicPort {
     /// Six bytes, locally administered, derived from the VM's uid and the NIC's index.
     pub mac: [u8; 6],
     pub model: NicModel,
-    /// The bridge of the host that it is plugged into; none on a network of kind `user`.
+    /// The host bridge that the NIC is attached to; `None` on a `user` network.
     pub bridge: Option<String>,
-    /// On a network of kind `user` only.
+    /// Port forwards; only on a `user` network.
     pub forwards: Vec<Forward>,
 }
 
@@ -161,7 +161,7 @@ pub struct Forward {
     pub protocol: Protocol,
 }
 
-/// Finds a started guest again, also after a restart of the daemon. Stored with the VM.
+/// Identifies a started guest, even across daemon restarts. Stored with the VM.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handle {
     pub driver: String,
@@ -170,23 +170,23 @@ pub struct Handle {
     pub pid: u32,
     /// Clock ticks after boot at which the process started (field 22 of `/proc/PID/stat`).
     pub start_ticks: u64,
-    /// The boot in which it was started.
+    /// The host's boot id when the process started.
     pub boot_id: String,
 }
 
-/// What a driver sees of a guest.
+/// The state of a guest as observed by its driver.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Observed {
     pub phase: Phase,
     /// When the guest's process was started.
     pub started: Option<Time>,
-    /// One sentence, where there is something to say (`paused: the pool's disk is full`).
+    /// An optional one-sentence explanation (`paused: the pool's disk is full`).
     pub reason: Option<String>,
     pub agent: Option<GuestAgent>,
-    /// Of a guest that is being sent to another machine, or was since its start.
+    /// The current or latest outgoing migration since the guest started.
     pub transfer: Option<Transfer>,
-    /// It comes by post-copy, and some of its memory is not here yet. While its hypervisor waits for that, and does not
-    /// answer, it counts as [`Phase::Arriving`].
+    /// An incoming post-copy migration has not delivered all memory yet. While the hypervisor is
+    /// blocked on missing pages and does not respond, the phase is [`Phase::Arriving`].
     pub partial: bool,
 }
 
@@ -202,23 +202,24 @@ pub enum Phase {
     /// No process.
     Absent,
     Running,
-    /// Halted by a user.
+    /// Paused by a user.
     Paused,
-    /// Halted by the hypervisor because a disk could not be written (mostly: full).
+    /// Paused by the hypervisor after a disk write failed (usually for lack of space).
     PausedOnIoError,
     /// The guest has powered itself off; the process waits to be destroyed.
     ShutDown,
-    /// The guest panicked or the hypervisor cannot go on.
+    /// The guest panicked or the hypervisor cannot continue.
     Crashed,
-    /// It has no guest yet: that is awaited from another machine.
+    /// The process is waiting for an incoming migration.
     Arriving,
-    /// The guest was sent whole to another machine. It goes on here only if it is taken back.
+    /// The guest has been fully migrated to another host. It resumes here only after `take_back`.
     Sent,
-    /// The guest has halted for a post-copy, and never goes on here. The process serves its memory.
+    /// The guest is the source of a post-copy migration and never resumes here. The process serves
+    /// its memory to the target.
     Serving,
 }
 
-/// How to end a guest.
+/// How to shut down a guest.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
     /// Press the power button; returns at once.
@@ -227,7 +228,7 @@ pub enum Stop {
     Agent,
 }
 
-/// Something happened to a guest: a hint to observe it.
+/// A hint that a guest's state may have changed and should be observed again.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GuestEvent {
     pub uid: Uuid,
@@ -239,36 +240,36 @@ pub struct GuestEvent {
 pub trait Hypervisor: Send + Sync + 'static {
     fn capabilities(&self) -> &Capabilities;
 
-    /// Makes the machine's process exist, and returns once it answers. Adopts a live process of
-    /// the same uid and epoch, whatever its run state; a process of an older epoch is an error.
+    /// Starts the machine's process if needed, and returns once it responds. Adopts a live process
+    /// with the same uid and epoch in any run state; a process with an older epoch is an error.
     async fn ensure(&self, machine: &Machine) -> Result<Handle>;
 
-    /// What is true now. Never starts anything.
+    /// Returns the guest's current state. Never starts anything.
     async fn observe(&self, handle: &Handle) -> Result<Observed>;
 
-    /// The handle of a live process of this uid, however it was started: for adoption when the
-    /// daemon died between starting a guest and storing its handle.
+    /// Finds the live process with this uid, however it was started. Used to adopt a guest when the
+    /// daemon died between starting it and storing its handle.
     async fn find(&self, uid: Uuid) -> Result<Option<Handle>>;
 
-    /// All live guests here, whoever started them.
+    /// Lists all live guests on this host, including those started by an earlier daemon.
     async fn guests(&self) -> Result<Vec<Handle>>;
 
     async fn stop(&self, handle: &Handle, how: Stop) -> Result<()>;
 
-    /// Ends the process now and returns once it is gone. Nothing is left but disks and logs.
+    /// Terminates the process and returns once it has exited. Only disks and logs remain.
     async fn destroy(&self, handle: &Handle) -> Result<()>;
 
-    /// Gives VM `to`, a clone that was never started, what the driver keeps beside disks for VM `from`
-    /// and what may be the same in both: UEFI variables. Leaves alone what `to` has already.
+    /// Copies the shareable non-disk state (UEFI variables) of VM `from` to VM `to`, a clone that
+    /// has never been started. Does not overwrite state that `to` already has.
     async fn inherit(&self, _from: Uuid, _to: Uuid) -> Result<()> {
         Ok(())
     }
 
-    /// Removes what the driver keeps for a VM (run directory, logs). The process must be gone.
+    /// Removes the driver's files for a VM (run directory, logs). The process must have exited.
     async fn forget(&self, uid: Uuid) -> Result<()>;
 
-    /// What the hypervisor itself said of a guest lately, also of one that has ended: at most
-    /// `limit` bytes, newest.
+    /// Returns the last `limit` bytes of the hypervisor's own log for a guest, even after it
+    /// exited.
     async fn log(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>>;
 
     fn events(&self) -> BoxStream<'static, GuestEvent>;
@@ -294,12 +295,12 @@ pub trait Hypervisor: Send + Sync + 'static {
         None
     }
 
-    /// Without it the disks of a live guest keep their sizes.
+    /// Online disk resize. Without it, the disks of a live guest keep their size.
     fn growth(&self) -> Option<&dyn Growth> {
         None
     }
 
-    /// Without it a live guest keeps the devices that it was started with.
+    /// Device hotplug. Without it, a live guest keeps the devices it started with.
     fn hotplug(&self) -> Option<&dyn Hotplug> {
         None
     }
@@ -312,32 +313,33 @@ pub trait Hypervisor: Send + Sync + 'static {
         None
     }
 
-    /// Without it a live guest stays on its machine.
+    /// Live migration. Without it, a live guest stays on its host.
     fn migration(&self) -> Option<&dyn Migration> {
         None
     }
 
-    /// Without it a guest goes on here only when all of its memory has come.
+    /// Incoming post-copy migration. Without it, a guest resumes here only after all its memory has
+    /// arrived.
     fn post_copy(&self) -> Option<&dyn PostCopy> {
         None
     }
 
-    /// Without it no machine may have a NIC on a bridge.
+    /// Bridge networking. Without it, no machine may have a NIC on a bridge.
     fn bridges(&self) -> Option<&dyn Bridges> {
         None
     }
 
-    /// Without it a machine's `cells` and `seats` are not looked at.
+    /// CPU and NUMA affinity. Without it, a machine's `cells` and `seats` are ignored.
     fn affinity(&self) -> Option<&dyn Affinity> {
         None
     }
 }
 
-/// Power `control`.
+/// The `control` capability: pause, resume and reset.
 #[async_trait]
 pub trait Control: Send + Sync {
     async fn pause(&self, handle: &Handle) -> Result<()>;
-    /// Also ends a pause on an IO error.
+    /// Also resumes a guest that was paused by an I/O error.
     async fn resume(&self, handle: &Handle) -> Result<()>;
     async fn reset(&self, handle: &Handle) -> Result<()>;
 }
@@ -347,32 +349,33 @@ pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
-/// Power `serial`.
+/// The `serial` capability: the serial console.
 #[async_trait]
 pub trait Serial: Send + Sync {
-    /// The live line. Several may be open at once; all see the output, any may type.
+    /// Connects to the serial console. Several clients may be connected at once; all receive the
+    /// output and all may send input.
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
 
-    /// What was printed lately, also by a guest that has ended: at most `limit` bytes, newest.
+    /// Returns the last `limit` bytes of serial output, even after the guest exited.
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>>;
 
-    /// Puts what a guest printed on another machine before what it has printed here.
+    /// Prepends serial output from the guest's previous host to its local serial log.
     async fn recall(&self, uid: Uuid, before: &[u8]) -> Result<()>;
 }
 
-/// Power `screen`.
+/// The `screen` capability: the graphical console.
 #[async_trait]
 pub trait Screen: Send + Sync {
     /// An RFB (VNC) connection without authentication.
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
 }
 
-/// Power `guest_agent`.
+/// The `guest_agent` capability.
 #[async_trait]
 pub trait Agent: Send + Sync {
     async fn info(&self, handle: &Handle) -> Result<GuestAgent>;
     async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput>;
-    /// Writes a file in the guest, whole; returns the number of bytes.
+    /// Writes a whole file in the guest and returns the number of bytes written.
     async fn push(
         &self,
         handle: &Handle,
@@ -391,7 +394,7 @@ pub trait Agent: Send + Sync {
 pub struct Exec {
     /// Program and arguments; no shell.
     pub argv: Vec<String>,
-    /// `NAME=value`, beside what the agent has.
+    /// `NAME=value` pairs, added to the agent's environment.
     pub env: Vec<String>,
     pub stdin: Vec<u8>,
     pub timeout: Duration,
@@ -407,47 +410,48 @@ pub struct ExecOutput {
     pub truncated: bool,
 }
 
-/// Power `snapshots`: of all drives of a machine at one moment, inside the drives' own files.
+/// The `snapshots` capability: point-in-time internal snapshots of all drives of a machine.
 #[async_trait]
 pub trait Snapshots: Send + Sync {
-    /// `handle`: the live guest, or none when it is stopped. Idempotent by `tag`.
+    /// Takes a snapshot. `handle` is the live guest, or `None` if it is stopped. Idempotent by
+    /// `tag`.
     async fn take(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()>;
     async fn delete(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()>;
     /// The guest must be stopped.
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()>;
-    /// What the drives held of their own, beside their images, when it was taken.
+    /// The data allocated in the drives when the snapshot was taken, excluding backing images.
     async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes>;
 }
 
-/// Power `growth`: disks that grow under a live guest.
+/// The `growth` capability: online disk resize.
 #[async_trait]
 pub trait Growth: Send + Sync {
-    /// Makes the guest's drive with the file at `path` at least `size` large, and returns its size
-    /// then; `None` if the guest has no such drive. Idempotent.
+    /// Grows the drive backed by `path` to at least `size` and returns its new size, or `None` if
+    /// the guest has no such drive. Idempotent.
     async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>>;
 }
 
-/// Power `hotplug`: a live guest is given devices and gives them up. Everything is idempotent, and
-/// drives are known by the paths of their files. A change that is refused leaves the guest as it
-/// was; `Unsupported` says that it will not be different before the next start.
+/// The `hotplug` capability: adds and removes devices of a live guest. All methods are idempotent
+/// and identify drives by file path. A rejected change leaves the guest unchanged; `Unsupported`
+/// means that the change cannot take effect before the next start.
 #[async_trait]
 pub trait Hotplug: Send + Sync {
-    /// Gives the guest a further drive, held to its limits.
+    /// Attaches a drive and applies its I/O limits.
     async fn attach(&self, handle: &Handle, drive: &Drive) -> Result<()>;
 
-    /// Returns once nothing has the file open any more. A guest that does not let go in time goes
-    /// on with its drive, and may let go of it later.
+    /// Detaches a drive and returns once its file is closed. If the guest does not release the
+    /// drive in time, it keeps running with the drive and may release it later.
     async fn detach(&self, handle: &Handle, path: &Path) -> Result<()>;
 
-    /// What the guest may ask of a drive from now on. Does nothing if it has no such drive.
+    /// Sets the I/O limits of a drive. Does nothing if the guest has no such drive.
     async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()>;
 
-    /// Lays another medium into a drive, or empties it.
+    /// Changes or ejects the medium in a CD-ROM drive.
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()>;
 
-    /// Ends forwards of the NIC at index `nic`, which is on a network of kind `user`, and begins
-    /// others. All or nothing, but where one of [`PRIVILEGED_PORTS`] is refused: then none has ended,
-    /// and those on free ports have begun.
+    /// Removes the port forwards `ends` and adds `begins` on the NIC at index `nic`, which must be
+    /// on a `user` network. The change is atomic, unless one of the [`PRIVILEGED_PORTS`] is
+    /// rejected: then no forward is removed, and those on free ports have been added.
     async fn change_forwards(
         &self,
         handle: &Handle,
@@ -457,65 +461,65 @@ pub trait Hotplug: Send + Sync {
     ) -> Result<()>;
 }
 
-/// Power `figures`: what guests have used.
+/// The `figures` capability: resource usage metrics of guests.
 #[async_trait]
 pub trait Figures: Send + Sync {
-    /// Counted since the guest's process was started; `None` once it is gone. Answers soon: what
-    /// the guest's hypervisor does not tell in time is absent.
+    /// Returns counters since the guest's process started, or `None` once it has exited. Returns
+    /// quickly: values that the hypervisor does not report in time are omitted.
     async fn totals(&self, handle: &Handle) -> Result<Option<Totals>>;
 }
 
-/// Power `affinity`: guests whose memory and CPUs have a place on the host. `ensure` gives them theirs
-/// before they run.
+/// The `affinity` capability: pins guest memory and CPUs to host resources. `ensure` applies the
+/// pinning before the guest runs.
 #[async_trait]
 pub trait Affinity: Send + Sync {
-    /// Moves the threads of a live guest. Idempotent.
+    /// Sets the CPU affinity of a live guest's threads. Idempotent.
     async fn seat(&self, handle: &Handle, seats: &Seats) -> Result<()>;
 
-    /// Where each virtual CPU of a live guest may run now.
+    /// Returns the current CPU affinity of each vCPU of a live guest.
     async fn seated(&self, handle: &Handle) -> Result<Vec<CpuSet>>;
 }
 
-/// Power `bridges`: NICs on bridges of the host. `ensure` plugs them in; a bridge may go and come
-/// while the guest runs. Nothing of the host is changed but the NICs' own ends.
+/// The `bridges` capability: NICs on host bridges. `ensure` attaches them; a bridge may be removed
+/// and recreated while the guest runs. Only the NICs' own tap devices are changed on the host.
 #[async_trait]
 pub trait Bridges: Send + Sync {
-    /// Whether NICs can be plugged into this bridge now; the error says why not.
+    /// Checks that NICs can be attached to this bridge now; the error gives the reason if not.
     async fn check(&self, bridge: &str) -> Result<()>;
 
-    /// How each NIC of a live guest is plugged in now.
+    /// Returns the attachment state of each NIC of a live guest.
     async fn plugs(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<Plug>>;
 
-    /// Plugs the NICs of a live guest in where they are not. Idempotent.
+    /// Attaches the detached NICs of a live guest to their bridges. Idempotent.
     async fn plug(&self, handle: &Handle, nics: &[NicPort]) -> Result<()>;
 
-    /// Bridges have come or gone: a hint to look again.
+    /// Yields a hint to check again whenever a bridge appears or disappears.
     fn changes(&self) -> BoxStream<'static, ()>;
 }
 
-/// How a NIC is plugged in.
+/// Whether a NIC is attached to its bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Plug {
-    /// In its bridge, or on no bridge at all.
+    /// Attached to its bridge, or not on a bridge network.
     In,
-    /// Pulled out; its bridge is there.
+    /// Detached, although its bridge exists.
     Out,
-    /// Out, and it cannot be plugged in: why, as a sentence.
+    /// Detached and cannot be attached; holds the reason as a sentence.
     Cut(String),
 }
 
-/// Ports of the host that take root. A guest gets them with its process, or not at all.
+/// Host ports that require root. They can be forwarded only when the guest's process starts.
 pub const PRIVILEGED_PORTS: std::ops::Range<u16> = 1..1024;
 
-/// What bridge networks need where the power is missing.
+/// The message shown when the `bridges` capability is missing.
 pub const BRIDGES_NEED: &str = "bridge networks need root (CAP_NET_ADMIN)";
 
 pub(crate) fn no_such_bridge(bridge: &str) -> Error {
     Error::conflict(format!("bridge \"{bridge}\" does not exist"))
-        .hint("make the bridge, or name another; docs/networks.md shows how")
+        .hint("create the bridge or choose another; see docs/networks.md")
 }
 
-/// A reader that fell behind loses hints only: it observes anyway.
+/// A subscriber that lags loses only hints, which is harmless: it observes the guest anyway.
 fn event_stream(events: broadcast::Receiver<GuestEvent>) -> BoxStream<'static, GuestEvent> {
     futures::stream::unfold(events, |mut events| async {
         loop {
@@ -529,29 +533,29 @@ fn event_stream(events: broadcast::Receiver<GuestEvent>) -> BoxStream<'static, G
     .boxed()
 }
 
-/// Whether a live guest may be adopted for `machine`; both drivers say the same words.
+/// Checks that a live guest may be adopted for `machine`. Both drivers return this error.
 fn same_epoch(live: &Handle, machine: &Machine) -> Result<()> {
     if live.epoch == machine.epoch {
         return Ok(());
     }
     Err(Error::conflict(format!(
-        "guest {} already runs under epoch {} while epoch {} is to be started",
+        "guest {} is already running with epoch {}; cannot start epoch {}",
         live.uid, live.epoch, machine.epoch
     ))
     .hint("destroy the other process first"))
 }
 
 fn not_running(uid: Uuid) -> Error {
-    Error::conflict(format!("guest {uid} does not run")).hint("start the VM first")
+    Error::conflict(format!("guest {uid} is not running")).hint("start the VM first")
 }
 
 fn still_runs(uid: Uuid) -> Error {
-    Error::conflict(format!("guest {uid} still runs")).hint("destroy it first")
+    Error::conflict(format!("guest {uid} is still running")).hint("destroy it first")
 }
 
 fn agent_silent() -> Error {
     Error::unavailable("the guest agent does not answer")
-        .hint("install and start qemu-guest-agent in the guest, and see that the VM runs")
+        .hint("install and start qemu-guest-agent in the guest, and check that the VM is running")
 }
 
 fn no_such_file(path: &Path) -> Error {

@@ -1,16 +1,16 @@
-//! Importing images: bytes from a URL or a client become files that volumes can lie over.
+//! Imports images: turns data from a URL or a client into backing files for volumes.
 //!
 //! ```text
 //!  receive ─▶ arrived (durable) ─▶ inspect ─▶ convert or unpack ─▶ publish (durable)
 //! ```
 //!
-//! Nothing about an image is believed: its format is found by our own code, never probed by
-//! QEMU, and what names other files, claims absurd sizes or contradicts itself is refused before
-//! any program reads it. An import can be dropped at any moment and leaves nothing behind but,
-//! once all bytes have arrived, those: [`Importer::finish`] goes on from there.
+//! Images are untrusted. Our own code detects the format; QEMU never probes it. An image that
+//! references other files, claims absurd sizes or is inconsistent is rejected before any external
+//! program reads it. An import can be cancelled at any time and leaves nothing behind, except a
+//! fully received source, from which [`Importer::finish`] resumes.
 //!
-//! What can be used as it came is: a raw disk and an ordinary qcow2 disk get a second name and are
-//! not written again. Volumes lie over either.
+//! Raw disks and ordinary qcow2 disks are used as received: they are hard-linked, not rewritten.
+//! Either can back a volume.
 
 mod boot;
 mod bundle;
@@ -58,9 +58,9 @@ pub use self::part::{KEPT, Part};
 pub use self::receive::Arrival;
 pub use self::record::ImageFiles;
 
-/// Folder in the staging folder in which the image's files are made.
+/// The subdirectory of the staging directory in which the image's files are built.
 pub(crate) const WORK: &str = "work";
-/// The image as it arrived, in the staging folder.
+/// The name of the received source file in the staging directory.
 pub(crate) const SOURCE: &str = "source";
 const CD: &str = "cd.iso";
 
@@ -70,18 +70,18 @@ pub enum Source {
     Url(String),
     Published(Published),
     Upload {
-        /// In bytes, where the client has said so.
+        /// In bytes, if the client declared it.
         length: Option<u64>,
         content: BoxStream<'static, Result<Chunk>>,
     },
-    /// What a client on this machine has opened.
+    /// A file opened by a client on this host.
     File(File),
 }
 
-/// An image of the catalogue, with what its publisher says of it.
+/// A catalogue image with its publisher's checksum.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Published {
-    /// Of the entry.
+    /// The name of the catalogue entry.
     pub name: String,
     pub url: String,
     pub sum: Sum,
@@ -94,12 +94,12 @@ pub enum Sum {
     Sha512(String),
 }
 
-/// What an image may be at most.
+/// Size limits for an image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of the file that arrives.
+    /// The maximum size of the source file.
     pub size: Bytes,
-    /// Size of the disk that a guest would see.
+    /// The maximum virtual disk size.
     pub virtual_size: Bytes,
 }
 
@@ -109,7 +109,7 @@ impl Default for Limits {
     }
 }
 
-/// Hears what happens; called often, so it must be quick.
+/// A progress callback. It is called often and must be fast.
 pub type Progress<'a> = &'a (dyn Fn(Live) + Send + Sync);
 
 /// Imports images into one pool.
@@ -118,7 +118,7 @@ pub struct Importer {
     qemu_img: QemuImg,
     limits: Limits,
     busy: Arc<Busies>,
-    /// What is known of uploads that wait for their clients.
+    /// The size and hash state of interrupted uploads that their clients may resume.
     kept: Arc<Mutex<BTreeMap<Uuid, Written>>>,
 }
 
@@ -127,7 +127,7 @@ impl Importer {
         Self { pool, qemu_img, limits, busy: Arc::default(), kept: Arc::default() }
     }
 
-    /// Makes the image exist. One that does is returned as it is; one that has wholly arrived is
+    /// Imports an image. An existing image is returned unchanged, and a fully received source is
     /// not fetched again. `sha256` is lower-case hex.
     pub async fn import(
         &self,
@@ -143,8 +143,9 @@ impl Importer {
         self.finish(image, progress).await
     }
 
-    /// Takes the image's bytes and returns once they are durable; those of a [`Source::File`] once they
-    /// are copied, for the copy is durable when the image is. Refuses another checksum than `sha256`.
+    /// Receives the source and returns once it is durable. For a [`Source::File`] it returns once
+    /// the data is copied; the copy becomes durable with the image. Fails if the checksum is not
+    /// `sha256`.
     pub async fn receive(
         &self,
         image: Uuid,
@@ -163,8 +164,9 @@ impl Importer {
         Ok(arrival)
     }
 
-    /// Takes a part of an upload. What has come stays when the connection breaks, and nothing
-    /// does after any other error. Refuses a part that begins elsewhere than the former ended.
+    /// Receives one part of a resumable upload. Received data is kept if the connection breaks, and
+    /// discarded after any other error. Rejects a part that does not start where the previous one
+    /// ended.
     pub async fn receive_part(
         &self,
         image: Uuid,
@@ -172,7 +174,7 @@ impl Importer {
         sha256: Option<&str>,
         progress: Progress<'_>,
     ) -> Result<Uploaded> {
-        // Before and after: it may be made into an image meanwhile, which takes its time.
+        // Check before and after locking: a slow import of this upload may run in the meantime.
         if let Some(whole) = self.whole(image).await? {
             return Ok(whole);
         }
@@ -198,7 +200,7 @@ impl Importer {
                 return Err(error);
             }
             Err(Cut::Final(error)) => {
-                // It writes until it has ended.
+                // Wait for the writer thread to stop.
                 let _ = sink.pause().await;
                 self.forget(image, &staging);
                 return Err(error);
@@ -207,7 +209,7 @@ impl Importer {
         Ok(Uploaded { offset: Bytes(offset), complete: false })
     }
 
-    /// What is known of an upload that needs no more bytes.
+    /// Returns the status of an upload if it is already complete.
     async fn whole(&self, image: Uuid) -> Result<Option<Uploaded>> {
         if let Some(arrival) = self.arrived(image)?.filter(Arrival::is_durable) {
             return Ok(Some(Uploaded { offset: arrival.size, complete: true }));
@@ -232,7 +234,7 @@ impl Importer {
         })
     }
 
-    /// How far an upload has come.
+    /// Returns the progress of an upload.
     pub fn uploaded(&self, image: Uuid) -> Result<Uploaded> {
         match self.arrived(image)?.filter(Arrival::is_durable) {
             Some(arrival) => Ok(Uploaded { offset: arrival.size, complete: true }),
@@ -240,27 +242,27 @@ impl Importer {
         }
     }
 
-    /// Removes an upload whose client has not come back for a day.
+    /// Removes an upload that has not been resumed for a day.
     pub fn drop_stale(&self, image: Uuid) -> Result<()> {
         let staging = self.pool.staging(image);
         let Ok(_busy) = self.busy.occupy(image) else { return Ok(()) };
         if self.arrived(image)?.is_none() && staging.exists() && is_stale(&staging) {
-            tracing::info!(%image, "removing an upload that nobody went on with");
+            tracing::info!(%image, "removing an abandoned upload");
             self.forget(image, &staging);
         }
         Ok(())
     }
 
-    /// To be called when the image's files are removed.
+    /// Drops the in-memory state of an upload. Call it when the image's files are removed.
     pub fn forget_upload(&self, image: Uuid) {
         lock(&self.kept).remove(&image);
     }
 
-    /// Forgets an upload; what cannot be removed now is swept when the pool is opened.
+    /// Discards an upload. Files that cannot be removed now are cleaned up when the pool is opened.
     fn forget(&self, image: Uuid, staging: &Path) {
         lock(&self.kept).remove(&image);
         if let Err(error) = std::fs::remove_dir_all(staging) {
-            tracing::warn!(%image, %error, "an upload's folder stays for now");
+            tracing::warn!(%image, %error, "cannot remove an upload's directory yet");
         }
     }
 
@@ -270,13 +272,14 @@ impl Importer {
         }
     }
 
-    /// What has arrived of an image that is not yet published, also before a crash.
+    /// Returns the fully received source of an unpublished image, including one from before a
+    /// crash.
     pub fn arrived(&self, image: Uuid) -> Result<Option<Arrival>> {
         receive::arrived(&self.pool.staging(image))
     }
 
-    /// Turns what has arrived into the image. After an error nothing is left; dropped, it can be
-    /// called again.
+    /// Builds the image from its received source. An error leaves nothing behind; if the future is
+    /// dropped, the call can be repeated.
     pub async fn finish(&self, image: Uuid, progress: Progress<'_>) -> Result<ImageFiles> {
         let _busy = self.busy.occupy(image)?;
         if let Some(files) = ImageFiles::open(&*self.pool, image).await? {
@@ -284,24 +287,25 @@ impl Importer {
         }
         let staging = self.pool.staging(image);
         let Some(arrival) = receive::arrived(&staging)? else {
-            return Err(Error::conflict("the image's content has not arrived yet"));
+            return Err(Error::conflict("the image's content has not been received yet"));
         };
         if let Err(error) = self.make(image, &staging, &arrival, progress).await {
             self.pool.delete_image(image).await?;
             return Err(error);
         }
-        let lost = || Error::internal("an image is gone right after its import");
+        let lost = || Error::internal("the image is missing right after its import");
         ImageFiles::open(&*self.pool, image).await?.ok_or_else(lost)
     }
 
-    /// The files of an image that is ready, for [`Importer::adopt`] on another node.
+    /// Streams the files of a ready image, for [`Importer::adopt`] on another node.
     pub async fn ship(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
-        let lost = || Error::unavailable(format!("the files of image {image} are gone"));
+        let lost = || Error::unavailable(format!("the files of image {image} are missing"));
         self.pool.image(image).await?.map(ship::send).ok_or_else(lost)
     }
 
-    /// Takes the files of an image that another node has imported; dropped or after an error, nothing
-    /// is left. `sha256`: of the image's source, where it is known; `stored`: room that the files take.
+    /// Receives the files of an image that another node imported. Cancellation or an error leaves
+    /// nothing behind. `sha256` is the source's checksum, if known; `stored` is the disk space of
+    /// the files.
     pub async fn adopt(
         &self,
         image: Uuid,
@@ -321,7 +325,7 @@ impl Importer {
         if let Some(wanted) = sha256.filter(|_| taken.as_it_came) {
             let found = sum_of(&taken).await?;
             if found != wanted {
-                let message = format!("the files that came have SHA-256 {found}, not {wanted}");
+                let message = format!("the received files have SHA-256 {found}, not {wanted}");
                 return Err(Error::unavailable(message));
             }
         }
@@ -330,7 +334,7 @@ impl Importer {
 
     /// SHA-256 of the source of an image that is ready.
     pub async fn sum(&self, image: Uuid) -> Result<String> {
-        let lost = || Error::unavailable(format!("the files of image {image} are gone"));
+        let lost = || Error::unavailable(format!("the files of image {image} are missing"));
         let files = ImageFiles::open(&*self.pool, image).await?.ok_or_else(lost)?;
         if !files.sha256.is_empty() {
             return Ok(files.sha256);
@@ -339,12 +343,12 @@ impl Importer {
     }
 }
 
-/// SHA-256 of the file that stayed as it came.
+/// SHA-256 of the source file that was kept unchanged.
 async fn sum_of(files: &ImageFiles) -> Result<String> {
     let disk = files.disk.as_ref().map(|disk| &disk.path);
     let lost = || Error::internal("an image without a disk has no source");
     let source = files.iso.as_ref().or(disk).ok_or_else(lost)?;
-    // A raw disk was filled up to a whole sector.
+    // Hash only the original size: a raw disk was padded to a whole sector.
     sum::begin(source, files.size)?.end().await
 }
 
@@ -352,14 +356,14 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A folder that goes with its owner unless it is kept.
+/// A directory that is removed on drop unless it is kept.
 struct Staging {
     path: PathBuf,
     keep: bool,
 }
 
 impl Staging {
-    /// An empty one.
+    /// Creates an empty directory, replacing any existing one.
     fn fresh(path: PathBuf) -> Result<Self> {
         if path.exists() {
             std::fs::remove_dir_all(&path).map_err(fault::at(&path, "remove"))?;

@@ -1,16 +1,17 @@
-//! The keeper: ends guests with their node's lease, whatever has become of the daemon.
+//! The fencing watchdog ("keeper"): kills guests when their node's lease expires, even if the
+//! daemon is dead or hung.
 //!
 //! ```text
-//!  daemon ── lease, guests ──▶ <data>/keeper/ ◀── looks ── two keepers ── kill ──▶ guests
+//!  daemon ── lease, guests ──▶ <data>/keeper/ ◀── poll ── two watchdogs ── kill ──▶ guests
 //! ```
 //!
-//! The daemon writes down until when its node may run which guests; [`files`] is the form. Keepers
-//! are processes of their own, which [`watch`] and do nothing but look at the clock and at that
-//! directory. They outlive the daemon, need no answer from anybody, and start each other again. What
-//! they know lies in the directory, so the next daemon and the next keeper go on from there.
+//! The daemon records which guests depend on the lease and when it expires; [`files`] defines the
+//! format. The watchdogs are separate processes that [`watch`] only the clock and that directory.
+//! They outlive the daemon, never wait for a response, and restart each other. All their state is
+//! in the directory, so a new daemon or watchdog continues from it.
 //!
-//! A guest is written down *before* its CPUs run, and the lease is looked at after that: either it
-//! holds no more, or a keeper sees the guest when it ends.
+//! A guest is registered *before* its vCPUs run, and the lease is checked afterwards: either the
+//! lease has already expired, or a watchdog sees the guest when it does.
 
 mod files;
 mod process;
@@ -27,26 +28,26 @@ use crate::Handle;
 pub use process::ProcessKeeper;
 pub use watch::{Kernel, Power, Untouched, watch};
 
-/// The daemon's way to its keepers.
+/// The daemon's interface to its fencing watchdogs.
 #[async_trait]
 pub trait Keeper: Send + Sync + 'static {
-    /// Since the machine's boot; goes on while it sleeps.
+    /// Time since boot, including time spent suspended.
     fn now(&self) -> Duration;
 
-    /// Guests end with this lease from now on, instead of with the former one.
+    /// Replaces the lease that registered guests depend on.
     async fn set(&self, lease: Lease) -> Result<()>;
 
-    /// This guest ends with the lease. Idempotent.
+    /// Registers a guest to be killed when the lease expires. Idempotent.
     async fn guard(&self, guest: &Handle) -> Result<()>;
 
-    /// This guest goes on whatever becomes of the lease. Idempotent.
+    /// Unregisters a guest, so that it keeps running regardless of the lease. Idempotent.
     async fn release(&self, guest: &Handle) -> Result<()>;
 
     fn guards(&self, guest: &Handle) -> bool;
 
-    /// Whether any guest may end with the lease.
+    /// Whether any guest is registered.
     fn is_needed(&self) -> bool;
 
-    /// Whether this guest was ended with a lease.
+    /// Whether this guest was killed because a lease expired.
     fn has_ended(&self, guest: &Handle) -> bool;
 }

@@ -1,7 +1,7 @@
-//! What one machine can do: run guests, hold disks, build cloud-init media.
+//! Operations on a single host: running guests, storing disks, building cloud-init media.
 //!
-//! Nothing here knows the store or decides what should be. `agent` calls it with working types
-//! ([`Machine`], [`Observed`]) and reports what came back.
+//! This crate does not know the store and does not decide the desired state. `agent` calls it with
+//! runtime types ([`Machine`], [`Observed`]) and reports the results.
 
 pub mod catalogue;
 pub mod cloud_init;

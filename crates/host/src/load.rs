@@ -1,7 +1,7 @@
-//! What this machine has used since it was booted: CPU time, memory, its own disks and network.
+//! The host's resource usage since boot: CPU time, memory, and physical disk and network I/O.
 //!
-//! Reads `/proc` and `/sys` only (proc(5)); what cannot be read is absent. Differences over time
-//! are the agent's matter, guests the hypervisor's.
+//! Reads only `/proc` and `/sys` (proc(5)); values that cannot be read are absent. The agent
+//! computes rates, and the hypervisor reports per-guest usage.
 
 use std::fs;
 use std::path::Path;
@@ -10,10 +10,10 @@ use std::time::Duration;
 use novacron_model::figures::{DiskTotals, NetworkTotals, Totals};
 use novacron_model::units::Bytes;
 
-/// The kernel counts in `/proc/diskstats` in these, whatever the disk's own are.
+/// The sector size used by `/proc/diskstats`, regardless of the disk's own.
 const SECTOR: u64 = 512;
 
-/// Something whose use is measured as a whole: this machine, or a simulated one.
+/// A source of host-wide usage counters: this host or a simulated one.
 pub trait Load: Send + Sync + 'static {
     fn totals(&self) -> Totals;
 }
@@ -38,20 +38,20 @@ impl Load for HostLoad {
     }
 }
 
-/// Clock ticks, as `/proc` counts CPU time.
+/// Converts the clock ticks in which `/proc` counts CPU time.
 pub(crate) fn ticks(count: u64) -> Duration {
     let per_second = rustix::param::clock_ticks_per_second().max(1);
     Duration::from_millis(count.saturating_mul(1000) / per_second)
 }
 
-/// Whether something there stands for hardware, or for what a hypervisor shows as hardware: no
-/// partition, no loop device, no bridge, no tap.
+/// Returns a test for whether an entry of this sysfs class is real or virtual hardware, rather than
+/// a partition, loop device, bridge or tap.
 fn is_device(class: &'static str) -> impl Fn(&str) -> bool {
     move |name| Path::new(class).join(name.replace('/', "!")).join("device").exists()
 }
 
-/// The first line of `/proc/stat`: user, nice, system, idle, iowait, irq, softirq, steal, … What
-/// guests used is part of user; what others took (steal) is not this machine's.
+/// Busy CPU time from the first line of `/proc/stat`: user, nice, system, idle, iowait, irq,
+/// softirq, steal, … Guest time is included in user; steal time is not this host's usage.
 fn busy(stat: &str) -> Option<Duration> {
     let line = stat.lines().next()?.strip_prefix("cpu ")?;
     let mut fields = line.split_whitespace();
@@ -92,7 +92,8 @@ fn disks(diskstats: &str, is_device: impl Fn(&str) -> bool) -> Option<DiskTotals
     })
 }
 
-/// Traffic of the hardware's interfaces; in a container, which has none, of those that lead out.
+/// Sums the traffic of hardware interfaces. A container has none, so its default-route interfaces
+/// are used.
 fn network(dev: &str, route: &str, is_device: impl Fn(&str) -> bool) -> Option<NetworkTotals> {
     let counted: Vec<(&str, NetworkTotals)> = dev.lines().filter_map(interface).collect();
     let sum = |wanted: &dyn Fn(&str) -> bool| {
@@ -105,7 +106,7 @@ fn network(dev: &str, route: &str, is_device: impl Fn(&str) -> bool) -> Option<N
     sum(&is_device).or_else(|| sum(&|name| leads_out(route, name)))
 }
 
-/// `eth0: bytes packets … (eight for what came), bytes …`.
+/// Parses a line of `/proc/net/dev`: `eth0: bytes packets … (eight receive fields), bytes …`.
 fn interface(line: &str) -> Option<(&str, NetworkTotals)> {
     let (name, counters) = line.split_once(':')?;
     let mut counters = counters.split_whitespace().map(str::parse::<u64>);

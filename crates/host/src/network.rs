@@ -1,11 +1,12 @@
-//! NICs on bridges of the host: a tap for each, which QEMU holds and the kernel takes away with the
-//! last descriptor. So no tap outlives its guest, whoever dies first, and none has to be swept.
+//! NICs on host bridges. Each has a tap that QEMU holds open and that the kernel removes with its
+//! last descriptor. No tap outlives its guest, whichever process dies first, so none needs cleanup.
 //!
-//! * `tap`: makes a tap and names it.
-//! * `links`: what the kernel knows of bridges and taps, by netlink; plugs taps into bridges.
-//! * `rights`: whether this process may.
+//! * `tap`: creates a named tap.
+//! * `links`: queries bridges and taps over netlink, and attaches taps to bridges.
+//! * `rights`: checks that this process has the required privileges.
 //!
-//! Changes no link but its own taps. Bridges are made and addressed by whoever owns the host.
+//! The module changes no link except its own taps. The host's administrator creates the bridges and
+//! assigns their addresses.
 
 mod links;
 pub mod rights;
@@ -14,13 +15,13 @@ mod tap;
 pub use links::Links;
 pub use tap::Tap;
 
-/// What a tap is to become.
+/// The desired configuration of a tap.
 #[derive(Debug, Clone, Copy)]
 pub struct Port<'a> {
     pub uid: uuid::Uuid,
-    /// Of the NIC in its machine.
+    /// The NIC's index in its machine.
     pub index: usize,
-    /// The NIC's own.
+    /// The NIC's MAC address in the guest.
     pub mac: [u8; 6],
     pub bridge: &'a str,
 }
@@ -32,13 +33,13 @@ impl Port<'_> {
         format!("nc{tail:012x}{:x}", self.index & 0xf)
     }
 
-    /// The alias that says whose tap it is.
+    /// The link alias that identifies the tap's owner.
     fn alias(&self) -> String {
         format!("novacron:{}:{}", self.uid, self.index)
     }
 
-    /// The host's end. High, so that a bridge without an address of its own does not take this one:
-    /// it takes its ports' lowest.
+    /// The tap's MAC address on the host. It is high because a bridge without its own address
+    /// adopts the lowest address among its ports.
     fn host_mac(&self) -> [u8; 6] {
         let mut mac = self.mac;
         mac[0] = 0xfe;

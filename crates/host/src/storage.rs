@@ -1,8 +1,8 @@
-//! Pools: where a node keeps volumes and images.
+//! Storage pools, in which a node stores volumes and images.
 //!
-//! A [`Pool`] has few methods, each an idempotent `ensure` or delete of something named by its
-//! uid. What a kind of pool cannot do is an absent object, never a method that fails. How an
-//! image's bytes get here is [`crate::image`]'s; who wants which volume is the agent's.
+//! A [`Pool`] has few methods, each an idempotent `ensure` or delete of an object named by its uid.
+//! An optional capability is an optional object, never a method that fails. [`crate::image`]
+//! imports image data, and the agent decides which volumes are needed.
 
 #[cfg(feature = "contract")]
 pub mod contract;
@@ -27,49 +27,51 @@ pub use dir::marker::Share;
 pub use export::{ExportWanted, Exported};
 pub use qemu_img::QemuImg;
 
-/// A volume as it is to be.
+/// The desired state of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeWanted {
     pub uid: Uuid,
     pub format: DiskFormat,
     /// Size that the guest sees; zero means the base's own. Rounded up to a sector.
     pub size: Bytes,
-    /// What it starts with: a qcow2 volume lies over it, a raw volume is a copy. On a pool that several
-    /// nodes share so is a qcow2 volume whose base lies elsewhere, where others may not reach it.
+    /// The initial content. A qcow2 volume uses it as its backing file; a raw volume copies it. In
+    /// a shared pool, a qcow2 volume also copies a base from outside the pool, which other nodes
+    /// may not reach.
     pub base: Option<Base>,
 }
 
-/// A volume of the same pool and format, whose content another one starts with.
+/// The source of a copy: a volume in the same pool and of the same format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Original {
     pub uid: Uuid,
-    /// Tag of the snapshot that is copied; without one the present content is, and nobody may
-    /// write meanwhile.
+    /// The tag of the snapshot to copy. Without one, the current content is copied, and the volume
+    /// must not be written meanwhile.
     pub snapshot: Option<Uuid>,
 }
 
-/// A VM that opens a volume. Epochs rise whenever it gets another node.
+/// A VM's claim on a volume. The epoch increases whenever the VM moves to another node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Claim {
     pub vm: Uuid,
     pub epoch: u64,
 }
 
-/// A file on its way from machine to machine.
+/// A file streamed from one host to another.
 pub type Shipped = BoxStream<'static, Result<bytes::Bytes>>;
 
-/// What counts of a file that comes from another machine.
+/// Which content to keep of a volume file received from another host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Adopt {
     All,
-    /// A guest wrote to it while it was read: the volume is as if nobody ever had, and has the snapshots.
+    /// Keep only the snapshots, because a guest wrote to the file while it was read. The current
+    /// state is reset to that of an unwritten volume.
     Snapshots,
 }
 
-/// Told how many per cent are done.
+/// A callback that receives progress in percent.
 pub type Percent<'a> = &'a mut (dyn FnMut(u64) + Send);
 
-/// A disk that never changes.
+/// An immutable disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Base {
     pub path: PathBuf,
@@ -78,26 +80,27 @@ pub struct Base {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
-    /// Size of the file system below the pool.
+    /// The size of the file system that holds the pool.
     pub total: Bytes,
-    /// What this process may still write.
+    /// The space available to this process.
     pub free: Bytes,
 }
 
 #[async_trait]
 pub trait Pool: Send + Sync + 'static {
-    /// The directory in use, for people.
+    /// The pool's directory, for display.
     fn path(&self) -> &Path;
 
     async fn usage(&self) -> Result<Usage>;
 
-    /// Makes the volume exist and returns where. One that exists is left as it is, so a volume
-    /// that was once ready and is lost must be asked for with [`Pool::volume`], which tells.
+    /// Creates the volume if it does not exist, and returns its path. To detect the loss of a
+    /// volume that was once ready, use [`Pool::volume`] instead, which fails rather than recreating
+    /// it.
     async fn ensure_volume(&self, wanted: &VolumeWanted) -> Result<PathBuf>;
 
-    /// Makes the volume exist as an independent copy of `original`, over the same base, and returns
-    /// where. It is at least as large as the original. One that exists is left as it is. Dropped,
-    /// it leaves nothing behind.
+    /// Creates the volume as an independent copy of `original` with the same base, and returns its
+    /// path. The copy is at least as large as the original. An existing volume is left unchanged.
+    /// Cancellation leaves nothing behind.
     async fn ensure_copy(
         &self,
         wanted: &VolumeWanted,
@@ -105,32 +108,34 @@ pub trait Pool: Send + Sync + 'static {
         progress: Percent<'_>,
     ) -> Result<PathBuf>;
 
-    /// Where an existing volume lies.
+    /// Returns the path of an existing volume.
     async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf>;
 
-    /// Makes an existing volume at least `size` large and returns the size that a guest then
-    /// sees. It must not be in use.
+    /// Grows an existing volume to at least `size` and returns its new virtual size. The volume
+    /// must not be in use.
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes>;
 
-    /// Notes who is about to open a volume that other nodes could open, too. Refused if that VM has done so
-    /// under a later epoch. A pool of one node's own has no need of it.
+    /// Records that a VM is about to open a volume that other nodes could open too. Fails if the VM
+    /// has already claimed it with a later epoch. Node-local pools do not need claims.
     async fn claim(&self, volume: Uuid, claim: &Claim) -> Result<()>;
 
-    /// Refuses what [`Pool::claim`] would refuse, and notes nothing.
+    /// Fails if [`Pool::claim`] would fail, but records nothing.
     async fn check_claim(&self, volume: Uuid, claim: &Claim) -> Result<()>;
 
-    /// Writes a volume, or a snapshot of it, into one file that stands alone. Dropped before its
-    /// end, it leaves nothing.
+    /// Exports a volume or one of its snapshots to a standalone file. Cancellation leaves nothing
+    /// behind.
     async fn export_volume(&self, wanted: &ExportWanted) -> Result<Exported>;
 
-    /// Bytes that a volume takes in the pool.
+    /// The disk space that a volume uses in the pool.
     async fn volume_usage(&self, uid: Uuid) -> Result<Bytes>;
 
-    /// The whole file of a volume, with its snapshots, for another machine. No snapshot may come or go meanwhile.
+    /// Streams a volume's whole file, including snapshots, to another host. No snapshot may be
+    /// created or deleted meanwhile.
     async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped>;
 
-    /// Makes a volume of what [`Pool::ship_volume`] gives on another machine, over the same base, and
-    /// returns where. It takes the place of one that exists. Dropped before, it changes nothing.
+    /// Creates a volume with the same base from another host's [`Pool::ship_volume`] stream, and
+    /// returns its path. Replaces an existing volume. Cancellation before that point changes
+    /// nothing.
     async fn adopt_volume(
         &self,
         wanted: &VolumeWanted,
@@ -138,33 +143,32 @@ pub trait Pool: Send + Sync + 'static {
         keep: Adopt,
     ) -> Result<PathBuf>;
 
-    /// Makes way for a volume that a migration brings from another machine. Refused where there is a file of it
-    /// that has not come so; one that this migration has brought before is removed.
+    /// Prepares for a volume that a migration will copy from another host. Fails if the volume has
+    /// a file that this migration did not create; removes a file that it did.
     async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
 
-    /// Removes a volume if this migration has brought it.
+    /// Removes a volume if this migration created it.
     async fn forgo_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
 
-    /// Removes a volume, also one that never was. It must not be in use.
+    /// Removes a volume; succeeds if it does not exist. The volume must not be in use.
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
 
-    /// The folder on this machine in which the files of an image are put together; it need not
-    /// exist. What a crash leaves there is swept when the pool is opened, but for images that
-    /// had wholly arrived.
+    /// The staging directory in which this host assembles an image's files; it need not exist.
+    /// Crash leftovers are removed when the pool is opened, except for fully received images.
     fn staging(&self, image: Uuid) -> PathBuf;
 
-    /// The commit point of an import: `files`, a folder in the staging folder, becomes the
-    /// image, durable and read-only, and the staging folder goes. Does nothing when the image
+    /// The commit point of an import: `files`, a subdirectory of the staging directory, becomes the
+    /// durable, read-only image, and the staging directory is removed. Does nothing if the image
     /// exists.
     async fn publish_image(&self, image: Uuid, files: &Path) -> Result<()>;
 
-    /// The folder with an image's files, where there is one.
+    /// Returns the directory of an image's files, if the image exists.
     async fn image(&self, image: Uuid) -> Result<Option<PathBuf>>;
 
-    /// Removes an image and what was staged for it, also one that never was. No volume may lie
-    /// over it.
+    /// Removes an image and its staged files; succeeds if it does not exist. No volume may be
+    /// backed by the image.
     async fn delete_image(&self, image: Uuid) -> Result<()>;
 
-    /// Leaves the place of a pool that was deleted to others, unless something lies there still.
+    /// Releases the directory of a deleted pool for reuse, unless it still holds data.
     async fn give_up(&self) -> Result<()>;
 }

@@ -1,6 +1,6 @@
-//! A small ISO 9660 image (ECMA-119) of a few files in one folder, with Joliet names beside the
-//! plain ones. The plain names are written as they are, in lower case and with dashes, as
-//! `genisoimage -relaxed-filenames -allow-lowercase` does: kernels without Joliet read them.
+//! Builds a small ISO 9660 image (ECMA-119) of a few files in one directory, with both plain and
+//! Joliet names. Plain names are written unchanged, in lower case and with dashes, like
+//! `genisoimage -relaxed-filenames -allow-lowercase` does. Kernels without Joliet read those.
 //!
 //! ```text
 //!  sector 16   17      18    19 20     21 22   23    24      25 …
@@ -8,7 +8,7 @@
 //!  volume volume        plain Joliet  plain Joliet
 //! ```
 //!
-//! There are no times in it, so the same files give the same bytes.
+//! The image has no timestamps, so the same files produce the same bytes.
 
 const SECTOR: usize = 2048;
 const PLAIN_TABLES: u32 = 19;
@@ -18,10 +18,10 @@ const JOLIET_ROOT: u32 = 24;
 const FILES: u32 = 25;
 const FOLDER: u8 = 2;
 
-/// Names of one folder sector: at most seven of 64 bytes; ours are four.
+/// One directory sector holds at most seven names of 64 bytes. We use four.
 const FILES_MAX: usize = 7;
 
-/// The whole image. `files` are names of plain ASCII and contents.
+/// Builds the image. `files` holds pairs of a plain ASCII name and the file's content.
 pub fn image(volume: &str, files: &[(&str, &[u8])]) -> Vec<u8> {
     debug_assert!(files.len() <= FILES_MAX);
     let mut placed = Vec::new();
@@ -76,7 +76,7 @@ impl Names {
         }
     }
 
-    /// Text of these names, padded with blanks to a length.
+    /// Encodes `text` in this naming scheme and pads it with spaces to `length` bytes.
     fn padded(&self, text: &str, length: usize) -> Vec<u8> {
         let blank = self.encode(" ");
         let mut out = self.encode(text);
@@ -120,13 +120,13 @@ fn descriptor(names: &Names, volume: &str, sectors: u32) -> Vec<u8> {
     out.extend(record(names.root(), int(SECTOR), FOLDER, &[0]));
     out.extend(names.padded("", 4 * 128 + 3 * 37)); // publisher and others
     for _ in 0..4 {
-        out.extend(b"0000000000000000\0"); // no time
+        out.extend(b"0000000000000000\0"); // no timestamp
     }
     out.extend([1, 0]);
     out
 }
 
-/// One entry: the root folder.
+/// A path table with one entry: the root directory.
 fn path_table(root: [u8; 4], parent: [u8; 2]) -> Vec<u8> {
     let mut out = vec![1, 0];
     out.extend(root);
@@ -151,7 +151,7 @@ fn record(sector: u32, size: u32, flags: u8, name: &[u8]) -> Vec<u8> {
     let mut out = vec![0, 0];
     out.extend(both32(sector));
     out.extend(both32(size));
-    out.extend([0; 7]); // no time
+    out.extend([0; 7]); // no timestamp
     out.push(flags);
     out.extend([0, 0]); // not interleaved
     out.extend(both16(1));

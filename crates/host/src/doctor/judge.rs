@@ -1,4 +1,4 @@
-//! What was seen, and what it means. Pure.
+//! Pure functions that turn probe results into findings.
 
 use std::io::ErrorKind;
 use std::net::SocketAddr;
@@ -9,13 +9,13 @@ use novacron_model::units::Bytes;
 use super::{Finding, Verdict};
 use crate::hardware::Accelerator;
 
-/// The oldest QEMU that is tested with.
+/// The oldest tested QEMU version.
 const QEMU_MIN: (u32, u32) = (7, 2);
 /// For `pidfd_open`, `openat2`, `close_range`.
 const KERNEL_MIN: (u32, u32) = (5, 9);
 const SPACE_MIN: Bytes = Bytes::gib(2);
 const SPACE_GOOD: Bytes = Bytes::gib(20);
-/// One for the host, one for a small guest.
+/// 1 GiB for the host and 1 GiB for a small guest.
 const MEMORY_GOOD: Bytes = Bytes::gib(2);
 
 pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
@@ -28,7 +28,7 @@ pub fn qemu(version: Option<&str>, qemu_img: Option<&str>) -> Finding {
         } else {
             "apt install qemu-system-x86"
         };
-        return fail(what, "QEMU is not installed: nothing can run guests", todo);
+        return fail(what, "QEMU is not installed: guests cannot run", todo);
     };
     match numbers(line) {
         Some(found) if found >= QEMU_MIN => ok(what, line),
@@ -76,8 +76,8 @@ pub fn acceleration((accelerator, reason): (Accelerator, String), root: bool) ->
             warn(what, reason, "sudo usermod -aG kvm \"$USER\", then log in again")
         }
         Accelerator::Tcg => {
-            let todo = "switch on VT-x or AMD-V in the machine's firmware; inside a VM, nested \
-                        virtualisation in its host";
+            let todo = "enable VT-x or AMD-V in the machine's firmware; inside a VM, enable nested \
+                        virtualisation on its host";
             warn(what, reason, todo)
         }
     }
@@ -86,9 +86,9 @@ pub fn acceleration((accelerator, reason): (Accelerator, String), root: bool) ->
 pub fn memory(total: Bytes) -> Finding {
     let what = "memory";
     if total >= MEMORY_GOOD {
-        return ok(what, format!("{total}, of which 1 GiB is kept for the host"));
+        return ok(what, format!("{total}, of which 1 GiB is reserved for the host"));
     }
-    warn(what, format!("{total}: hardly a guest fits beside the host"), "add memory")
+    warn(what, format!("{total}: too little for the host and a guest"), "add memory")
 }
 
 pub fn port(address: SocketAddr, bound: Result<(), ErrorKind>) -> Finding {
@@ -99,19 +99,19 @@ pub fn port(address: SocketAddr, bound: Result<(), ErrorKind>) -> Finding {
         Err(ErrorKind::AddrInUse) => fail(
             what,
             format!("{address} is used by another program"),
-            format!("ss -ltnp 'sport = :{port}' shows which; or choose another port"),
+            format!("find it with ss -ltnp 'sport = :{port}', or choose another port"),
         ),
-        Err(ErrorKind::PermissionDenied) => fail(
-            what,
-            format!("{address} may not be opened by this user"),
-            "choose a port above 1023",
-        ),
+        Err(ErrorKind::PermissionDenied) => {
+            fail(what, format!("this user may not listen on {address}"), "choose a port above 1023")
+        }
         Err(ErrorKind::AddrNotAvailable) => fail(
             what,
-            format!("{} is no address of this machine", address.ip()),
+            format!("{} is not an address of this machine", address.ip()),
             "ip -brief address lists them",
         ),
-        Err(kind) => fail(what, format!("{address} cannot be opened: {kind}"), "choose another"),
+        Err(kind) => {
+            fail(what, format!("{address} cannot be opened: {kind}"), "choose another address")
+        }
     }
 }
 
@@ -137,24 +137,25 @@ pub fn rights(root: bool) -> Finding {
     if root {
         return ok(
             what,
-            "runs as root: each guest has a sandbox, a cgroup and, from QEMU 9.1 on, a user of its own",
+            "runs as root: each guest has a sandbox, a cgroup and, with QEMU 9.1 or later, its \
+             own user",
         );
     }
     warn(
         what,
-        "runs without root: guests have user-mode networking and share this user's rights on the \
-         host, beyond what QEMU's sandbox takes away",
-        "run the server as a user that owns nothing else if guests are not to be trusted",
+        "runs without root: guests have user-mode networking and this user's privileges on the \
+         host, limited only by QEMU's sandbox",
+        "for untrusted guests, run the server as a dedicated user that owns nothing else",
     )
 }
 
 pub fn bridges(lacking: Option<&str>) -> Finding {
     let what = "networks";
     let Some(lacking) = lacking else {
-        return ok(what, "of kind user and bridge");
+        return ok(what, "user and bridge networks are available");
     };
-    let todo = "run the server as root if guests are to be on a bridge (docs/networks.md)";
-    warn(what, format!("of kind user only: {lacking}"), todo)
+    let todo = "run the server as root to use bridge networks (docs/networks.md)";
+    warn(what, format!("only user networks are available: {lacking}"), todo)
 }
 
 pub fn sandbox(seccomp: bool) -> Finding {
@@ -173,7 +174,7 @@ pub fn cgroups(unified: bool, memory_v1: bool, root: bool) -> Finding {
         (false, true) => ok(what, "version 1"),
         (false, false) => warn(
             what,
-            "there are none: guests' memory and CPU cannot be limited",
+            "not mounted: guest memory and CPU cannot be limited",
             "mount -t cgroup2 none /sys/fs/cgroup",
         ),
     }
@@ -233,7 +234,7 @@ mod tests {
 
     #[test]
     fn a_closed_kvm_device_is_a_matter_of_groups() {
-        let closed = "/dev/kvm does not open (Permission denied (os error 13))";
+        let closed = "cannot open /dev/kvm (Permission denied (os error 13))";
         let finding = |root| acceleration((Accelerator::Tcg, closed.into()), root);
         assert!(finding(false).todo.unwrap().contains("usermod"));
         assert!(!finding(true).todo.unwrap().contains("usermod"));

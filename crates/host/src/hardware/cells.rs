@@ -1,4 +1,4 @@
-//! NUMA cells, from the kernel's `/sys/devices/system/node` (its ABI/stable/sysfs-devices-node).
+//! Reads NUMA cells from `/sys/devices/system/node` (kernel ABI/stable/sysfs-devices-node).
 
 use std::fs;
 use std::path::Path;
@@ -7,8 +7,8 @@ use novacron_model::CpuSet;
 use novacron_model::node::Cell;
 use novacron_model::units::Bytes;
 
-/// The cells below `sys`, the place of sysfs, by their numbers, with those of their CPUs that are
-/// `usable`. Empty where the kernel knows of none.
+/// Lists the cells under the sysfs root `sys`, sorted by number, each with its `usable` CPUs. Empty
+/// if the kernel reports none.
 pub fn cells(sys: &Path, usable: &CpuSet) -> Vec<Cell> {
     let listed = fs::read_dir(sys.join("devices/system/node")).into_iter().flatten().flatten();
     let mut cells: Vec<Cell> = listed

@@ -1,6 +1,6 @@
-//! What every driver must do, as one suite: a public function per property, and
-//! [`hypervisor_contract`](crate::hypervisor_contract), which makes a test of each. A breach
-//! panics. Left out: what only one driver can show (hostile paths, full disks).
+//! The contract test suite for all drivers: one public function per property, and
+//! [`hypervisor_contract`](crate::hypervisor_contract), which generates a test for each. A
+//! violation panics. Driver-specific cases (hostile paths, full disks) are not covered.
 
 mod affinity;
 mod bridges;
@@ -41,34 +41,35 @@ pub use post_copy::{
     a_source_never_goes_on_after_a_post_copy,
 };
 
-/// Slow machines are waited for; a breach is told after this time.
+/// The timeout for each wait; long enough for slow machines.
 const PATIENCE: Duration = Duration::from_mins(5);
 const POLL: Duration = Duration::from_millis(20);
 
-/// A driver under test, with the means to restart the daemon and to kill a guest.
+/// A driver under test, with ways to restart the daemon and to kill a guest.
 #[async_trait]
 pub trait Fixture: Send + Sync {
-    /// A driver as a new daemon would make it, on the same machine and data.
+    /// Creates a driver as a restarted daemon would, on the same host and data directory.
     async fn driver(&self) -> Box<dyn Hypervisor>;
 
-    /// A machine with one qcow2 drive, of a new uid at each call. Its guest prints a line with
-    /// `guest is up`, echoes what is typed on its serial line, and hears its power button.
+    /// Returns a machine with one qcow2 drive and a fresh uid. Its guest prints a line containing
+    /// `guest is up`, echoes serial input, and handles the power button.
     fn machine(&self) -> Machine;
 
-    /// Ends the guest's process without a word.
+    /// Kills the guest's process without warning.
     fn kill(&self, handle: &Handle);
 
-    /// Makes a bridge on the machine, or removes it. Comes before the first driver.
+    /// Creates or removes a bridge on the host. Called before the first driver is created.
     async fn bridge(&self, name: &str, there: bool);
 
-    /// Another machine that reaches the same disks.
+    /// Another host with access to the same disks.
     fn elsewhere(&self) -> Box<dyn Fixture>;
 
-    /// An empty disk of this machine, otherwise like `drive`. Asked again, it is the same one, empty again.
+    /// Returns an empty disk on this host that otherwise matches `drive`. Calling it again empties
+    /// and returns the same disk.
     fn empty(&self, drive: &Drive) -> Drive;
 }
 
-/// Makes a test of every property. The expression makes a fixture.
+/// Generates a test for every property. The expression creates a fixture.
 #[macro_export]
 macro_rules! hypervisor_contract {
     ($fixture:expr) => {
@@ -224,7 +225,7 @@ pub async fn pause_and_resume_are_idempotent(fixture: &dyn Fixture) {
         assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
     }
     event(&mut events, machine.uid, "STOP").await;
-    // A new daemon's `ensure` must not wake what a user has halted.
+    // `ensure` after a daemon restart must not resume a guest that a user paused.
     assert_eq!(start(&*driver, &machine).await, handle);
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
     for _ in 0..2 {
@@ -430,14 +431,14 @@ pub async fn a_disk_grows_under_a_live_guest(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let path = &machine.drives[0].path;
     let handle = start(&*driver, &machine).await;
-    // A snapshot of the small disk is no obstacle.
+    // A snapshot taken at the old size does not prevent the resize.
     let tag = Uuid::now_v7();
     snapshots(&*driver).take(Some(&handle), &machine.drives, tag).await.expect("a snapshot");
     let growth = driver.growth().expect("power growth");
     for _ in 0..2 {
         assert_eq!(growth.grow(&handle, path, Bytes::gib(3)).await, Ok(Some(Bytes::gib(3))));
     }
-    // Never smaller, and known to the next daemon.
+    // The disk never shrinks, and a restarted daemon sees the new size.
     drop(driver);
     let driver = fixture.driver().await;
     let growth = driver.growth().expect("power growth");
@@ -450,7 +451,7 @@ pub async fn a_disk_grows_under_a_live_guest(fixture: &dyn Fixture) {
     snapshots(&*driver).restore(&machine.drives, tag).await.expect("restored at its old size");
 }
 
-/// A guest without an agent that can freeze says so, and is snapshot nonetheless.
+/// If the guest has no agent that can freeze, the freeze fails but the snapshot succeeds.
 pub async fn a_freeze_ends_however_it_is_left(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
@@ -460,7 +461,7 @@ pub async fn a_freeze_ends_however_it_is_left(fixture: &dyn Fixture) {
         Ok(frozen) => {
             frozen.thaw().await.expect("it held still");
             drop(freeze.freeze(&handle).await.expect("frozen again"));
-            // Left by a daemon that dies: the next one does not find it frozen.
+            // Simulate a daemon that dies during a freeze: the next daemon must thaw the guest.
             std::mem::forget(freeze.freeze(&handle).await);
         }
         Err(error) => assert!(!error.message.is_empty()),
@@ -494,7 +495,7 @@ pub async fn counters_rise_while_a_guest_runs(fixture: &dyn Fixture) {
         (totals.cpu > first.cpu && totals.disk.is_some()).then_some(totals)
     })
     .await;
-    // A daemon that is started anew goes on with the same counters.
+    // The counters continue across a daemon restart.
     drop(driver);
     let driver = fixture.driver().await;
     let after = self::figures(&*driver).totals(&handle).await.expect("totals").expect("it runs");
@@ -514,7 +515,7 @@ pub async fn observe(driver: &dyn Hypervisor, handle: &Handle) -> Observed {
     driver.observe(handle).await.expect("the guest can be observed")
 }
 
-/// Waits for a phase. In the moment in which it ends a guest cannot be observed: whoever asks asks again.
+/// Waits for a phase. Observing a guest fails while it is exiting, so this retries.
 pub async fn phase(driver: &dyn Hypervisor, handle: &Handle, wanted: Phase) -> Observed {
     eventually(&format!("phase {wanted:?}"), || async {
         match driver.observe(handle).await {
@@ -526,7 +527,7 @@ pub async fn phase(driver: &dyn Hypervisor, handle: &Handle, wanted: Phase) -> O
     .await
 }
 
-/// Waits until the serial history has `text` `times` times.
+/// Waits until `text` appears `times` times in the serial log.
 pub async fn history_with(driver: &dyn Hypervisor, uid: Uuid, text: &str, times: usize) -> String {
     eventually(&format!("{text:?} on the serial line"), || async {
         let tail = serial(driver).tail(uid, u64::MAX).await.expect("tail");
@@ -536,7 +537,7 @@ pub async fn history_with(driver: &dyn Hypervisor, uid: Uuid, text: &str, times:
     .await
 }
 
-/// Reads until `text` has come.
+/// Reads until `text` appears.
 pub async fn read_until(stream: &mut Box<dyn Duplex>, text: &str) {
     let mut seen = Vec::new();
     let read = async {
@@ -563,7 +564,7 @@ pub async fn event(events: &mut BoxStream<'static, GuestEvent>, uid: Uuid, name:
     tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("no event {name}"));
 }
 
-/// Asks until there is an answer.
+/// Polls until `ask` returns a value.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
     mut ask: impl FnMut() -> F,
@@ -579,7 +580,7 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
     tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("no {what}"))
 }
 
-/// Ends the guest and forgets it.
+/// Destroys the guest and removes its files.
 pub async fn end(driver: &dyn Hypervisor, handle: &Handle) {
     driver.destroy(handle).await.expect("destroy");
     driver.forget(handle.uid).await.expect("forget");

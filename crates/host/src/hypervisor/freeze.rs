@@ -1,12 +1,12 @@
-//! Power `freeze`: file systems of a guest that hold still for a moment, so that what is read of its
-//! disks meanwhile is whole.
+//! The `freeze` capability: briefly freezes a guest's file systems, so that its disks can be read
+//! in a consistent state.
 //!
 //! ```text
-//!   freeze ─▶ held ─▶ thaw │ dropped │ its time is up │ the daemon died: the next one thaws
+//!   freeze ─▶ frozen ─▶ thaw │ guard dropped │ timeout │ daemon died: the next one thaws
 //! ```
 //!
-//! However it goes, no guest stays frozen: whoever freezes one first leaves a mark that a later
-//! driver finds, and the mark stays until the guest's agent has said that it thawed.
+//! No guest stays frozen after a failure. The driver writes a marker before it freezes a guest,
+//! where a later driver will find it, and removes it only after the guest agent confirms the thaw.
 
 use std::future::Future;
 use std::time::Duration;
@@ -16,27 +16,28 @@ use novacron_model::{Error, Result};
 
 use super::{Handle, Hypervisor};
 
-/// How long a guest may take to write out what it has in memory and hold still.
+/// How long a guest may take to flush and freeze its file systems.
 pub(super) const FREEZE_PATIENCE: Duration = Duration::from_secs(8);
-/// How long a guest is held still at most.
+/// The maximum time a guest stays frozen.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(8);
 
 #[async_trait]
 pub trait Freeze: Send + Sync {
-    /// Returns within a few seconds, once all file systems of the guest hold still. An error says
-    /// in words for users why they do not; what the guest does too late is undone.
+    /// Freezes all file systems of the guest; returns within a few seconds. An error explains the
+    /// failure to users. A freeze that completes too late is undone.
     async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>>;
 }
 
-/// A guest that holds still, until this is dropped or a few seconds have passed.
+/// A guard that keeps a guest frozen until it is dropped or a few seconds have passed.
 #[async_trait]
 pub trait Frozen: Send {
-    /// Returns once the guest goes on, or is seen to need more time for it. An error says that it
-    /// did not hold still up to now.
+    /// Thaws the guest. Returns once it has thawed or is found to need more time. An error means
+    /// that the guest did not stay frozen until this call.
     async fn thaw(self: Box<Self>) -> Result<()>;
 }
 
-/// Does `work` while the guest holds still, or else without; tells what came of both.
+/// Runs `work` with the guest frozen, or unfrozen if freezing fails. Returns the results of the
+/// work and of the freeze.
 pub async fn while_frozen<T>(
     hypervisor: &dyn Hypervisor,
     handle: &Handle,
@@ -56,7 +57,7 @@ pub async fn while_frozen<T>(
 }
 
 pub(super) fn paused() -> Error {
-    Error::conflict("the guest is paused: its agent cannot write out its file systems")
+    Error::conflict("the guest is paused: its agent cannot flush its file systems")
 }
 
 pub(super) fn no_agent() -> Error {
@@ -72,7 +73,7 @@ pub(super) fn too_slow() -> Error {
 
 pub(super) fn held_too_long() -> Error {
     Error::unavailable(format!(
-        "it took longer than the {} s for which a guest is frozen",
+        "the operation exceeded the {} s limit for keeping a guest frozen",
         HOLD_MAX.as_secs()
     ))
 }

@@ -1,4 +1,4 @@
-//! What a driver does for guests that go from machine to machine.
+//! The driver interface for live migration.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,115 +12,121 @@ use uuid::Uuid;
 
 use super::{Duplex, Handle};
 
-/// Power `migration`: a live guest goes to another machine. Its memory leaves as streams of bytes and
-/// enters as such; who carries them is the caller's matter. Disks that the other machine does not reach
-/// are mirrored there before.
+/// The `migration` capability: moves a live guest to another host. Memory is sent and received as
+/// byte streams, which the caller transports. Disks that the target cannot access are mirrored to
+/// it first.
 #[async_trait]
 pub trait Migration: Send + Sync {
-    /// How much of its memory the guest changes within a second. It may be watched for as long, unless that is
-    /// soon known to be `little` or less.
+    /// Measures the guest's dirty rate in bytes per second. Samples for up to a second, and returns
+    /// early if the rate is at most `little`.
     async fn changes(&self, handle: &Handle, little: Bytes) -> Result<Bytes>;
 
-    /// Has another machine follow what the disk with the file at `path` holds: all that there is, then what
-    /// the guest writes. The other side lends an empty disk that lies over the same image. `id` is that of
-    /// the [`Sending`] which comes after this, once all disks are [alike](TransferState::Disks).
+    /// Mirrors the disk backed by `path` to the target: first the existing data, then the guest's
+    /// writes. The target exports an empty disk with the same backing image. `id` identifies the
+    /// [`Sending`] that follows once all disks are [in sync](TransferState::Disks).
     async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror>;
 
-    /// The way into a disk of a process that waits for its guest, for what [`Migration::mirror`] sends.
+    /// Exports a disk of the target process and returns the connection that receives the data of
+    /// [`Migration::mirror`].
     async fn lend(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>>;
 
-    /// Begins to send a guest. It runs on until little is left and halts then; when the other side has
-    /// all, it is [sent](super::Phase::Sent), and mirrored disks hold the same on both sides. A stream that breaks
-    /// before leaves it as it was.
+    /// Starts an outgoing migration. The guest runs until little memory remains, then pauses. Once
+    /// the target has everything, the guest is [sent](super::Phase::Sent) and mirrored disks are
+    /// identical on both sides. If a stream breaks earlier, the guest is left unchanged.
     async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Streams>;
 
-    /// Has a process listen that was started [for a guest to come](super::Machine::incoming). It halts when it
-    /// can go on; one whose streams break before ends. A post-copy needs [that power](PostCopy).
+    /// Makes a process started as a [migration target](super::Machine::incoming) listen. The
+    /// process stays paused once it is able to run, and exits if its streams break before then.
+    /// Post-copy requires the [`PostCopy`] capability.
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()>;
 
-    /// The way into a process that listens, for the next one of the other side's streams.
+    /// Opens a connection to the listening target process for the source's next stream.
     async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
 
-    /// Halts a guest [for good](super::Phase::Serving) that is being sent for a post-copy, so that the other side can
-    /// go on without the rest of its memory. Does nothing if that is no longer on its way.
+    /// Switches to post-copy: pauses the source guest [permanently](super::Phase::Serving), so that
+    /// the target can run without the remaining memory. Does nothing if the transfer is no longer
+    /// active.
     async fn split(&self, handle: &Handle) -> Result<()>;
 
-    /// Streams in place of those of a post-copy, which have broken.
+    /// Opens new streams to replace the broken streams of a post-copy migration.
     async fn send_again(&self, handle: &Handle) -> Result<Streams>;
 
-    /// Keeps a guest that is being sent, or was, and its disks to itself. To be called only once nobody
-    /// else can let it run. With `paused` it stays halted.
+    /// Cancels a running or completed migration and returns the guest and its disks to this host.
+    /// Call it only once no other host can resume the guest. With `paused`, the guest stays paused.
     async fn take_back(&self, handle: &Handle, paused: bool) -> Result<()>;
 }
 
-/// Power `post_copy`: a guest runs here before all of its memory has come, and waits for each page that it lacks.
+/// The `post_copy` capability: a guest runs on the target before all its memory has arrived, and
+/// blocks on each missing page.
 #[async_trait]
 pub trait PostCopy: Send + Sync {
-    /// Has a process listen for [`Migration::send_again`]. Refused until it has noticed that its stream broke.
+    /// Makes the target listen for [`Migration::send_again`]. Fails until the process has detected
+    /// that its stream broke.
     async fn receive_again(&self, handle: &Handle) -> Result<()>;
 }
 
-/// What a hypervisor opens for a guest's memory, at any time while it sends. The other side tells them apart by their order.
+/// The memory streams that a hypervisor opens, at any time during a migration. The target
+/// identifies them by their order.
 pub type Streams = BoxStream<'static, Box<dyn Duplex>>;
 
-/// A disk on its way to another machine.
+/// A disk mirror to the target host.
 pub struct Mirror {
-    /// To be carried from here on.
+    /// The connection that the caller must relay to the target from now on.
     pub line: Box<dyn Duplex>,
-    /// Ends when the other side has answered on the line, or has not.
+    /// Resolves when the handshake with the target succeeds or fails.
     pub begun: BoxFuture<'static, Result<()>>,
 }
 
-/// How a guest is to be sent.
+/// Parameters of an outgoing migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Sending {
-    /// Tells this time from any other.
+    /// Identifies this migration attempt.
     pub id: Uuid,
-    /// For how long the guest is to stand still for the last of its memory,
+    /// The target downtime for transferring the last of the memory.
     pub pause: Duration,
-    /// and for how long it may, should it be too busy for that.
+    /// The maximum downtime, used if the guest is too busy to meet `pause`.
     pub longest_pause: Duration,
-    /// It may be slowed down, should it change its memory faster than that can be sent.
+    /// Throttle the guest if it dirties memory faster than it can be sent (auto-converge).
     pub slow_down: bool,
-    /// The same on both sides.
+    /// Must be the same on source and target.
     pub method: MigrationMethod,
-    /// The most that is sent within a second, but for what the guest waits for.
+    /// The bandwidth limit in bytes per second; does not apply to pages the guest is blocked on.
     pub bandwidth: Option<Bytes>,
 }
 
-/// How far a guest has been sent.
+/// The progress of an outgoing migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transfer {
-    /// Of the [`Sending`].
+    /// The id of the [`Sending`].
     pub id: Uuid,
     pub state: TransferState,
     pub passage: Passage,
-    /// Bytes that have yet to go, as far as is known.
+    /// Estimated bytes remaining.
     pub left: Bytes,
-    /// Disks that are mirrored just now.
+    /// The number of active disk mirrors.
     pub mirrors: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransferState {
-    /// Its memory has yet to go. Its disks are `alike` on both sides, or on their way.
+    /// The memory transfer has not started. `alike` is true once all disk mirrors are in sync.
     Disks {
         alike: bool,
     },
     Active,
-    /// The other side fetches the rest, unless the stream is `broken`.
+    /// The target fetches the remaining memory, unless the stream is `broken`.
     PostCopy {
         broken: bool,
     },
-    /// The other side has all.
+    /// The target has received everything.
     Done,
-    /// Why, as a sentence. The guest goes on here, unless it has halted for good.
+    /// Holds the reason as a sentence. The guest continues here, unless post-copy has started.
     Failed(String),
 }
 
 pub(super) fn halted_for_good(handle: &Handle) -> Error {
     Error::conflict(format!(
-        "guest {} has halted for a post-copy, and never goes on here",
+        "guest {} is the source of a post-copy migration and cannot resume on this node",
         handle.uid
     ))
 }

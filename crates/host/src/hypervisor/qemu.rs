@@ -1,5 +1,5 @@
-//! Driver `qemu`: one QEMU process per guest, started so that it outlives the daemon and is found
-//! again by the next one.
+//! The `qemu` driver: one QEMU process per guest, which outlives the daemon and is adopted by the
+//! next one.
 //!
 //! ```text
 //!   QemuHypervisor ── registry ── Guest ── Qmp ── qmp.sock ── QEMU (own session, own cgroup)
@@ -8,15 +8,17 @@
 //!        └── <data>/run/<uid>/      └──── pidfd ────────────────┘
 //! ```
 //!
-//! * `run_dir`, `log`: what lies on disk; `command`, `cpu`, `spawn`, `user`, `cgroup`: how QEMU is started.
-//! * `process`, `guest`, `qmp`, `status`, `failure`: what is known of a live one and of its end.
-//! * `keep`, `tpm`: what a VM keeps over its starts, and who keeps it.
-//! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `hotplug` (`files`), `freeze`, `power`, `figures`,
-//!   `migration` (`mirror`), `post_copy` (`rescue`), `bridges`, `affinity`: the optional powers.
+//! * `run_dir`, `log`: files on disk; `command`, `cpu`, `spawn`, `user`, `cgroup`: starting QEMU.
+//! * `process`, `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it
+//!   exited.
+//! * `keep`, `tpm`: VM state that persists across starts, and the TPM emulator.
+//! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `hotplug` (`files`), `freeze`,
+//!   `power`, `figures`, `migration` (`mirror`), `post_copy` (`rescue`), `bridges`, `affinity`: the
+//!   optional capabilities.
 //!
-//! A guest's identity is boot id, pid and start time, confirmed by `query-uuid` when its control
-//! channel opens. Nothing here is remembered that could not be found again: a new driver on the
-//! same data directory adopts every guest. Leaves images and volumes to `storage`.
+//! A guest is identified by boot id, pid and start time, and confirmed by `query-uuid` when its QMP
+//! connection opens. All in-memory state can be recovered: a new driver on the same data directory
+//! adopts every guest. The `storage` module manages images and volumes.
 
 mod affinity;
 mod agent;
@@ -92,38 +94,38 @@ const POWERS: [&str; 11] = [
     "migration",
     "affinity",
 ];
-/// Where this process has the rights.
+/// Offered only if this process has the required privileges.
 const BRIDGES: &str = "bridges";
 const POST_COPY: &str = "post_copy";
-/// More need an interrupt remapper, which machines here do not have.
+/// More vCPUs need interrupt remapping, which these machines do not have.
 const CPUS_MAX: u32 = 255;
 const SERIAL_HISTORY: u64 = 1 << 20;
-/// Bytes of QEMU's own output that are kept at least.
+/// The minimum number of bytes of QEMU's own output to retain.
 const QEMU_LOG_KEEP: u64 = 64 << 10;
-/// Begins the lines that NovaCron writes into QEMU's log.
+/// The prefix of the lines that NovaCron writes to QEMU's log.
 const LOG_MARK: &str = "novacron: ";
-/// How often logs are looked at. In between the kernel bounds them.
+/// How often logs are trimmed. In between, the kernel bounds their size.
 const TRIM_EVERY: Duration = Duration::from_secs(2);
-/// For QEMU to flush its disks and go.
+/// How long QEMU may take to flush its disks and exit.
 const QUIT_PATIENCE: Duration = Duration::from_secs(10);
-/// For the kernel to take a killed process apart, guest memory included.
+/// How long the kernel may take to tear down a killed process, including guest memory.
 const KILL_PATIENCE: Duration = Duration::from_mins(1);
 
-/// Where QEMU is and where its guests' files go.
+/// Configuration of the QEMU driver.
 #[derive(Debug, Clone)]
 pub struct QemuConfig {
-    /// Absolute. Guests' files go to `run/<uid>/` below it.
+    /// An absolute path. Each guest's files are stored in `run/<uid>/` below it.
     pub data_dir: PathBuf,
     /// A path, or a name to be found in `PATH`.
     pub binary: PathBuf,
     pub qemu_img: PathBuf,
-    /// Against the evidence; for tests and for hosts that are known better.
+    /// Overrides the detected accelerator; for tests and for hosts where detection is wrong.
     pub accelerator: Option<Accelerator>,
-    /// Features of the CPU, in QEMU's words, that no guest is given here.
+    /// CPU features, by their QEMU names, that are hidden from all guests on this host.
     pub cpu_without: Vec<String>,
-    /// Whether guests run as users of their own where this process is root.
+    /// Whether each guest runs as a dedicated user when this process is root.
     pub own_users: bool,
-    /// Bytes of a guest's serial history that are kept at least; it takes up to five times as much.
+    /// The minimum number of bytes of serial log to retain. The log uses up to five times as much.
     pub serial_history: u64,
 }
 
@@ -144,11 +146,11 @@ impl QemuConfig {
 pub struct QemuHypervisor {
     shared: Arc<Shared>,
     capabilities: Capabilities,
-    /// Why it is not known which CPU guests can have.
+    /// Why the CPU features available to guests could not be determined.
     cpu_unknown: Option<String>,
     /// Why guests run as root.
     as_root: Option<&'static str>,
-    /// Ends the driver's tasks with it; guests go on.
+    /// Stops the driver's tasks when the driver is dropped. Guests keep running.
     _stop: DropGuard,
 }
 
@@ -160,22 +162,22 @@ struct Shared {
     /// `<data>/run`.
     runs: PathBuf,
     cgroups: Cgroups,
-    /// Bridges of the host; none without the rights to use them.
+    /// The host's network links; `None` without the privileges to use bridges.
     links: Option<Links>,
-    /// See [`log`]; of the file system that holds `runs`.
+    /// The maximum file size of the file system that holds `runs`. See [`log`].
     largest_file: Option<u64>,
     events: broadcast::Sender<GuestEvent>,
     stop: CancellationToken,
     guests: Mutex<BTreeMap<Uuid, Arc<Guest>>>,
-    /// How processes ended that this driver saw end.
+    /// Exit reasons of the processes that exited while this driver was running.
     ends: Mutex<BTreeMap<Uuid, String>>,
-    /// Starting and ending one guest take turns.
+    /// Per-guest locks that serialize start and destroy.
     gates: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl QemuHypervisor {
-    /// Looks for QEMU and for the accelerator, and asks what CPU it can give. Starts nothing that
-    /// stays but a task that trims logs.
+    /// Finds QEMU, detects the accelerator and queries the available CPU features. The only
+    /// background task it starts trims logs.
     pub async fn new(config: QemuConfig) -> Result<Self> {
         if config.data_dir.to_str().is_none_or(|_| !config.data_dir.is_absolute()) {
             return Err(Error::invalid(
@@ -226,29 +228,29 @@ impl QemuHypervisor {
         Ok(Self { shared, capabilities, cpu_unknown: cpu.err(), as_root, _stop: stop.drop_guard() })
     }
 
-    /// What users of this node should know, in sentences.
+    /// Warnings about this node's limitations, as sentences for users.
     pub fn remarks(&self) -> Vec<String> {
         let mut remarks = Vec::new();
         remarks.extend(self.as_root.map(|why| format!("guests run as root: {why}")));
         if self.shared.cgroups.is_empty() {
             remarks.push(
-                "guests share the daemon's cgroup, for want of rights to make others: a service \
-                 manager that kills the whole group ends them with the daemon"
+                "guests share the daemon's cgroup because it may not create others: a service \
+                 manager that kills the whole group also kills the guests"
                     .to_owned(),
             );
         }
         if self.shared.links.is_none() {
-            remarks.push(format!("{BRIDGES_NEED}: guests have networks of kind user only"));
+            remarks.push(format!("{BRIDGES_NEED}: only user networks are available"));
         }
         if let Some(why) = &self.cpu_unknown {
             remarks.push(format!(
-                "guests see this host's own CPU, and go to equal ones only while they run: {why}"
+                "guests use the host CPU model and can live-migrate only to identical CPUs: {why}"
             ));
         }
         if self.shared.largest_file.is_none() {
             remarks.push(
-                "the data directory's file system has no largest file size: while no daemon \
-                 runs, a guest's serial log is not bounded"
+                "the data directory's file system has no maximum file size: guest serial logs can \
+                 grow without limit while the daemon is stopped"
                     .to_owned(),
             );
         }
@@ -289,7 +291,7 @@ impl Hypervisor for QemuHypervisor {
     async fn observe(&self, handle: &Handle) -> Result<Observed> {
         if let Some(guest) = self.shared.live(handle)? {
             match guest.observe().await {
-                // It ended while it was asked.
+                // The process exited during the query.
                 Err(_) if guest.gone.is_cancelled() => {}
                 observed => return observed,
             }
@@ -422,7 +424,7 @@ impl Shared {
         Arc::clone(lock(&self.gates).entry(uid).or_default())
     }
 
-    /// The guest of exactly this handle, adopted if this driver did not know it yet.
+    /// Returns the guest that matches this handle exactly, adopting it if needed.
     fn live(self: &Arc<Self>, handle: &Handle) -> Result<Option<Arc<Guest>>> {
         let mut guests = lock(&self.guests);
         if let Some(guest) = guests.get(&handle.uid) {
@@ -431,7 +433,7 @@ impl Shared {
         if handle.driver != DRIVER || handle.boot_id != hardware::boot_id() {
             return Ok(None);
         }
-        // A handle of another data directory's guest on this machine leads nowhere here.
+        // Ignore handles of guests that belong to another data directory on this host.
         if RunDir::new(&self.runs, handle.uid).read_pid()? != Some(handle.pid) {
             return Ok(None);
         }
@@ -440,7 +442,7 @@ impl Shared {
         Ok(same.map(|process| self.take_over(&mut guests, handle.clone(), process)))
     }
 
-    /// The live guest of a VM, whoever started it.
+    /// Returns the live guest of a VM, even if an earlier daemon started it.
     fn find(self: &Arc<Self>, uid: Uuid) -> Result<Option<Arc<Guest>>> {
         let mut guests = lock(&self.guests);
         if let Some(guest) = guests.get(&uid) {
@@ -450,7 +452,7 @@ impl Shared {
         let (Some(pid), Some(epoch)) = (run.read_pid()?, run.read_epoch()?) else {
             return Ok(None);
         };
-        // The number may have been given to another process since.
+        // The pid may have been reused by another process.
         let process = self.process(uid, pid)?.filter(|it| it.mentions(&uid.to_string()));
         Ok(process.map(|process| {
             let handle = handle_of(uid, epoch, &process);
@@ -458,7 +460,7 @@ impl Shared {
         }))
     }
 
-    /// Adopts a guest that another daemon has started, and may not have brought to its cgroup.
+    /// Adopts a guest that an earlier daemon started and may not have moved into its cgroup.
     fn take_over(
         self: &Arc<Self>,
         guests: &mut BTreeMap<Uuid, Arc<Guest>>,
@@ -471,7 +473,7 @@ impl Shared {
         guest
     }
 
-    /// Moves the guest into its own cgroup, which nothing waits for.
+    /// Moves the guest into its own cgroup in the background.
     fn admit(&self, guest: Arc<Guest>) {
         let cgroups = self.cgroups.clone();
         let (uid, pid) = (guest.handle.uid, guest.process.pid);
@@ -489,7 +491,7 @@ impl Shared {
 
     fn process(&self, uid: Uuid, pid: u32) -> Result<Option<Process>> {
         let run = RunDir::new(&self.runs, uid);
-        let failed = |error| io_failed("look at the process of", run.path(), &error);
+        let failed = |error| io_failed("inspect the process of", run.path(), &error);
         Process::open(pid).map_err(failed)
     }
 
@@ -521,22 +523,22 @@ impl Shared {
         guest
     }
 
-    /// Why a VM's process is gone, where that can be told.
+    /// Returns why a VM's process exited, if known.
     fn end_of(&self, uid: Uuid, same_boot: bool) -> Option<String> {
         if let Some(end) = lock(&self.ends).get(&uid) {
             return Some(end.clone());
         }
         if !same_boot {
-            return Some("the node was booted anew".to_owned());
+            return Some("the node was rebooted".to_owned());
         }
-        // An orderly end clears the directory.
+        // A clean shutdown clears the directory.
         let run = RunDir::new(&self.runs, uid);
         run.read_epoch().ok()??;
         Some(failure::of_run(None, &qemu_output(&run, self.largest_file, QEMU_LOG_KEEP)))
     }
 }
 
-/// Waits for a guest's end, then takes it out of the registry and tells.
+/// Waits for a guest to exit, removes it from the registry and emits an event.
 async fn bury(shared: Arc<Shared>, guest: Arc<Guest>) {
     let uid = guest.handle.uid;
     let ended = guest.process.ended().await;
@@ -553,17 +555,18 @@ async fn bury(shared: Arc<Shared>, guest: Arc<Guest>) {
 }
 
 impl Guest {
-    /// Asks QEMU to quit, then kills it; returns once it is gone.
+    /// Asks QEMU to quit, then kills it. Returns once it has exited.
     async fn end(&self) -> Result<()> {
         let quit = async {
             let qmp = self.qmp_within(QUIT_PATIENCE).await;
             if let Ok(qmp) = qmp {
-                // The channel may close before the answer.
+                // The connection may close before the response arrives.
                 let _ = qmp.call("quit", Value::Null).await;
                 self.gone.cancelled().await;
             }
         };
-        // Half a guest has nothing to write to its disks, and may wait for the other half for ever.
+        // Either side of an unfinished post-copy has nothing to flush, and may block forever on the
+        // other side.
         if !self.run.is_marked(Mark::Serving) && !self.run.is_marked(Mark::Partial) {
             let _ = tokio::time::timeout(QUIT_PATIENCE, quit).await;
         }
@@ -578,20 +581,21 @@ impl Guest {
         gone.map_err(|_| {
             Error::new(
                 novacron_model::Code::Timeout,
-                format!("process {} of guest {} does not end", self.handle.pid, self.handle.uid),
+                format!("process {} of guest {} does not exit", self.handle.pid, self.handle.uid),
             )
-            .hint("see whether the storage under its disks hangs")
+            .hint("check whether the storage that holds its disks hangs")
         })
     }
 }
 
-/// The host's links, where bridges can be used.
+/// Opens the host's network links, if this process may use bridges.
 fn open_links() -> Result<Option<Links>> {
     if network::rights::lacking().is_some() {
         return Ok(None);
     }
     let opened = Links::new();
-    let failed = |error| Error::unavailable(format!("the kernel's links cannot be asked: {error}"));
+    let failed =
+        |error| Error::unavailable(format!("cannot query the kernel's network links: {error}"));
     opened.map(Some).map_err(failed)
 }
 
@@ -615,12 +619,12 @@ async fn trim_logs(shared: Arc<Shared>) {
             for guest in guests {
                 for log in [&guest.serial_log, &qemu_log(&guest.run, limit)] {
                     if let Err(error) = log.trim() {
-                        tracing::warn!(uid = %guest.handle.uid, %error, "a log cannot be trimmed");
+                        tracing::warn!(uid = %guest.handle.uid, %error, "cannot trim a log");
                     }
                 }
             }
         };
-        // It can only fail by a panic, which has been told.
+        // The task fails only by a panic, which has already been reported.
         let _ = tokio::task::spawn_blocking(trim).await;
     }
 }
@@ -629,7 +633,7 @@ fn qemu_log(run: &RunDir, largest_file: Option<u64>) -> Log {
     Log::new(run.path(), "qemu", QEMU_LOG_KEEP, largest_file)
 }
 
-/// The newest words of QEMU, since its last start.
+/// The tail of QEMU's output since its last start.
 fn qemu_output(run: &RunDir, largest_file: Option<u64>, limit: u64) -> String {
     let tail = qemu_log(run, largest_file).tail(limit).unwrap_or_default();
     let text = String::from_utf8_lossy(&tail);

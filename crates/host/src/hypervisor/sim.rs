@@ -1,8 +1,8 @@
-//! Driver `sim`: guests that live in this process, with every power, for tests and `--sim`.
+//! The `sim` driver: in-process simulated guests with every capability, for tests and `--sim`.
 //!
-//! Guests belong to a [`SimWorld`], not to the driver: a second [`SimHypervisor`] on the same
-//! world adopts them, as a restarted daemon adopts QEMU's processes. Faults are caused through
-//! the world ([`SimWorld::crash`], [`SimWorld::fill_disk`], …). No bytes reach a disk.
+//! Guests belong to a [`SimWorld`], not to the driver. A second [`SimHypervisor`] on the same world
+//! adopts them, as a restarted daemon adopts QEMU processes. Tests inject faults through the world
+//! ([`SimWorld::crash`], [`SimWorld::fill_disk`], …). Nothing is written to disk.
 
 mod agent;
 mod disks;
@@ -34,7 +34,7 @@ use super::{
 pub use disks::SimDisk;
 pub use world::SimWorld;
 
-/// What a snapshot of one drive holds.
+/// The reported size of one drive's snapshot.
 const SNAPSHOT_SIZE: Bytes = Bytes(1 << 20);
 pub const DRIVER: &str = "sim";
 const POWERS: [&str; 13] = [
@@ -57,7 +57,7 @@ pub struct SimHypervisor {
     world: SimWorld,
     capabilities: Capabilities,
     stop: CancellationToken,
-    /// Ends what the driver does by itself with it; guests go on as they are.
+    /// Stops the driver's tasks when the driver is dropped. Guests are unaffected.
     _stopped: DropGuard,
 }
 
@@ -75,7 +75,7 @@ impl SimHypervisor {
             lacks: Vec::new(),
             cpu: Some(world.cpu()),
         };
-        // What a daemon froze that has died since.
+        // Thaw guests that an earlier daemon left frozen.
         world.thaw_all();
         let stop = CancellationToken::new();
         Self { world, capabilities, stop: stop.clone(), _stopped: stop.drop_guard() }

@@ -1,4 +1,4 @@
-//! Bundles: a tar archive whose first entry, `image.toml`, names the others.
+//! Bundles: a tar archive whose first entry, `image.toml`, lists the other entries.
 //!
 //! ```toml
 //! format = 1
@@ -9,20 +9,20 @@
 //! disk = "disk.qcow2"      # optional; qcow2 or raw
 //! ```
 //!
-//! One of a whole VM also holds what the VM was like, and all its disks:
+//! A bundle of a whole VM also holds the VM's configuration and all its disks:
 //!
 //! ```toml
 //! format = 2
 //! vm = "vm.json"           # an `ImageMachine`
-//! kernel = "kernel"        # where it boots one, with its cmdline and perhaps an initrd
+//! kernel = "kernel"        # for direct kernel boot; needs cmdline, initrd is optional
 //!
 //! [[disks]]
 //! name = "root"            # as in vm.json, and in the same order
 //! file = "disk-root.qcow2"
 //! ```
 //!
-//! Only plain files with plain names, each named once by the manifest, are taken; nothing that
-//! the archive says about owners, modes, links or holes is.
+//! Only regular files with plain names, each listed once in the manifest, are accepted. Owners,
+//! modes, links and holes from the archive are never applied.
 
 pub mod manifest;
 
@@ -48,22 +48,22 @@ pub const INITRD: &str = "initrd";
 const PACKED_VM: &str = "vm.packed";
 
 const MANIFEST_MAX: u64 = 64 << 10;
-/// What the API takes as a VM, twice; it becomes a part of the image's status.
+/// Twice the API's size limit for a VM. The content becomes part of the image's status.
 const VM_MAX: u64 = 2 << 20;
 const KERNEL_MAX: u64 = 512 << 20;
 const INITRD_MAX: u64 = 2 << 30;
 
-/// A bundle that was unpacked into a folder: `kernel`, `initrd` and the disks as they were packed.
+/// A bundle unpacked into a directory: `kernel`, `initrd` and the unconverted disks.
 #[derive(Debug)]
 pub struct Bundle {
     pub os: String,
     pub kernel: Option<Kernel>,
     pub disks: Vec<PackedDisk>,
-    /// Of a whole VM.
+    /// The VM configuration, if the bundle holds a whole VM.
     pub machine: Option<ImageMachine>,
 }
 
-/// What is booted in place of firmware.
+/// Direct kernel boot parameters.
 #[derive(Debug)]
 pub struct Kernel {
     pub cmdline: String,
@@ -72,13 +72,13 @@ pub struct Kernel {
 
 #[derive(Debug)]
 pub struct PackedDisk {
-    /// Of a whole VM's.
+    /// The disk's name, if the bundle holds a whole VM.
     pub name: Option<Name>,
-    /// Still of unknown content.
+    /// The unpacked file, whose format has not been checked yet.
     pub path: PathBuf,
 }
 
-/// Ends early when the caller goes.
+/// Unpacks a bundle. Stops early if the future is dropped.
 pub async fn unpack(from: &Path, to: &Path, disk_max: Bytes) -> Result<Bundle> {
     let cancel = Arc::new(AtomicBool::new(false));
     let unpacker =
@@ -86,10 +86,10 @@ pub async fn unpack(from: &Path, to: &Path, disk_max: Bytes) -> Result<Bundle> {
     let from = from.to_owned();
     let _guard = CancelOnDrop(cancel);
     let done = tokio::task::spawn_blocking(move || unpacker.run(&from)).await;
-    done.map_err(|error| Error::internal(format!("unpacking was lost: {error}")))?
+    done.map_err(|error| Error::internal(format!("the unpacking task failed: {error}")))?
 }
 
-/// The machine in a bundle whose beginning this is, where it is of a whole VM.
+/// Reads the VM configuration from the first bytes of a bundle, if it holds a whole VM.
 pub fn machine_in(head: &[u8]) -> Option<ImageMachine> {
     let mut archive = Archive::new(head);
     let mut entries = archive.entries().ok()?;
@@ -106,7 +106,7 @@ pub fn machine_in(head: &[u8]) -> Option<ImageMachine> {
     manifest.machine(vm.as_bytes()).ok()
 }
 
-/// Tells work on another thread that nobody waits for it any more.
+/// Signals cancellation to work on another thread when dropped.
 pub struct CancelOnDrop(pub Arc<AtomicBool>);
 
 impl Drop for CancelOnDrop {
@@ -143,7 +143,7 @@ impl Unpacker {
         self.bundle(manifest)
     }
 
-    /// What has been unpacked.
+    /// Describes the unpacked bundle.
     fn bundle(&self, manifest: Manifest) -> Result<Bundle> {
         let machine = if manifest.vm.is_some() {
             let path = self.to.join(PACKED_VM);
@@ -167,7 +167,7 @@ impl Unpacker {
         })
     }
 
-    /// By the name in the archive: where it goes and how large it may be.
+    /// Maps each expected archive entry to its destination file name and maximum size.
     fn wanted(&self, manifest: &Manifest) -> Result<BTreeMap<String, (String, u64)>> {
         let parts = [
             (manifest.vm.as_ref(), PACKED_VM, VM_MAX),
@@ -198,7 +198,7 @@ impl Unpacker {
         let mut buffer = vec![0; BLOCK];
         while done < size {
             if self.cancel.load(Ordering::Relaxed) {
-                return Err(Error::unavailable("the import was given up"));
+                return Err(Error::unavailable("the import was cancelled"));
             }
             let n = match entry.read(&mut buffer) {
                 Ok(0) => return Err(bad(&format!("it ends in the middle of \"{name}\""))),
@@ -206,7 +206,7 @@ impl Unpacker {
                 Err(error) if error.kind() == ErrorKind::Interrupted => continue,
                 Err(error) => return Err(bad(&error.to_string())),
             };
-            // Holes where nothing is: a raw disk stays as it is unpacked here.
+            // Leave holes for zeros: a raw disk is used exactly as unpacked here.
             if buffer[..n] != ZEROS[..n] {
                 file.write_all_at(&buffer[..n], done).map_err(fault::at(to, "write"))?;
             }
@@ -225,7 +225,7 @@ fn read_manifest(entry: &mut Entry<File>) -> Result<Manifest> {
     Manifest::read(&text)
 }
 
-/// Refuses whatever is not a plain file with a plain name.
+/// Returns an entry's name; rejects anything but a regular file with a plain name.
 fn plain_name(entry: &Entry<impl Read>) -> Result<String> {
     let bytes = entry.path_bytes();
     let shown: String = String::from_utf8_lossy(&bytes).escape_default().take(80).collect();
@@ -239,13 +239,13 @@ fn plain_name(entry: &Entry<impl Read>) -> Result<String> {
     }
 }
 
-/// Whether a name leads nowhere but into the folder that it is put in.
+/// Whether a file name is safe, so that it cannot escape its directory.
 pub fn is_plain(name: &[u8]) -> bool {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"._-".contains(byte);
     (1..=100).contains(&name.len()) && name.iter().all(plain) && name[0] != b'.'
 }
 
 fn bad(what: &str) -> Error {
-    Error::invalid("spec.source", format!("the image is no usable bundle: {what}"))
-        .hint("a bundle is a tar file of image.toml and what that names: see docs/images.md")
+    Error::invalid("spec.source", format!("the image is not a valid bundle: {what}"))
+        .hint("a bundle is a tar file of image.toml and the files it lists: see docs/images.md")
 }

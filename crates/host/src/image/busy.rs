@@ -1,4 +1,4 @@
-//! One piece of work on an image at a time.
+//! Per-image locks that allow one operation on an image at a time.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
-/// How long an upload waits until a broken one before it has written what it had.
+/// How long an upload waits for a previous, interrupted request to flush its data.
 const SOON: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -18,7 +18,7 @@ pub struct Busies {
     freed: Notify,
 }
 
-/// The right to work on an image, until it is dropped.
+/// A guard that holds an image's lock until it is dropped.
 #[derive(Debug)]
 pub struct Busy {
     image: Uuid,
@@ -33,18 +33,18 @@ impl Busies {
         Ok(Busy { image, all: Arc::clone(self) })
     }
 
-    /// Waits a while for whoever works on it.
+    /// Locks the image, waiting a limited time for the current holder.
     pub async fn occupy_soon(self: &Arc<Self>, image: Uuid) -> Result<Busy> {
         let deadline = Instant::now() + SOON;
         loop {
-            // Before the look, so that no end is missed.
+            // Subscribe before trying the lock, so that no release is missed.
             let freed = self.freed.notified();
             if let Ok(busy) = self.occupy(image) {
                 return Ok(busy);
             }
             timeout_at(deadline, freed).await.map_err(|_| {
-                Error::unavailable("the image's former bytes are still being written")
-                    .hint("ask in a moment how much has arrived")
+                Error::unavailable("the previous part of the upload is still being written")
+                    .hint("query the upload offset again in a moment")
             })?;
         }
     }

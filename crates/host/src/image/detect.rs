@@ -1,4 +1,4 @@
-//! What a file is, by its first bytes and by our own code.
+//! Detects an image's format from its first bytes, without external programs.
 
 use std::fs::File;
 use std::io;
@@ -16,11 +16,11 @@ use crate::storage::qcow2::{self, Extension, Header};
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Detected {
     Qcow2(Header),
-    /// Anything that is nothing else; its size, in whole sectors.
+    /// Any unrecognized content; holds the size rounded up to whole sectors.
     Raw(Bytes),
-    /// In one file; size of the disk inside.
+    /// A single-file VMDK; holds the virtual size.
     Vmdk(Bytes),
-    /// Size of the disk inside.
+    /// Holds the virtual size.
     Vhdx(Bytes),
     /// A CD or DVD.
     Iso,
@@ -41,11 +41,11 @@ impl Detected {
     }
 }
 
-/// Snapshots inside an image are dropped; so many speak of an attack or a mistake.
+/// Internal snapshots are dropped on import; more than this many suggest an attack or a mistake.
 const SNAPSHOTS_MAX: u32 = 100;
 const SECTOR: u64 = 512;
 
-/// Disk formats of others: offset, magic, name, QEMU's name.
+/// Unsupported disk formats: offset, magic, name, QEMU's name.
 const FOREIGN: [(usize, &[u8], &str, &str); 8] = [
     (0, b"COWD", "VMDK version 3", "vmdk"),
     (0, b"conectix", "VHD", "vpc"),
@@ -68,7 +68,7 @@ const COMPRESSED: [(&[u8], &str, &str); 7] = [
     (b"7z\xbc\xaf\x27\x1c", "7-Zip", "7z x"),
 ];
 
-/// Refuses what cannot be imported, saying what it is.
+/// Detects the format of a file. An unsupported format is rejected with an error that names it.
 pub fn detect(path: &Path) -> Result<Detected> {
     let file = File::open(path).map_err(fault::at(path, "read"))?;
     let length = file.metadata().map_err(fault::at(path, "read"))?.len();
@@ -87,7 +87,7 @@ pub fn detect(path: &Path) -> Result<Detected> {
         return vhdx::check(&file, length).map(Detected::Vhdx);
     }
     refuse_foreign(&head)?;
-    // A CD keeps its first 32 KiB free for others, so this comes after all that may stand there.
+    // The first 32 KiB of an ISO may hold anything, so check it after the other formats.
     if iso::is_iso(&file).map_err(fault::at(path, "read"))? {
         iso::check(&file, length)?;
         return Ok(Detected::Iso);
@@ -102,7 +102,7 @@ pub fn detect(path: &Path) -> Result<Detected> {
     Ok(Detected::Raw(Bytes(length.next_multiple_of(SECTOR))))
 }
 
-/// Whether an image that begins so is kept as it came, most likely.
+/// Whether an image with this first sector will probably be kept unchanged.
 pub fn stays(head: &[u8; 512]) -> bool {
     let is_converted = head.starts_with(&vmdk::MAGIC) || head.starts_with(vhdx::MAGIC);
     !is_converted && !head[257..].starts_with(b"ustar")
@@ -123,11 +123,11 @@ fn qcow2_image(file: &File) -> Result<Detected> {
             Extension::Bitmaps => continue,
         };
         return Err(Error::invalid("spec.source", format!("the image {what}"))
-            .hint("make a whole one: qemu-img convert -O qcow2 OLD NEW"));
+            .hint("make a standalone image: qemu-img convert -O qcow2 OLD NEW"));
     }
     if header.corrupt {
         return Err(Error::invalid("spec.source", "the image is marked as corrupt")
-            .hint("mend it with `qemu-img check -r all` where it was made"));
+            .hint("repair it with `qemu-img check -r all` where it was made"));
     }
     if header.snapshots > SNAPSHOTS_MAX {
         let message = format!("the image has {} snapshots inside", header.snapshots);
@@ -144,7 +144,7 @@ fn refuse_foreign(head: &[u8; 512]) -> Result<()> {
         }
     }
     if vmdk::is_descriptor(head) {
-        return Err(vmdk::refused("does not lie in one file: this is its descriptor"));
+        return Err(vmdk::refused("is not a single file: this is its descriptor"));
     }
     for (magic, name, program) in COMPRESSED {
         if head.starts_with(magic) {
@@ -162,7 +162,7 @@ fn refuse_foreign(head: &[u8; 512]) -> Result<()> {
 }
 
 fn foreign(name: &str, qemu_name: &str) -> Error {
-    Error::invalid("spec.source", format!("the image is a {name} disk, which is not taken"))
+    Error::invalid("spec.source", format!("the image is a {name} disk, which is not supported"))
         .hint(format!("convert it first: qemu-img convert -f {qemu_name} -O qcow2 OLD NEW"))
 }
 

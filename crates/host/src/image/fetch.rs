@@ -1,6 +1,6 @@
-//! Fetching over HTTP. A broken connection is resumed where the server can, else begun anew.
+//! Downloads over HTTP. A broken download is resumed if the server supports it, or else restarted.
 //!
-//! No error shows the URL's path or query: pre-signed links are secrets.
+//! Errors never include the URL's path or query, because pre-signed links are secrets.
 
 use std::time::Duration;
 
@@ -17,17 +17,17 @@ use super::{Progress, report};
 
 const REDIRECTS_MAX: usize = 5;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Without a byte for so long a connection counts as broken.
+/// A connection that delivers no data for this long counts as broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
-/// Tries in a row that bring no new byte.
+/// The maximum number of consecutive attempts without progress.
 const FRUITLESS_MAX: u32 = 4;
-/// Tries in all.
+/// The maximum total number of attempts.
 const TRIES_MAX: u32 = 100;
-/// How rustls begins what it says of a certificate that it does not accept.
+/// The prefix of the rustls error message for a rejected certificate.
 const UNTRUSTED: &str = "invalid peer certificate";
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A small text. `limit` is in bytes.
+/// Downloads a small text file of at most `limit` bytes.
 pub async fn text(url: &str, limit: u64) -> Result<String, Unreached> {
     let url = check_url(url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
@@ -52,11 +52,11 @@ pub async fn text(url: &str, limit: u64) -> Result<String, Unreached> {
             return Err(Error::unavailable(format!("{host} sent more than {limit} bytes")).into());
         }
     }
-    let no_text = |_| Error::unavailable(format!("{host} sent something that is no text"));
+    let no_text = |_| Error::unavailable(format!("{host} sent data that is not UTF-8 text"));
     Ok(String::from_utf8(text).map_err(no_text)?)
 }
 
-/// Why a text did not come.
+/// Why a text download failed.
 #[derive(Debug)]
 pub enum Unreached {
     /// The host does not answer.
@@ -70,12 +70,12 @@ impl From<Error> for Unreached {
     }
 }
 
-/// [`Trouble::Broken`]: given up after several tries.
+/// Downloads `url` into `sink`. [`Trouble::Broken`] means that several attempts failed.
 pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result<(), Trouble> {
     let url = check_url(url)?;
     let client = client()?;
     let mut fetch = Fetch { client, url, validator: None, total: None };
-    // What a broken try has brought may have to be thrown away: progress is to come further.
+    // A failed attempt's data may be discarded, so only a new maximum offset counts as progress.
     let (mut fruitless, mut furthest) = (0, 0);
     for _ in 0..TRIES_MAX {
         let broken = match fetch.go_on(sink, progress).await {
@@ -103,7 +103,7 @@ pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result
 struct Fetch {
     client: Client,
     url: Url,
-    /// Says whether the file is still the same one; without it nothing can be resumed.
+    /// The `If-Range` validator, which proves that the file is unchanged. Required to resume.
     validator: Option<HeaderValue>,
     total: Option<u64>,
 }
@@ -132,7 +132,7 @@ impl Fetch {
         self.url.host_str().unwrap_or_default()
     }
 
-    /// One request, for all that is missing.
+    /// Makes one request for all the remaining data.
     async fn go_on(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), Trouble> {
         let mut request = self.client.get(self.url.clone()).header(ACCEPT_ENCODING, "identity");
         if let Some(validator) = self.validator.clone().filter(|_| sink.size > 0) {
@@ -155,7 +155,7 @@ impl Fetch {
         }
     }
 
-    /// Looks at status and headers, and puts the sink where the body begins.
+    /// Checks the status and headers, and positions the sink at the start of the body.
     async fn begin(&mut self, response: &Response, sink: &mut Sink) -> Result<(), Trouble> {
         let status = response.status();
         match status {
@@ -172,7 +172,8 @@ impl Fetch {
             StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
                 self.validator = None;
                 sink.restart().await?;
-                let message = format!("{} sent another part than was asked for", self.host());
+                let message =
+                    format!("{} sent a different byte range than was requested", self.host());
                 Err(Trouble::Broken(Error::unavailable(message)))
             }
             _ => {
@@ -199,7 +200,7 @@ impl Fetch {
     }
 }
 
-/// What lies beneath an error: reqwest's own words tell next to nothing.
+/// The root cause of an error; reqwest's own message says very little.
 fn cause(error: &reqwest::Error) -> String {
     let mut cause: &dyn std::error::Error = error;
     while let Some(source) = cause.source() {
@@ -208,20 +209,20 @@ fn cause(error: &reqwest::Error) -> String {
     cause.to_string()
 }
 
-/// Trying again does not help; a word on what does.
+/// Turns a rejected certificate into an error with a hint, because retrying does not help.
 fn untrusted(host: &str, cause: &str) -> Option<Error> {
     let why = cause.strip_prefix(UNTRUSTED)?.trim_start_matches(": ");
     let message = format!("this node does not trust the certificate of {host} ({why})");
     Some(Error::unavailable(message).hint(
-        "where it is right, add its authority to the node's own: on Debian a file NAME.crt in \
-         /usr/local/share/ca-certificates, then update-ca-certificates",
+        "to trust it, add its CA to the node's trust store: on Debian, put NAME.crt in \
+         /usr/local/share/ca-certificates and run update-ca-certificates",
     ))
 }
 
 fn check_url(url: &str) -> Result<Url> {
     let field = "spec.source.url";
     let url = Url::parse(url)
-        .map_err(|error| Error::invalid(field, format!("the image's URL is none: {error}")))?;
+        .map_err(|error| Error::invalid(field, format!("the image's URL is invalid: {error}")))?;
     if !matches!(url.scheme(), "http" | "https") || url.host_str().is_none() {
         let message = format!("images are not fetched over \"{}\"", url.scheme());
         return Err(Error::invalid(field, message).hint("use an http or https URL, or a file"));
@@ -247,7 +248,7 @@ fn client() -> Result<Client> {
         .user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION")));
     client.build().map_err(|error| {
         Error::unavailable(format!("this node cannot fetch anything: {}", cause(&error)))
-            .hint("install the authorities that it is to trust (apt install ca-certificates)")
+            .hint("install the trusted CA certificates (apt install ca-certificates)")
     })
 }
 

@@ -1,12 +1,12 @@
-//! The file of a client on this machine that handed over its open descriptor: it is read here, and no
-//! byte goes through a socket.
+//! Imports a file from a local client that passed its open descriptor. The daemon reads the file
+//! directly, so no data goes through a socket.
 //!
-//! The client may write into its file meanwhile, or cut it. So it is copied first, and only the copy
-//! is hashed, looked into and shown to `qemu-img`. A file that has changed before its copy was
-//! whole is refused: half of each state is an image of neither.
+//! The client may modify or truncate the file meanwhile. The file is therefore copied first, and
+//! only the copy is hashed, inspected and given to `qemu-img`. A file that changes before the copy
+//! completes is rejected, because the copy would mix two versions.
 //!
-//! The file may lie on a file system that never answers. So it is read on a thread of its own, not on
-//! one that the process waits for when it ends.
+//! The file may be on a file system that hangs. It is therefore read on a dedicated thread, which
+//! the process does not wait for when it exits.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -30,12 +30,12 @@ use crate::storage::fault;
 
 /// Bytes that are read at once.
 const CHUNK: usize = 1 << 20;
-/// Bytes after which the others hear how far it is.
+/// Bytes copied between progress reports.
 const STEP: u64 = 8 << 20;
-/// `st_blocks` counts these: stat(2).
+/// The unit of `st_blocks`; see stat(2).
 const SECTOR: u64 = 512;
 
-/// Copies what was handed over. It is not durable then: the image that is made of it will be.
+/// Copies the client's file. The copy is not durable yet; the image built from it will be.
 pub async fn receive(
     staging: &Path,
     file: File,
@@ -51,13 +51,13 @@ pub async fn receive(
     let (tell, mut done) = oneshot::channel();
     std::thread::spawn(move || {
         let copied = copy.run(&|done| at.send(done).is_ok());
-        // Whoever is gone has removed the copy.
+        // A caller that has gone away has already removed the copy.
         let _ = tell.send(copied);
     });
     let sha256 = loop {
         tokio::select! {
             copied = &mut done => {
-                break copied.unwrap_or_else(|_| Err(Error::internal("copying was lost")))?;
+                break copied.unwrap_or_else(|_| Err(Error::internal("the copy thread failed")))?;
             }
             Ok(()) = reached.changed() => {
                 report(progress, steps::RECEIVE, *reached.borrow_and_update(), size);
@@ -67,16 +67,16 @@ pub async fn receive(
     Ok(Arrival { sha256: sha256.unwrap_or_default(), size: Bytes(size), boot: Some(boot::id()) })
 }
 
-/// What is no file has no end, or none that is known.
+/// Accepts only regular files; anything else has no known length.
 fn regular(file: &File) -> Result<Metadata> {
     let metadata = file.metadata().map_err(|error| unreadable(&error))?;
     if metadata.is_file() {
         return Ok(metadata);
     }
-    Err(Error::invalid("spec.source", "what was handed over is not a file"))
+    Err(Error::invalid("spec.source", "the passed descriptor is not a file"))
 }
 
-/// Refuses early what cannot fit; holes take no room.
+/// Rejects a file that is too large or cannot fit. Holes need no space.
 fn check_size(file: &Metadata, staging: &Path, limit: Bytes) -> Result<()> {
     if file.len() > limit.0 {
         let message = format!("the image is larger than {limit}");
@@ -92,19 +92,19 @@ fn check_size(file: &Metadata, staging: &Path, limit: Bytes) -> Result<()> {
 }
 
 fn unreadable(error: &io::Error) -> Error {
-    Error::invalid("spec.source", format!("the file that was handed over cannot be read: {error}"))
+    Error::invalid("spec.source", format!("cannot read the passed file: {error}"))
 }
 
 fn changed() -> Error {
     Error::conflict("the file has changed while it was read").hint("import it again")
 }
 
-/// Hears how far a copy is, and says whether to go on.
+/// A progress callback that returns whether to continue copying.
 type Reached<'a> = &'a (dyn Fn(u64) -> bool + Sync);
 
 struct Copy {
     from: File,
-    /// As it was when it came.
+    /// The file's metadata when it was received.
     before: Metadata,
     to: File,
     path: PathBuf,
@@ -120,9 +120,9 @@ impl Copy {
         Ok(Self { from, before, to, path: path.to_owned(), hasher })
     }
 
-    /// Its SHA-256, where that is wanted.
+    /// Copies the file and returns its SHA-256, if requested.
     fn run(self, reached: Reached<'_>) -> Result<Option<String>> {
-        // What is converted goes soon, and need not be written.
+        // Skip writeback for a source that will be converted: it is deleted soon.
         let _writeback = self.stays()?.then(|| Beside::begin(&self.path));
         let (size, mut at) = (self.before.len(), 0);
         while let Some((data, hole)) =
@@ -143,15 +143,15 @@ impl Copy {
             .map_err(fault::at(&self.path, "read"))
     }
 
-    /// Whether the copy becomes a part of the image, as far as its first bytes tell.
+    /// Whether the copy will become part of the image, judging by its first bytes.
     fn stays(&self) -> Result<bool> {
         let mut head = [0; 512];
         detect::read_at(&self.from, &mut head, 0).map_err(|error| unreadable(&error))?;
         Ok(detect::stays(&head))
     }
 
-    /// Copies a piece of data. Where no hasher uses the second thread, a helper does: one of them waits
-    /// for memory while the other one copies.
+    /// Copies one data extent. Without a hasher, a second thread helps: one thread waits for memory
+    /// while the other copies.
     fn copy(&self, from: u64, to: u64, reached: Reached<'_>) -> Result<()> {
         let (next, done) = (AtomicU64::new(from), AtomicU64::new(from));
         let steps = || self.steps(&next, &done, to, reached);
@@ -161,12 +161,12 @@ impl Copy {
         std::thread::scope(|scope| {
             let helper = scope.spawn(steps);
             let own = steps();
-            let lost = |_| Err(Error::internal("copying was lost"));
+            let lost = |_| Err(Error::internal("the copy thread failed"));
             own.and(helper.join().unwrap_or_else(lost))
         })
     }
 
-    /// Takes the next step that nobody has taken, until there is none before `to`.
+    /// Claims and copies the next unclaimed range until `to` is reached.
     fn steps(
         &self,
         next: &AtomicU64,
@@ -182,7 +182,7 @@ impl Copy {
                 return Ok(());
             }
             let copied = self.copy_step(&mut buffer, from, end);
-            // Nobody needs to go on after a failure.
+            // After a failure, stop the other thread too.
             copied.inspect_err(|_| next.store(to, Ordering::Relaxed))?;
             let at = done.fetch_add(end - from, Ordering::Relaxed) + end - from;
             let told = self.tell(at, reached);
@@ -207,10 +207,10 @@ impl Copy {
 
     fn tell(&self, at: u64, reached: Reached<'_>) -> Result<()> {
         if !reached(at) {
-            return Err(Error::unavailable("nobody waits for the image any more"));
+            return Err(Error::unavailable("the import was cancelled"));
         }
         let Some(hasher) = &self.hasher else { return Ok(()) };
-        // Before the end of the file there may be nothing yet where zeros are.
+        // Trailing zeros were not written, so the copy may still be shorter than `at`.
         let grown = self.to.metadata().and_then(|file| match file.len() {
             len if len < at => self.to.set_len(at),
             _ => Ok(()),
@@ -235,7 +235,8 @@ impl Hasher {
         Ok(Self { marks, thread })
     }
 
-    /// It takes marks until they end or the copy cannot be read, which [`Hasher::end`] tells.
+    /// Tells the hasher that the copy is complete up to `mark`. [`Hasher::end`] reports read
+    /// errors.
     fn reach(&self, mark: u64) {
         let _ = self.marks.send(mark);
     }
@@ -243,7 +244,8 @@ impl Hasher {
     fn end(self, size: u64) -> io::Result<String> {
         self.reach(size);
         drop(self.marks);
-        let hash = self.thread.join().map_err(|_| io::Error::other("hashing was lost"))??;
+        let hash =
+            self.thread.join().map_err(|_| io::Error::other("the hashing thread failed"))??;
         Ok(hex(&hash.finalize()))
     }
 }

@@ -1,5 +1,5 @@
-//! CDs and DVDs: the volume descriptors of ISO 9660 (ECMA-119, chapter 8), as far as they tell
-//! that a file is a whole CD. Its files are the guest's business.
+//! Validates ISO 9660 volume descriptors (ECMA-119, chapter 8), only as far as needed to show that
+//! a file is a complete CD or DVD image. The files on it are not inspected.
 
 use std::fs::File;
 use std::io;
@@ -19,21 +19,21 @@ const PADDING: u64 = 150;
 const PRIMARY: u8 = 1;
 const TERMINATOR: u8 = 255;
 
-/// Whether volume descriptors stand where a CD has them.
+/// Whether the file has a volume descriptor at the ISO 9660 offset.
 pub fn is_iso(file: &File) -> io::Result<bool> {
     let mut head = [0; 7];
     read_at(file, &mut head, FIRST * SECTOR)?;
     Ok(head[1..6] == *b"CD001")
 }
 
-/// Refuses a CD that contradicts itself or that is cut short; `length` is the file's.
+/// Rejects an inconsistent or truncated ISO. `length` is the file size.
 pub fn check(file: &File, length: u64) -> Result<()> {
     for sector in FIRST..FIRST + DESCRIPTORS_MAX {
         let mut descriptor = [0; 90];
         let read = read_at(file, &mut descriptor, sector * SECTOR);
         read.map_err(|error| fault::unreadable(&error))?;
         if descriptor[1..7] != *b"CD001\x01" {
-            return Err(lie("its descriptors end without a mark"));
+            return Err(lie("its descriptors have no terminator"));
         }
         match descriptor[0] {
             PRIMARY => return check_primary(&descriptor, length),
@@ -44,7 +44,7 @@ pub fn check(file: &File, length: u64) -> Result<()> {
     Err(lie("it has no primary volume"))
 }
 
-/// Numbers stand there twice, little-endian and big-endian.
+/// Checks the volume size, which is stored twice: little-endian and big-endian.
 fn check_primary(descriptor: &[u8; 90], length: u64) -> Result<()> {
     let little = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|n| descriptor[at + n]));
     let big = |at: usize| u32::from_be_bytes([0, 1, 2, 3].map(|n| descriptor[at + n]));

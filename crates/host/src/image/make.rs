@@ -1,5 +1,5 @@
-//! From what has arrived to the files of an image: looked into, unpacked or converted where it must be,
-//! and taken as it is where it can.
+//! Builds an image's files from the received source: inspects it, unpacks or converts it if
+//! necessary, and otherwise uses it unchanged.
 
 use std::path::{Path, PathBuf};
 
@@ -54,7 +54,7 @@ impl Importer {
             }
         };
         record.as_it_came = as_it_came;
-        // The sum of what stays can be worked out at any time; of what goes, only now.
+        // A kept source can be hashed at any time; a discarded one must be hashed now.
         if let Some(sum) = sum.filter(|_| !as_it_came) {
             record.sha256 = sum.end().await?;
         }
@@ -62,7 +62,7 @@ impl Importer {
         self.pool.publish_image(image, &work.path).await
     }
 
-    /// Makes a bundle's disks in `work`, in its order.
+    /// Builds a bundle's disks in `work`, in bundle order.
     async fn make_disks(
         &self,
         bundle: &mut Bundle,
@@ -75,7 +75,7 @@ impl Importer {
             disks.push(self.make_disk(&packed.path, work, name, progress).await?);
             std::fs::remove_file(&packed.path).map_err(fault::at(&packed.path, "remove"))?;
         }
-        // What a disk has counts, not what the bundle says of it.
+        // Use each disk's actual size, not the size that the bundle declares.
         let told = bundle.machine.iter_mut().flat_map(|machine| &mut machine.disks);
         for (told, made) in told.zip(&disks) {
             told.size = made.size;
@@ -83,7 +83,8 @@ impl Importer {
         Ok(disks)
     }
 
-    /// Makes a disk in `work` from a file of unknown content; `name`: which of a whole VM's.
+    /// Builds a disk in `work` from a file of unknown format. `name` is its name in a whole-VM
+    /// bundle.
     async fn make_disk(
         &self,
         from: &Path,
@@ -103,8 +104,7 @@ impl Importer {
             }
         };
         if size > self.limits.virtual_size {
-            let message =
-                format!("the image's disk has {size}, more than {}", self.limits.virtual_size);
+            let message = format!("the virtual size {size} exceeds {}", self.limits.virtual_size);
             return Err(Error::new(Code::TooLarge, message).at("spec.source"));
         }
         let clean = format != Format::Qcow2 || self.qemu_img.check(from).await? == Check::Clean;
@@ -126,7 +126,7 @@ impl Importer {
     }
 }
 
-/// Gives a disk its second name, where the file system knows such.
+/// Hard-links a disk into the image; `None` if the format or the file system does not allow it.
 fn take_as_it_is(
     from: &Path,
     format: Format,
@@ -144,7 +144,7 @@ fn take_as_it_is(
     }
     let len = std::fs::metadata(&to).map_err(fault::at(&to, "read"))?.len();
     if format == DiskFormat::Raw && len != size.0 {
-        // Guests see whole sectors. After a crash the file may be read-only already, and whole.
+        // Pad to whole sectors. After a crash, the file may already be padded and read-only.
         let file = std::fs::OpenOptions::new().write(true).open(&to);
         let filled = file.and_then(|file| file.set_len(size.0));
         filled.map_err(fault::at(&to, "write"))?;
@@ -152,8 +152,7 @@ fn take_as_it_is(
     Ok(Some(format))
 }
 
-/// Gives a file that stays as it came its name in the image; the file system copies it where it
-/// knows no second names.
+/// Hard-links an unchanged file into the image, or copies it if hard links are not supported.
 fn keep(from: &Path, to: &Path) -> Result<()> {
     let linked = std::fs::hard_link(from, to);
     linked.or_else(|_| std::fs::copy(from, to).map(drop)).map_err(fault::at(to, "write"))

@@ -1,5 +1,5 @@
-//! Writing the bundle of a whole VM, which [`super::bundle`] reads: a tar archive that streams out
-//! with its length known beforehand.
+//! Writes the bundle of a whole VM, which [`super::bundle`] reads: a streamed tar archive whose
+//! length is known in advance.
 
 use std::io;
 
@@ -20,13 +20,13 @@ static END: [u8; 1024] = [0; 1024];
 const KERNEL: &str = "kernel";
 const INITRD: &str = "initrd";
 
-/// A file on its way into the archive.
+/// A byte stream of known size.
 pub struct Part {
     pub size: Bytes,
     pub bytes: BoxStream<'static, Result<Chunk>>,
 }
 
-/// What a VM boots in place of firmware.
+/// The files and command line for direct kernel boot.
 pub struct Kernel {
     pub kernel: Part,
     pub initrd: Option<Part>,
@@ -38,11 +38,11 @@ pub struct Packing {
     pub os: String,
     pub machine: ImageMachine,
     pub kernel: Option<Kernel>,
-    /// qcow2, each whole by itself.
+    /// Standalone qcow2 files.
     pub disks: Vec<Part>,
 }
 
-/// The archive.
+/// Returns the archive as a stream.
 pub fn pack(packing: Packing) -> Result<Part> {
     let Packing { os, machine, kernel, disks } = packing;
     let mut manifest =
@@ -57,7 +57,7 @@ pub fn pack(packing: Packing) -> Result<Part> {
         }
     }
     for (disk, content) in machine.disks.iter().zip(disks) {
-        // A name of its own kind, so that no disk is taken for another part.
+        // The prefix keeps disk names from colliding with other entries.
         let file = format!("disk-{}.qcow2", disk.name);
         manifest.disks.push(DiskEntry { name: disk.name.clone(), file: file.clone() });
         files.push((file, content));
@@ -92,7 +92,7 @@ fn whole(bytes: Chunk) -> Part {
     Part { size: Bytes(bytes.len() as u64), bytes: stream::iter([Ok(bytes)]).boxed() }
 }
 
-/// Less than a block of them.
+/// Returns `count` zero bytes; `count` is less than a block.
 fn zeros(count: u64) -> Chunk {
     Chunk::from_static(&END).slice(..usize::try_from(count).unwrap_or(0))
 }

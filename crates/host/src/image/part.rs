@@ -1,13 +1,13 @@
-//! Uploads that come in parts: what has come is kept when the connection breaks or the daemon
-//! dies, and the client goes on from there.
+//! Resumable uploads. Received data is kept when the connection breaks or the daemon dies, and the
+//! client resumes from that offset.
 //!
 //! ```text
-//!  STAGING/source.part    what has come
-//!  STAGING/upload.json    how long it will be, how much of it is surely on the disk
+//!  STAGING/source.part    the data received so far
+//!  STAGING/upload.json    the total length, and how much of the data is durable
 //! ```
 //!
-//! After a crash of the daemon the file's length is the truth, for the kernel has all of it.
-//! After a crash of the machine only what was synced is, and the rest is cut off.
+//! After a daemon crash, the file's length is reliable, because the kernel has all the data. After
+//! a host crash, only synced data is reliable, and the rest is truncated.
 
 use std::fs::{self, OpenOptions};
 use std::path::Path;
@@ -28,12 +28,12 @@ use super::{Progress, boot, report};
 use crate::storage::dir::UPLOAD;
 use crate::storage::fault;
 
-/// How long a part of an upload is kept for a client that does not come back.
+/// How long an incomplete upload is kept for its client to resume.
 pub const KEPT: Duration = Duration::from_hours(24);
 
-/// One request's share of an upload.
+/// The part of an upload that one request carries.
 pub struct Part {
-    /// Where it begins in the image.
+    /// The part's byte offset in the image.
     pub offset: u64,
     /// Bytes of the whole image.
     pub total: u64,
@@ -44,11 +44,11 @@ pub struct Part {
 struct State {
     total: u64,
     durable: u64,
-    /// Boot of the machine in which it was written.
+    /// The host's boot id when this state was written.
     boot: String,
 }
 
-/// How far an upload has come.
+/// Returns the progress of an upload.
 pub fn uploaded(staging: &Path) -> Result<Uploaded> {
     let offset = match State::read(staging)? {
         Some(state) => state.length(staging)?,
@@ -57,22 +57,22 @@ pub fn uploaded(staging: &Path) -> Result<Uploaded> {
     Ok(Uploaded { offset: Bytes(offset), complete: false })
 }
 
-/// Whether nobody has sent anything for so long that nobody will.
+/// Whether an upload has been idle for so long that it counts as abandoned.
 pub fn is_stale(staging: &Path) -> bool {
     let modified = |name| fs::metadata(staging.join(name)).and_then(|meta| meta.modified()).ok();
     let newest = modified(UPLOAD).max(modified(PART));
     newest.is_none_or(|time| time.elapsed().is_ok_and(|age| age > KEPT))
 }
 
-/// Whether a part begins where the former one ended. Touches nothing.
+/// Checks that a part starts where the previous one ended. Changes nothing.
 pub fn check(staging: &Path, part: &Part) -> Result<()> {
     there(staging, part).map(drop)
 }
 
-/// What is there of the upload that a part goes on with, and how much of it is durable.
+/// Returns the length of the upload that a part continues, and how much of it is durable.
 fn there(staging: &Path, part: &Part) -> Result<(u64, u64)> {
     if part.offset > part.total {
-        let message = format!("byte {} is behind the end at {}", part.offset, part.total);
+        let message = format!("offset {} is past the end at {}", part.offset, part.total);
         return Err(Error::invalid("Upload-Offset", message));
     }
     if part.offset == 0 {
@@ -84,16 +84,15 @@ fn there(staging: &Path, part: &Part) -> Result<(u64, u64)> {
         return Err(elsewhere(length, part.offset));
     }
     if found.total != part.total {
-        let message = format!("the upload began with {} bytes in all", found.total);
-        return Err(
-            Error::invalid("Upload-Length", message).hint("send the same file, or begin at 0")
-        );
+        let message = format!("the upload started with a length of {} bytes", found.total);
+        return Err(Error::invalid("Upload-Length", message)
+            .hint("send the same file, or restart at offset 0"));
     }
     Ok((length, found.durable))
 }
 
-/// Opens the file in which the upload goes on. `kept`: what this process knows of it. `at_end`
-/// hears what there is when the sink ends before the upload does.
+/// Opens the upload's file to append a part. `kept` is this process's cached state of the file.
+/// `at_end` receives the new state if the sink closes before the upload is complete.
 pub fn open(
     staging: &Path,
     part: &Part,
@@ -112,7 +111,7 @@ pub fn open(
     let folder = staging.to_owned();
     let keep: AtEnd = Box::new(move |written| {
         let Some(written) = written else {
-            // Nobody can tell what is there: the upload begins again.
+            // The file's content is unknown, so the upload must restart.
             let path = folder.join(UPLOAD);
             return fs::remove_file(&path).map_err(fault::at(&path, "remove"));
         };
@@ -123,15 +122,15 @@ pub fn open(
     Ok(Sink::go_on(&path, file, (length, kept), limit, Some(keep)))
 }
 
-/// What ended a part early.
+/// Why a part ended early.
 pub enum Cut {
-    /// The client or its connection: what has come stays.
+    /// The client or its connection failed; the received data is kept.
     Broken(Error),
-    /// Another try would end alike.
+    /// A retry would fail in the same way.
     Final(Error),
 }
 
-/// Takes a part's bytes.
+/// Writes a part's data to the sink.
 pub async fn take(part: &mut Part, sink: &mut Sink, progress: Progress<'_>) -> Result<(), Cut> {
     let total = part.total;
     sink.expect(Some(total.saturating_sub(sink.size))).map_err(Cut::Final)?;
@@ -139,7 +138,7 @@ pub async fn take(part: &mut Part, sink: &mut Sink, progress: Progress<'_>) -> R
     while let Some(chunk) = part.content.next().await {
         let chunk = chunk.map_err(Cut::Broken)?;
         if sink.size.saturating_add(chunk.len() as u64) > total {
-            let message = format!("more came than the {total} bytes that were announced");
+            let message = format!("received more than the declared {total} bytes");
             return Err(Cut::Final(Error::invalid("Upload-Length", message)));
         }
         sink.write(chunk).await.map_err(Cut::Final)?;
@@ -148,7 +147,7 @@ pub async fn take(part: &mut Part, sink: &mut Sink, progress: Progress<'_>) -> R
     Ok(())
 }
 
-/// All is here.
+/// Completes an upload whose data has all been received.
 pub async fn finish(staging: &Path, sink: Sink, sha256: Option<&str>) -> Result<Uploaded> {
     let arrival = sink.finish().await?;
     accept(staging, &arrival, sha256)?;
@@ -162,7 +161,7 @@ impl State {
             return Ok(None);
         }
         let text = fs::read(&path).map_err(fault::at(&path, "read"))?;
-        // One that cannot be read is none: the upload begins again.
+        // Treat an unparsable state as missing: the upload restarts.
         Ok(serde_json::from_slice(&text).ok())
     }
 
@@ -178,5 +177,5 @@ impl State {
 fn elsewhere(here: u64, asked: u64) -> Error {
     Error::conflict(format!("{here} bytes of the image have arrived, not {asked}"))
         .at("Upload-Offset")
-        .hint("ask for the offset and go on from there")
+        .hint("query the offset and resume from there")
 }

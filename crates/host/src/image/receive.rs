@@ -1,4 +1,5 @@
-//! From a source to a file, durable and with a known SHA-256 unless a client's descriptor is the source.
+//! Receives a source into a staging file. The file is durable and has a known SHA-256, unless the
+//! source is a client's descriptor.
 
 use std::fs;
 use std::io::Read;
@@ -21,16 +22,16 @@ use crate::catalogue::cannot_reach;
 use crate::storage::dir::ARRIVED;
 use crate::storage::fault;
 
-/// The image on its way here.
+/// The name of the partially received source file.
 pub const PART: &str = "source.part";
 
-/// What has arrived.
+/// The record of a fully received source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrival {
-    /// Lower-case hex; empty where nobody has asked for it yet.
+    /// Lower-case hex; empty if it has not been computed yet.
     pub sha256: String,
     pub size: Bytes,
-    /// The run of the machine in whose memory it is; none once it is durable.
+    /// The id of the boot whose page cache holds the data; `None` once the data is durable.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub boot: Option<String>,
 }
@@ -84,14 +85,14 @@ fn unreached(name: &str, trouble: Trouble) -> Error {
     }
 }
 
-/// Compares what has come with what its publisher says.
+/// Verifies the download against its publisher's checksum.
 async fn check_published(path: &Path, arrival: &Arrival, sum: Sum) -> Result<()> {
     let (found, wanted, kind) = match sum {
         Sum::Sha256(wanted) => (arrival.sha256.clone(), wanted, "SHA-256"),
         Sum::Sha512(wanted) => {
             let path = path.to_owned();
             let hashed = tokio::task::spawn_blocking(move || sha512(&path)).await;
-            let lost = |error| Error::internal(format!("hashing was lost: {error}"));
+            let lost = |error| Error::internal(format!("the hashing task failed: {error}"));
             (hashed.map_err(lost)??, wanted, "SHA-512")
         }
     };
@@ -100,7 +101,7 @@ async fn check_published(path: &Path, arrival: &Arrival, sum: Sum) -> Result<()>
     }
     let message = format!("the image's {kind} is {found}, its publisher says {wanted}");
     Err(Error::invalid("spec.source.catalogue", message)
-        .hint("the publisher may be renewing it; try again in an hour"))
+        .hint("the publisher may be updating it; try again in an hour"))
 }
 
 fn sha512(path: &Path) -> Result<String> {
@@ -114,25 +115,26 @@ fn sha512(path: &Path) -> Result<String> {
     }
 }
 
-/// The commit point of an arrival: what lies in [`PART`] is the image.
+/// The commit point of receiving: verifies the file [`PART`] and renames it to the source file.
 pub fn accept(staging: &Path, arrival: &Arrival, sha256: Option<&str>) -> Result<()> {
     if arrival.size == Bytes(0) {
         return Err(Error::invalid("spec.source", "the image is empty"));
     }
     if let Some(wanted) = sha256.filter(|wanted| *wanted != arrival.sha256) {
         let message = format!("the image's SHA-256 is {}, not {wanted}", arrival.sha256);
-        return Err(Error::invalid("spec.sha256", message)
-            .hint("the file is damaged or another one; compare with what its publisher says"));
+        return Err(Error::invalid("spec.sha256", message).hint(
+            "the file is damaged or is a different file; compare with its publisher's checksum",
+        ));
     }
     let to = staging.join(SOURCE);
     fs::rename(staging.join(PART), &to).map_err(fault::at(&to, "make"))?;
     record(staging, ARRIVED, arrival)
 }
 
-/// What a staging folder holds.
+/// Returns the fully received source in a staging directory, if there is one.
 pub fn arrived(staging: &Path) -> Result<Option<Arrival>> {
     let path = staging.join(ARRIVED);
-    // Alone it is what a crash has left of a folder that was being removed.
+    // A record without its source is left over from a crash during removal of the directory.
     if !path.exists() || !staging.join(SOURCE).exists() {
         return Ok(None);
     }
@@ -143,7 +145,7 @@ pub fn arrived(staging: &Path) -> Result<Option<Arrival>> {
     Ok(here.then_some(arrival))
 }
 
-/// Writes a file of this name, whole and durable.
+/// Writes `value` as JSON to the file `name`, atomically and durably.
 pub fn record(staging: &Path, name: &str, value: &impl Serialize) -> Result<()> {
     let (part, path) = (staging.join(format!("{name}.part")), staging.join(name));
     let text = serde_json::to_vec(value).map_err(|error| Error::internal(error.to_string()))?;

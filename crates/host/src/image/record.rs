@@ -1,4 +1,4 @@
-//! What a pool keeps about an image, beside its files, and what is read back from there.
+//! The metadata record that a pool stores next to an image's files.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -20,47 +20,47 @@ use crate::storage::{Base, Pool, fault};
 const FILE: &str = "image.json";
 const FORMAT: u32 = 1;
 
-/// In which `stat` counts, whatever the file system.
+/// The unit of `st_blocks` on every file system.
 const BLOCK: u64 = 512;
 
-/// An image that is ready, as a machine and its volumes need it.
+/// The files and metadata of a ready image, as machines and volumes need them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageFiles {
     pub kind: ImageKind,
-    /// Of the source; none if an older version has made the image.
+    /// The source's format; `None` if an older version imported the image.
     pub format: Option<ImageFormat>,
-    /// Room that its files take.
+    /// The disk space that the image's files use.
     pub stored: Bytes,
-    /// Lower-case hex SHA-256 of the source as it arrived; empty where it is yet to be worked out,
-    /// from the file that stayed as it came.
+    /// Lower-case hex SHA-256 of the source; empty if it has yet to be computed from the unchanged
+    /// source file.
     pub sha256: String,
     /// Bytes of the source as it arrived.
     pub size: Bytes,
     /// Zero where there is no disk.
     pub virtual_size: Bytes,
-    /// What the bundle says of itself; empty for a disk.
+    /// The OS that a bundle declares; empty for a disk.
     pub os: String,
-    /// What volumes of this image lie over; the first of several.
+    /// The backing disk for volumes of this image; the first one if there are several.
     pub disk: Option<Base>,
     /// All disks of a whole VM.
     pub disks: BTreeMap<Name, Base>,
-    /// What the VM was like.
+    /// The VM configuration of a whole-VM bundle.
     pub machine: Option<ImageMachine>,
-    /// The CD that a machine reads as it is.
+    /// The ISO file, which machines use directly.
     pub iso: Option<PathBuf>,
-    /// Its disk, or CD, is the very file that arrived; not known of images of older versions.
+    /// The disk or ISO is the unchanged source file. Not recorded by older versions.
     pub as_it_came: bool,
     pub boot: Boot,
 }
 
 impl ImageFiles {
-    /// The image's files, where it is published in the pool.
+    /// Returns the image's files if it is published in the pool.
     pub async fn open(pool: &dyn Pool, image: Uuid) -> Result<Option<Self>> {
         let dir = pool.image(image).await?;
         dir.map(|dir| Self::read(&dir)).transpose()
     }
 
-    /// Of a folder with an image's files.
+    /// Reads the record in an image's directory.
     pub(super) fn read(dir: &Path) -> Result<Self> {
         let path = dir.join(FILE);
         let text = fs::read(&path).map_err(fault::at(&path, "read"))?;
@@ -73,7 +73,7 @@ impl ImageFiles {
     }
 }
 
-/// Holes take no room.
+/// The allocated size of the files in `dir`, excluding holes.
 fn stored(dir: &Path) -> std::io::Result<Bytes> {
     let blocks = fs::read_dir(dir)?.map(|entry| Ok(entry?.metadata()?.blocks()));
     Ok(Bytes(blocks.sum::<std::io::Result<u64>>()? * BLOCK))
@@ -88,10 +88,10 @@ pub struct Record {
     pub sha256: String,
     size: Bytes,
     virtual_size: Bytes,
-    /// Of the disk. Where it is not told, the image was made when there was but one.
+    /// The disk's format. Records without it date from when qcow2 was the only format.
     #[serde(default = "qcow2")]
     disk: DiskFormat,
-    /// Of each disk of a whole VM.
+    /// The format of each disk of a whole VM.
     #[serde(default)]
     disks: Vec<DiskFormat>,
     #[serde(default)]
@@ -108,13 +108,13 @@ fn qcow2() -> DiskFormat {
     DiskFormat::Qcow2
 }
 
-/// A disk that was made.
+/// A disk produced by an import.
 #[derive(Debug, Clone, Copy)]
 pub struct Disk {
     pub format: DiskFormat,
-    /// As a guest sees it.
+    /// The virtual size.
     pub size: Bytes,
-    /// It is the very file that arrived.
+    /// The disk is the unchanged source file.
     pub as_it_came: bool,
 }
 
@@ -131,7 +131,8 @@ struct Kernel {
 }
 
 impl Record {
-    /// Of a disk, until [`Record::set_bundle`] or [`Record::set_iso`].
+    /// Creates the record of a disk image; [`Record::set_bundle`] or [`Record::set_iso`] changes
+    /// the kind.
     pub fn new(arrival: &Arrival) -> Self {
         Self {
             format: FORMAT,
@@ -153,7 +154,7 @@ impl Record {
         self.source = Some(source);
     }
 
-    /// In the order of the bundle; volumes lie over the first unless they say otherwise.
+    /// Records the disks in bundle order. By default, volumes are backed by the first.
     pub fn set_disks(&mut self, disks: &[Disk]) {
         if let Some(first) = disks.first() {
             (self.virtual_size, self.disk) = (first.size, first.format);

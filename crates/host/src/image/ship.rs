@@ -1,13 +1,13 @@
-//! Files on their way from one node's pool into another's: those of an image, or a volume's.
+//! Transfers the files of an image or a volume from one node's pool to another's.
 //!
 //! ```text
-//!  stream := piece* | 0 (u8) | SHA-256 of all before
+//!  stream := piece* | 0 (u8) | SHA-256 of all preceding bytes
 //!  piece  := length of the name (u8) | name | offset (u64) | length (u32) | bytes
 //! ```
 //!
-//! Numbers are little endian. Holes are left out; the last piece of a file is empty and stands at its
-//! end. What the sum does not tell, that the sender's own files have gone bad, the image's SHA-256
-//! does where a file stayed as it came.
+//! Numbers are little-endian. Holes are skipped; the last piece of a file is empty, and its offset
+//! is the file's size. The stream's checksum cannot detect corruption of the sender's own files.
+//! The image's SHA-256 does, if the source file was kept unchanged.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -34,14 +34,14 @@ use super::sparse::next_data;
 use super::{Progress, report, sparse};
 use crate::storage::fault;
 
-/// Bytes of a piece at most.
+/// The maximum size of a piece in bytes.
 const PIECE: usize = 1 << 20;
 /// Pieces that wait for the reader.
 const QUEUE: usize = 4;
-/// How often progress is told.
+/// How often progress is reported.
 const TELL: Duration = Duration::from_millis(200);
 
-/// The files of a folder without folders. Whoever does not read on ends it.
+/// Streams the files of a flat directory. Dropping the stream stops the transfer.
 pub fn send(dir: PathBuf) -> BoxStream<'static, Result<Chunk>> {
     begin(move |sending| sending.folder(&dir))
 }
@@ -58,7 +58,7 @@ fn begin(
     tokio::task::spawn_blocking(move || {
         let mut sending = Sending { queue, hash: Sha256::new() };
         if let Err(Some(error)) = work(&mut sending).and_then(|()| sending.end()) {
-            // Nobody is there to be told if the reader has gone.
+            // This fails only if the reader is gone.
             let _ = sending.queue.blocking_send(Err(error));
         }
     });
@@ -71,7 +71,7 @@ struct Sending {
 }
 
 impl Sending {
-    /// An error without one: the reader has gone.
+    /// `Err(None)` means that the reader is gone.
     fn folder(&mut self, dir: &Path) -> Result<(), Option<Error>> {
         for entry in std::fs::read_dir(dir).map_err(fault::at(dir, "read"))? {
             let path = entry.map_err(fault::at(dir, "read"))?.path();
@@ -121,7 +121,8 @@ fn head(name: &[u8], offset: u64, length: usize) -> Vec<u8> {
     head
 }
 
-/// Writes what [`send`] sends into an empty folder; not yet durable. `total`: about how many bytes come.
+/// Writes the stream from [`send`] into an empty directory, without syncing. `total` is the
+/// approximate number of bytes.
 pub async fn take(
     to: &Path,
     total: Bytes,
@@ -130,7 +131,7 @@ pub async fn take(
 ) -> Result<()> {
     let (cancel, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let _guard = CancelOnDrop(cancel.clone());
-    // A stream that stalls ends then, too: the thread that reads it would wait for ever.
+    // On cancellation, also end a stalled stream; its reader thread would block forever.
     let left = CancellationToken::new();
     let _left = left.clone().drop_guard();
     let bytes = bytes.take_until(left.cancelled_owned()).boxed();
@@ -143,7 +144,8 @@ pub async fn take(
     loop {
         report(progress, steps::DOWNLOAD, done.load(Ordering::Relaxed).min(total.0), total.0);
         if let Ok(taken) = tokio::time::timeout(TELL, &mut taken).await {
-            return taken.map_err(|error| Error::internal(format!("writing was lost: {error}")))?;
+            return taken
+                .map_err(|error| Error::internal(format!("the writer task failed: {error}")))?;
         }
     }
 }
@@ -175,7 +177,7 @@ impl<R: Read> Taking<R> {
             self.write(name, offset, piece)?;
             done.fetch_add(u64::from(length), Ordering::Relaxed);
         }
-        Err(Error::unavailable("nobody waits for them any more"))
+        Err(Error::unavailable("the file transfer was cancelled"))
     }
 
     fn write(&mut self, name: Vec<u8>, offset: u64, piece: &[u8]) -> Result<()> {
@@ -214,10 +216,10 @@ impl<R: Read> Taking<R> {
 }
 
 fn damaged() -> Error {
-    Error::unavailable("files were damaged on their way")
+    Error::unavailable("files were damaged in transit")
 }
 
-/// The stream's own error, where it has one.
+/// Converts a read error, preferring the stream's own error if it has one.
 fn broken(error: io::Error) -> Error {
     let ended = error.kind() == io::ErrorKind::UnexpectedEof;
     let own = error.into_inner().and_then(|inner| inner.downcast::<Error>().ok());

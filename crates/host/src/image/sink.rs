@@ -1,5 +1,5 @@
-//! A file that hashes what is written into it, on threads of its own: reading the network,
-//! hashing and writing go on side by side.
+//! A file writer that hashes its data on separate threads, so that network reads, hashing and
+//! writing run in parallel.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -18,19 +18,19 @@ use super::writeback::Writeback;
 use super::{Arrival, sparse};
 use crate::storage::fault;
 
-/// Chunks on their way to the disk.
+/// The number of chunks that may be queued for writing.
 const QUEUE: usize = 16;
 
-/// What had been written at some moment.
+/// The size and hash state of the data written so far.
 #[derive(Debug, Clone, Default)]
 pub struct Written {
     pub size: u64,
-    /// Absent before the first look at it.
+    /// `None` until the existing data has been hashed.
     hash: Option<Sha256>,
 }
 
-/// Called on the sink's thread when it ends before it is finished, with what is durable then; none
-/// after a failure, for then nobody knows.
+/// Called on the sink's thread if the sink closes unfinished. Receives the durable state, or `None`
+/// after a failure, when the state is unknown.
 pub type AtEnd = Box<dyn FnOnce(Option<Written>) -> Result<()> + Send>;
 
 pub struct Sink {
@@ -54,7 +54,8 @@ impl Sink {
         Ok(Self::go_on(path, file, (0, None), limit, None))
     }
 
-    /// Appends to a file of this length; what is known of its content need not be read again.
+    /// Appends to a file of length `size`. With a matching `known` hash state, the file is not
+    /// reread.
     pub fn go_on(
         path: &Path,
         file: File,
@@ -70,7 +71,7 @@ impl Sink {
         Self { path: path.to_owned(), orders: Some(orders), writer, size, limit }
     }
 
-    /// Refuses early what cannot fit: `length` bytes more.
+    /// Fails early if `length` more bytes cannot fit.
     pub fn expect(&self, length: Option<u64>) -> Result<()> {
         let Some(length) = length else { return Ok(()) };
         self.check_limit(self.size.saturating_add(length))?;
@@ -89,13 +90,13 @@ impl Sink {
         self.order(Order::Write(chunk)).await
     }
 
-    /// Forgets what was written.
+    /// Discards everything written so far.
     pub async fn restart(&mut self) -> Result<()> {
         self.size = 0;
         self.order(Order::Restart).await
     }
 
-    /// All is here: returns once it is durable.
+    /// Completes the file and returns once it is durable.
     pub async fn finish(mut self) -> Result<Arrival> {
         self.order(Order::Finish).await?;
         let written = self.ended().await?;
@@ -103,7 +104,7 @@ impl Sink {
         Ok(Arrival { sha256: hex(&hash.finalize()), size: Bytes(written.size), boot: None })
     }
 
-    /// No more comes for now: returns once what has come is written, and how much that is.
+    /// Stops accepting data, waits for queued writes, and returns the file's size.
     pub async fn pause(mut self) -> Result<u64> {
         self.orders = None;
         self.ended().await.map(|written| written.size)
@@ -117,7 +118,7 @@ impl Sink {
         if sent {
             return Ok(());
         }
-        // It ends early only with an error.
+        // The writer stops early only on an error.
         self.ended().await?;
         Err(Error::internal("the image's file was closed too early"))
     }
@@ -125,7 +126,7 @@ impl Sink {
     async fn ended(&mut self) -> Result<Written> {
         let lost = || Error::internal("the image's file is closed already");
         let written = self.writer.take().ok_or_else(lost)?.await;
-        written.map_err(|error| Error::internal(format!("writing was lost: {error}")))?
+        written.map_err(|error| Error::internal(format!("the writer task failed: {error}")))?
     }
 
     fn check_limit(&self, size: u64) -> Result<()> {
@@ -152,7 +153,7 @@ impl Writer {
             (Ok(false), Some(at_end)) => at_end(Some(self.written.clone()))?,
             (Ok(_), _) => {}
             (Err(error), Some(at_end)) => {
-                // The first failure is the one to tell.
+                // Report the first failure.
                 let _ = at_end(None);
                 return Err(error);
             }
@@ -161,8 +162,8 @@ impl Writer {
         Ok(self.written)
     }
 
-    /// Carries orders out until there are no more; whether the last one was to finish. `kept`: what
-    /// is unfinished stays, and so must be durable.
+    /// Executes commands until the channel closes, and returns whether the last was `Finish`. With
+    /// `kept`, an unfinished file is retained and must therefore be synced.
     fn write(&mut self, mut orders: Receiver<Order>, kept: bool) -> Result<bool> {
         let mut hasher = Hasher::start(match self.written.hash.take() {
             Some(hash) => hash,
@@ -237,14 +238,14 @@ impl Hasher {
         Self { queue, thread }
     }
 
-    /// It takes chunks until it is dropped.
+    /// Queues a chunk. The thread accepts chunks until the hasher is dropped.
     fn update(&self, chunk: Chunk) {
         let _ = self.queue.send(chunk);
     }
 
     fn end(self) -> Result<Sha256> {
         drop(self.queue);
-        self.thread.join().map_err(|_| Error::internal("hashing was lost"))
+        self.thread.join().map_err(|_| Error::internal("the hashing thread failed"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Files in which blocks of zeros are holes, so a disk takes what is on it and no more.
+//! Sparse files: blocks of zeros become holes, so a disk uses only the space of its data.
 
 use std::fs::File;
 use std::io;
@@ -7,12 +7,12 @@ use std::os::unix::fs::FileExt;
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
 
-/// What is looked at for zeros, and where: a hole begins and ends at one.
+/// The size and alignment of zero detection: holes start and end at block boundaries.
 pub const BLOCK: usize = 64 << 10;
 pub static ZEROS: [u8; BLOCK] = [0; BLOCK];
 
-/// Where the next bytes lie that are no hole, in a file of `size`. What a file system says is believed as
-/// far as it leads onwards; one that knows no holes has one piece of data.
+/// Returns the next data extent from `at` in a file of `size`. The file system's result is trusted
+/// only if it moves forward. Without hole support, the whole file is one extent.
 pub fn next_data(file: &File, size: u64, at: u64) -> io::Result<Option<(u64, u64)>> {
     if at >= size {
         return Ok(None);
@@ -28,15 +28,15 @@ pub fn next_data(file: &File, size: u64, at: u64) -> io::Result<Option<(u64, u64
     Ok(Some((data, hole.unwrap_or(size).min(size))))
 }
 
-/// Writes into a part of the file that is a hole: blocks that hold something, neighbours among them
-/// at once. What ends with zeros leaves the file shorter than it is to be.
+/// Writes into a hole of the file, skipping zero blocks and merging adjacent data blocks into one
+/// write. Trailing zeros leave the file shorter than its final size.
 pub fn write_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
     let place = |done: usize| at + done as u64;
     let (mut from, mut done) = (0, 0);
     while done < bytes.len() {
         let to_edge = BLOCK - usize::try_from(place(done) % BLOCK as u64).unwrap_or(0);
         let end = bytes.len().min(done + to_edge);
-        // Compared as memory, which is many times as fast as byte by byte.
+        // A slice comparison is many times faster than a byte-by-byte loop.
         if bytes[done..end] == ZEROS[..end - done] {
             file.write_all_at(&bytes[from..done], place(from))?;
             from = end;

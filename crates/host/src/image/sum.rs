@@ -1,5 +1,5 @@
-//! SHA-256 of files, on threads of their own: hashing half a gibibyte takes a quarter of a second,
-//! which nobody waits for who need not.
+//! Computes the SHA-256 of files on separate threads. Hashing 512 MiB takes about 250 ms, which
+//! callers should not wait for unless they need the result.
 
 use std::fs::File;
 use std::io;
@@ -15,13 +15,13 @@ use crate::storage::fault;
 
 /// Bytes that are read at once.
 const CHUNK: usize = 1 << 20;
-/// Bytes after which it is looked whether the sum is still wanted.
+/// Bytes hashed between checks for cancellation.
 const STEP: u64 = 8 << 20;
 
-/// A sum that is being worked out. Dropped, the work ends.
+/// A checksum computation in progress. Dropping it cancels the work.
 pub struct Summing(Receiver<Result<String>>);
 
-/// Begins to work out the sum of a file's first bytes.
+/// Starts hashing the first `size` bytes of a file.
 pub fn begin(path: &Path, size: Bytes) -> Result<Summing> {
     let file = File::open(path).map_err(fault::at(path, "read"))?;
     let path = path.to_owned();
@@ -30,7 +30,7 @@ pub fn begin(path: &Path, size: Bytes) -> Result<Summing> {
         let marks = (0..size.0).step_by(usize::try_from(STEP).unwrap_or(CHUNK)).skip(1);
         let marks = marks.chain([size.0]).take_while(|_| !tell.is_closed());
         let hash = follow(&file, marks).map_err(fault::at(&path, "read"));
-        // Whoever is gone wants no sum, and would get half of one.
+        // If the receiver is gone, the hash is incomplete and is discarded.
         let _ = tell.send(hash.map(|hash| hex(&hash.finalize())));
     });
     Ok(Summing(sum))
@@ -38,11 +38,11 @@ pub fn begin(path: &Path, size: Bytes) -> Result<Summing> {
 
 impl Summing {
     pub async fn end(self) -> Result<String> {
-        self.0.await.unwrap_or_else(|_| Err(Error::internal("hashing was lost")))
+        self.0.await.unwrap_or_else(|_| Err(Error::internal("the hashing thread failed")))
     }
 }
 
-/// Hashes a file up to each mark, once it is there.
+/// Hashes a file up to each offset in `marks` as that offset arrives.
 pub fn follow(file: &File, marks: impl IntoIterator<Item = u64>) -> io::Result<Sha256> {
     let (mut hash, mut at, mut buffer) = (Sha256::new(), 0, vec![0; CHUNK]);
     for mark in marks {

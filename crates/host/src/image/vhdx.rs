@@ -1,5 +1,5 @@
-//! VHDX disks, as far as they tell that one is whole, on its own and of a possible size (the
-//! "Virtual Hard Disk v2" format, [MS-VHDX]).
+//! Validates VHDX disks ("Virtual Hard Disk v2", [MS-VHDX]), only as far as needed to show that a
+//! disk is complete, standalone and of a plausible size.
 //!
 //! ```text
 //!  0         64 KiB    128 KiB   192 KiB        1 MiB …
@@ -21,14 +21,14 @@ const REGIONS: u64 = 192 << 10;
 const REGIONS_MAX: u32 = 2047;
 const ITEMS_MAX: u16 = 2047;
 const ENTRY: u64 = 32;
-/// Regions lie beyond the first MiB, each at a whole one.
+/// Regions start after the first MiB and are aligned to 1 MiB.
 const ALIGNMENT: u64 = 1 << 20;
-/// Items lie behind the metadata region's table.
+/// Metadata items are stored after the metadata region's table, which has this size.
 const METADATA_TABLE: u32 = 64 << 10;
 const SIZE_MAX: u64 = 64 << 40;
 const BLOCK_MAX: u32 = 256 << 20;
 
-/// Identifiers of regions and metadata, as they stand in the file.
+/// GUIDs of regions and metadata items, in their on-disk byte order.
 mod guid {
     const fn of(text: u128) -> [u8; 16] {
         // the first three groups are little-endian
@@ -49,8 +49,8 @@ mod guid {
 
 const HAS_PARENT: u32 = 1 << 1;
 
-/// The size of the disk inside. Refuses differencing disks and what lies about itself; `length`
-/// is the file's.
+/// Returns the virtual size. Rejects differencing disks and inconsistent headers. `length` is the
+/// file size.
 pub fn check(file: &File, length: u64) -> Result<Bytes> {
     let reader = Reader { file, length };
     reader.check_headers()?;
@@ -84,7 +84,7 @@ fn check_numbers(size: u64, block: u32, sector: u32, blocks: &Region) -> Result<
     if size == 0 || size > SIZE_MAX || !size.is_multiple_of(u64::from(sector)) {
         return Err(lie("its size is impossible"));
     }
-    // One entry for each block, and one after so many blocks for a bitmap.
+    // One entry per block, plus one bitmap entry after every `ratio` blocks.
     let count = size.div_ceil(u64::from(block));
     let ratio = (u64::from(sector) << 23) / u64::from(block);
     let entries = count + (count - 1) / ratio;
@@ -118,8 +118,7 @@ impl Reader<'_> {
         self.bytes(at).map(u32::from_le_bytes)
     }
 
-    /// Of the two headers the one that was written last counts. A log that it names wants to be
-    /// replayed.
+    /// Checks the more recent of the two headers. If it names a log, the log needs to be replayed.
     fn check_headers(&self) -> Result<()> {
         let mut last = None;
         for at in HEADERS {
@@ -135,7 +134,7 @@ impl Reader<'_> {
         }
         if head[48..64] != [0; 16] {
             return Err(Error::invalid("spec.source", "the VHDX disk was not closed properly")
-                .hint("shut its VM down, or mend it: qemu-img check -f vhdx -r all FILE"));
+                .hint("shut its VM down, or repair it: qemu-img check -f vhdx -r all FILE"));
         }
         Ok(())
     }
@@ -166,7 +165,7 @@ impl Reader<'_> {
         Err(misplaced())
     }
 
-    /// Where an item of the metadata lies.
+    /// Returns the file offset of a metadata item.
     fn item(&self, metadata: &Region, id: &[u8; 16]) -> Result<Option<u64>> {
         let count = u16::from_le_bytes(self.bytes(metadata.at + 10)?);
         if count > ITEMS_MAX {
@@ -179,7 +178,7 @@ impl Reader<'_> {
             }
             let offset = u32::from_le_bytes([0, 1, 2, 3].map(|n| entry[16 + n]));
             if offset < METADATA_TABLE || u64::from(offset) >= metadata.length {
-                return Err(lie("its metadata lies elsewhere"));
+                return Err(lie("a metadata item is outside its region"));
             }
             return Ok(Some(metadata.at + u64::from(offset)));
         }
@@ -193,7 +192,7 @@ impl Reader<'_> {
 
 fn has_parent() -> Error {
     Error::invalid("spec.source", "the VHDX disk names a parent disk")
-        .hint("merge it with its parents where it was made, and import the whole one")
+        .hint("merge it with its parents where it was made, and import the result")
 }
 
 fn lie(what: &str) -> Error {

@@ -1,7 +1,7 @@
-//! VMDK disks in one file: sparse (`monolithicSparse`) and compressed as a stream
-//! (`streamOptimized`, as OVF packages have them). Read as `VMware`'s "Virtual Disk Format 5.0"
-//! describes them, and where that leaves a choice, as QEMU's `block/vmdk.c` will: what it would
-//! open beyond this file must be seen here first.
+//! Validates single-file VMDK disks: sparse (`monolithicSparse`) and compressed streams
+//! (`streamOptimized`, as in OVF packages). Parsing follows `VMware`'s "Virtual Disk Format 5.0"
+//! and, where that is ambiguous, QEMU's `block/vmdk.c`: any other file that QEMU would open must be
+//! detected here first.
 //!
 //! ```text
 //!  sector 0   1            …
@@ -18,10 +18,10 @@ use crate::storage::fault;
 
 pub const MAGIC: [u8; 4] = *b"KDMV";
 const SECTOR: u64 = 512;
-/// QEMU reads so much of a descriptor, always from sector 1.
+/// QEMU reads this many bytes of a descriptor, always from sector 1.
 const DESCRIPTOR: u64 = 20 * SECTOR;
 const DESCRIPTOR_SECTORS_MAX: u64 = 2048;
-/// Place of the grain directory that says: see the footer.
+/// The grain directory offset that means "see the footer".
 const AT_END: u64 = u64::MAX;
 /// Entries of a grain table.
 const ENTRIES: u64 = 512;
@@ -29,10 +29,10 @@ const GRAIN_SECTORS_MAX: u64 = 1 << 16;
 const FOOTER: u64 = 3 * SECTOR;
 const FOOTER_MARKER: u32 = 3;
 
-const WHOLE: &str = "make a whole one: qemu-img convert -f vmdk -O qcow2 OLD NEW";
+const WHOLE: &str = "make a standalone image: qemu-img convert -f vmdk -O qcow2 OLD NEW";
 
-/// Whether this begins a text that names the files of a disk. Comments and empty lines may come
-/// before, as in QEMU's `vmdk_probe`.
+/// Whether `head` starts a descriptor file, which lists the files of a disk. Comments and empty
+/// lines may come first, as in QEMU's `vmdk_probe`.
 pub fn is_descriptor(head: &[u8]) -> bool {
     let text = String::from_utf8_lossy(head);
     let mut lines = text.lines().map(str::trim);
@@ -41,12 +41,12 @@ pub fn is_descriptor(head: &[u8]) -> bool {
         || lines.any(|line| line.to_ascii_lowercase().starts_with("# disk descriptorfile"))
 }
 
-/// The size of the disk inside. Refuses what names other files or lies about itself; `length`
-/// is the file's.
+/// Returns the virtual size. Rejects disks that reference other files or are inconsistent. `length`
+/// is the file size.
 pub fn check(file: &File, length: u64) -> Result<Bytes> {
     let header = Header::read(file, 0)?;
     header.check_descriptor_place(length)?;
-    // Without a capacity QEMU takes the descriptor's word for where the disk lies.
+    // With a zero capacity, QEMU would open the files that the descriptor names.
     header.check(length)?;
     let used = if header.directory == AT_END { footer(file, length)? } else { header };
     used.check(length)?;
@@ -146,7 +146,7 @@ impl Header {
     }
 }
 
-/// The header at the end of a stream, which stands over the one at its beginning.
+/// Reads the footer of a stream, which overrides the header at its start.
 fn footer(file: &File, length: u64) -> Result<Header> {
     let at = length.checked_sub(FOOTER).filter(|_| length.is_multiple_of(SECTOR));
     let at = at.ok_or_else(|| lie("it is cut short"))?;
@@ -162,12 +162,12 @@ fn footer(file: &File, length: u64) -> Result<Header> {
     Ok(footer)
 }
 
-/// The text that says what the disk is made of.
+/// Validates the embedded descriptor, which lists the disk's extents.
 fn check_descriptor(file: &File, header: &Header) -> Result<()> {
     let said = header.descriptor_size * SECTOR;
     let mut bytes = vec![0; usize::try_from(said.max(DESCRIPTOR)).map_err(|_| lie("too large"))?];
     read_at(file, &mut bytes, SECTOR).map_err(|error| fault::unreadable(&error))?;
-    // Wherever it stands: QEMU searches for the word, it does not read lines.
+    // Search the whole descriptor, as QEMU does; it does not parse lines for this key.
     let lower = bytes.to_ascii_lowercase();
     if lower.windows(PARENT.len()).any(|window| window == PARENT) {
         return Err(refused("names a parent disk"));
@@ -220,16 +220,16 @@ impl Descriptor {
         if !["monolithicSparse", "streamOptimized"].contains(&self.create_type.as_str()) {
             let kind: String =
                 self.create_type.chars().filter(char::is_ascii_alphanumeric).collect();
-            return Err(refused(&format!("is of the type \"{kind}\", which lies in other files")));
+            return Err(refused(&format!("has type \"{kind}\", which keeps data in other files")));
         }
         let [extent] = self.extents.as_slice() else {
-            return Err(refused("does not lie in one file"));
+            return Err(refused("is not a single file"));
         };
         if !extent[2].eq_ignore_ascii_case("SPARSE") || extent[3].contains(['/', '\\']) {
             return Err(refused("names other files"));
         }
         if extent[1].parse() != Ok(capacity) {
-            return Err(lie("its descriptor tells another size"));
+            return Err(lie("its descriptor has a different size"));
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
-//! Writing early: what a file has got is on its way to the disk while more comes, so that making
-//! it durable at the end waits for the last of it only.
+//! Early writeback: starts flushing a file while more data is written, so that the final sync waits
+//! only for the tail.
 //!
-//! It promises nothing. What is durable only a sync says.
+//! This gives no durability guarantee; only a sync does.
 
 use std::fs::File;
 use std::io;
@@ -10,22 +10,22 @@ use std::path::Path;
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::time::Duration;
 
-/// Bytes that are sent to the disk at once: enough for it to work well, few beside what a file
-/// for which this matters has.
+/// Bytes per writeback request: enough for efficient I/O, but small relative to a large file.
 const STEP: u64 = 8 << 20;
 
 pub struct Writeback {
-    /// Before this all is on its way.
+    /// Writeback has been started for all bytes before this offset.
     begun: u64,
 }
 
 impl Writeback {
-    /// For a file whose bytes before `begun` were taken care of.
+    /// Tracks a file whose bytes before `begun` need no writeback.
     pub fn from(begun: u64) -> Self {
         Self { begun }
     }
 
-    /// The file has come so far.
+    /// Notes that the file is written up to `end`, and starts writeback once a full step is
+    /// pending.
     pub fn reach(&mut self, file: &File, end: u64) -> io::Result<()> {
         let bytes = end.saturating_sub(self.begun);
         if bytes < STEP {
@@ -33,30 +33,30 @@ impl Writeback {
         }
         let (from, length) = (offset(self.begun)?, offset(bytes)?);
         let flags = libc::SYNC_FILE_RANGE_WRITE;
-        // SAFETY: it takes numbers, and a descriptor that `file` holds open.
+        // SAFETY: the call takes integers and a descriptor that `file` holds open.
         let begun = unsafe { libc::sync_file_range(file.as_raw_fd(), from, length, flags) };
         self.begun = end;
         let error = io::Error::last_os_error();
         match error.raw_os_error() {
             _ if begun == 0 => Ok(()),
-            // A sandbox without this call: the sync at the end does it all.
+            // A sandbox blocks this call; the final sync flushes everything.
             Some(libc::ENOSYS | libc::EPERM) => Ok(()),
             _ => Err(error),
         }
     }
 }
 
-/// How often the file of another program is looked at.
+/// How often a file that another program writes is polled.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Writes a file early that another program fills, until this is dropped.
+/// Runs early writeback for a file that another program writes, until dropped.
 pub struct Beside {
-    /// Tells the thread by its end.
+    /// Dropping this stops the thread.
     _end: Sender<()>,
 }
 
 impl Beside {
-    /// The file need not be there yet. That a write failed the sync at the end tells.
+    /// The file need not exist yet. The final sync reports write errors.
     pub fn begin(path: &Path) -> Self {
         let path = path.to_owned();
         let (end, ended) = channel();

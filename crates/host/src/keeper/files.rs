@@ -1,12 +1,12 @@
-//! What daemon and keepers share: a directory of which every change is one system call.
+//! The directory that the daemon and the watchdogs share. Every change is a single system call.
 //!
 //! ```text
-//!  lease                     boot, number and end, twice
-//!  guests/UID.PID.TICKS      a guest that ends with it
-//!  ended/UID.PID.TICKS       one that has
+//!  lease                     boot id, lease number and expiry, written twice
+//!  guests/UID.PID.TICKS      a guest to kill when the lease expires
+//!  ended/UID.PID.TICKS       a guest that was killed
 //! ```
 //!
-//! The lease is written over in place: that needs no room on a full disk.
+//! The lease file is overwritten in place, which needs no free space on a full disk.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -23,14 +23,14 @@ use crate::Handle;
 const GUESTS: &str = "guests";
 const ENDED: &str = "ended";
 
-/// The directory of a node's keepers.
+/// The directory of a node's fencing watchdogs.
 #[derive(Debug, Clone)]
 pub struct Files {
     dir: PathBuf,
     boot_id: String,
 }
 
-/// A process, told apart from any other of this boot.
+/// Identifies a guest process uniquely within this boot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Guest {
     pub uid: Uuid,
@@ -59,12 +59,12 @@ impl Guest {
 }
 
 impl Files {
-    /// Touches nothing.
+    /// Does no I/O.
     pub fn new(dir: &Path, boot_id: String) -> Self {
         Self { dir: dir.to_owned(), boot_id }
     }
 
-    /// Makes the directory, and forgets what is of an earlier boot.
+    /// Creates the directory and discards state from an earlier boot.
     pub fn prepare(&self) -> io::Result<()> {
         if self.lease().is_none() && self.dir.exists() {
             fs::remove_dir_all(&self.dir)?;
@@ -75,7 +75,7 @@ impl Files {
         Ok(())
     }
 
-    /// `None`: there is none of this boot, or it is being written just now.
+    /// Reads the lease; `None` if there is none for this boot or it is being written right now.
     pub fn lease(&self) -> Option<Lease> {
         let text = fs::read_to_string(self.dir.join("lease")).ok()?;
         let (one, other) = text.trim_end().split_once('\n')?;
@@ -114,7 +114,7 @@ impl Files {
         Ok(guests)
     }
 
-    /// Notes that a guest was ended with the lease. Another keeper may have done so, too.
+    /// Records that a guest was fenced. The other watchdog may already have done so.
     pub fn end(&self, guest: &Guest) -> io::Result<()> {
         File::create(self.dir.join(ENDED).join(guest.name()))?;
         self.remove(guest)
@@ -124,7 +124,7 @@ impl Files {
         self.dir.join(ENDED).join(guest.name()).exists()
     }
 
-    /// The place of one of the keepers; `None`: it is taken.
+    /// Locks a watchdog slot; `None` if another process holds it.
     pub fn take_place(&self, place: u8) -> io::Result<Option<File>> {
         let path = self.dir.join(format!("keeper{place}"));
         let file =

@@ -1,4 +1,4 @@
-//! The daemon's end: writes down what keepers are to know, and sees to it that there are any.
+//! The daemon's side of fencing: writes the watchdogs' state and keeps them running.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -18,19 +18,19 @@ use crate::hardware::{boot_id, since_boot};
 
 type Start = dyn Fn(u8) -> io::Result<()> + Send + Sync;
 
-/// Keepers that are processes.
+/// Fencing watchdogs that run as separate processes.
 pub struct ProcessKeeper(Arc<Shared>);
 
 struct Shared {
     files: Files,
-    /// Who ends with the lease.
+    /// The guests to kill when the lease expires.
     guests: Mutex<BTreeSet<Guest>>,
     start: Box<Start>,
 }
 
 impl ProcessKeeper {
-    /// Goes on from what a former daemon has left in the directory. `start` begins the keeper of a
-    /// place, which is to call [`super::watch`].
+    /// Resumes from the state that an earlier daemon left in the directory. `start` spawns the
+    /// watchdog for a slot, which must call [`super::watch`].
     pub fn open(
         dir: &Path,
         start: impl Fn(u8) -> io::Result<()> + Send + Sync + 'static,
@@ -41,7 +41,7 @@ impl ProcessKeeper {
         Ok(Self(Arc::new(Shared { files, guests, start: Box::new(start) })))
     }
 
-    /// Files may be slow; nobody else is to wait for them.
+    /// Runs file I/O on a blocking thread, so that a slow disk does not stall other tasks.
     async fn write(
         &self,
         work: impl FnOnce(&Shared) -> io::Result<()> + Send + 'static,
@@ -53,7 +53,7 @@ impl ProcessKeeper {
 }
 
 fn failed(error: &io::Error) -> Error {
-    Error::unavailable(format!("the lease's keepers cannot be told: {error}"))
+    Error::unavailable(format!("cannot update the fencing watchdog: {error}"))
 }
 
 #[async_trait]

@@ -1,4 +1,4 @@
-//! What a keeper does: looks at the clock, and kills when it is time.
+//! The fencing watchdog's main loop: checks the clock and kills guests at the fence deadline.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -12,31 +12,32 @@ use super::files::{Files, Guest};
 use crate::hardware::{boot_id, since_boot};
 use crate::hypervisor::qemu::process::Process;
 
-/// Longest time between two looks.
+/// The maximum interval between checks.
 const LOOK: Duration = Duration::from_millis(100);
-/// Every so many looks it is seen to what is less urgent: the other keeper, guests that are gone.
+/// Less urgent work runs once per this many checks: restarting the other watchdog and removing
+/// exited guests.
 const ROUND: u64 = 10;
-/// After so many looks without any guest a keeper ends.
+/// A watchdog exits after this many checks without any guest.
 const IDLE: u32 = 100;
-/// Keepers that watch one node.
+/// The slots of the watchdogs on one node.
 pub(super) const PLACES: [u8; 2] = [1, 2];
-/// The place may just be looked at.
+/// Attempts to lock a slot; another process may hold the lock briefly to probe it.
 const TRIES: u32 = 5;
 
-/// The last resort against a guest that does not die.
+/// The last resort for fencing a guest that cannot be killed.
 pub trait Power: Send + Sync {
-    /// Resets the machine at once, disks unwritten.
+    /// Resets the host immediately, without flushing disks.
     fn reset(&self);
 }
 
-/// Leaves the machine alone.
+/// Never resets the host.
 pub struct Untouched;
 
 impl Power for Untouched {
     fn reset(&self) {}
 }
 
-/// The kernel's own way, for root. Never to be used in a test.
+/// Resets the host through `/proc/sysrq-trigger`; requires root. Never use it in a test.
 pub struct Kernel;
 
 impl Power for Kernel {
@@ -47,8 +48,8 @@ impl Power for Kernel {
     }
 }
 
-/// Watches the directory of a node's keepers until there was nobody to watch for a while, or another
-/// has this place. `start` begins the keeper of another place.
+/// Runs the watchdog for slot `place` on `dir`. Returns after a period without guests, or if
+/// another watchdog holds the slot. `start` spawns the watchdog for another slot.
 pub async fn watch(
     dir: &Path,
     place: u8,
@@ -57,14 +58,14 @@ pub async fn watch(
 ) -> io::Result<()> {
     let files = Files::new(dir, boot_id());
     let Some(mut own) = take_place(&files, place).await? else { return Ok(()) };
-    // Holds until the first look that finds a whole one.
+    // A placeholder until the first complete lease is read.
     let mut lease = Lease::asked_for(0, since_boot());
     let (mut guests, mut idle) = (Vec::new(), 0);
     for look in 0_u64.. {
         lease = files.lease().unwrap_or(lease);
         guests = match files.guests() {
             Err(error) if error.kind() == ErrorKind::NotFound => break,
-            // Those that were there: not being able to look is no reason to spare them.
+            // Keep the previous list: a read error must not spare any guest.
             found => found.unwrap_or(guests),
         };
         if !lease.holds(since_boot()) && !guests.is_empty() {
@@ -76,7 +77,7 @@ pub async fn watch(
         }
         idle = if guests.is_empty() { idle + 1 } else { 0 };
         if idle > IDLE {
-            // Whoever adds a guest now finds the place free, or is found here.
+            // A daemon that adds a guest now either finds the slot free, or the guest is seen here.
             drop(own);
             if files.guests().is_ok_and(|guests| guests.is_empty()) {
                 break;
@@ -109,33 +110,33 @@ fn start_others(files: &Files, own: u8, start: &(dyn Fn(u8) -> io::Result<()> + 
     }
 }
 
-/// Strikes those off the list that have ended by themselves.
+/// Unregisters guests that have exited on their own.
 fn tidy(files: &Files, guests: &[Guest]) {
     for guest in guests {
         let there = Process::open(guest.pid);
         let gone =
             there.is_ok_and(|there| there.is_none_or(|it| it.start_ticks != guest.start_ticks));
         if gone && let Err(error) = files.remove(guest) {
-            say(&format!("guest {} stays on the list: {error}", guest.uid));
+            say(&format!("cannot unregister guest {}: {error}", guest.uid));
         }
     }
 }
 
-/// Kills guests and sees them go.
+/// Kills the guests and waits for them to exit.
 async fn strike(files: &Files, guests: &[Guest], lease: Lease, power: &dyn Power) {
     let mut dying = Vec::new();
     for guest in guests {
         match Process::open(guest.pid) {
             Ok(Some(process)) if process.start_ticks == guest.start_ticks => {
-                say(&format!("the lease has ended, and guest {} with it", guest.uid));
+                say(&format!("the lease has expired; killing guest {}", guest.uid));
                 if let Err(error) = process.kill() {
                     say(&format!("guest {} cannot be killed: {error}", guest.uid));
                 }
                 dying.push((guest, process));
             }
-            // It is gone: by itself, or by the other keeper, who notes it.
+            // The guest has exited on its own, or the other watchdog killed it and records that.
             Ok(_) => {}
-            Err(error) => say(&format!("guest {} cannot be looked at: {error}", guest.uid)),
+            Err(error) => say(&format!("cannot inspect guest {}: {error}", guest.uid)),
         }
     }
     let gone = async {
@@ -147,23 +148,23 @@ async fn strike(files: &Files, guests: &[Guest], lease: Lease, power: &dyn Power
     gone_or_reset(gone, lease, power).await;
 }
 
-/// Guests have until the end of the lease; and however late a keeper comes to it, as long as it takes
-/// to die.
+/// Resets the host unless the guests exit by the end of the lease. Even a late watchdog gives them
+/// at least the kill margin.
 async fn gone_or_reset(gone: impl Future<Output = ()>, lease: Lease, power: &dyn Power) {
     let left = lease.until.saturating_sub(since_boot()).max(FAREWELL);
     if timeout(left, gone).await.is_err() {
-        say("a guest does not die: it may run on while it is started elsewhere");
+        say("a killed guest has not exited: it may still run while it is started elsewhere");
         power.reset();
     }
 }
 
 fn note(files: &Files, guest: &Guest) {
     if let Err(error) = files.end(guest) {
-        say(&format!("the end of guest {} was not noted: {error}", guest.uid));
+        say(&format!("cannot record that guest {} was fenced: {error}", guest.uid));
     }
 }
 
-/// Where the daemon's words go. Nobody may be there any more to hear them.
+/// Logs to the stderr inherited from the daemon. Ignores errors, because the reader may be gone.
 fn say(text: &str) {
     let _ = writeln!(io::stderr(), "novacron keeper: {text}");
 }
@@ -177,7 +178,7 @@ mod tests {
 
     use super::*;
 
-    /// Counts what would have been a reset.
+    /// Counts resets instead of performing them.
     #[derive(Default)]
     struct Button(AtomicU32);
 
@@ -193,7 +194,7 @@ mod tests {
         files
     }
 
-    /// Something that can be killed.
+    /// A process that stands in for a guest.
     fn guest(uid: u128) -> (Child, Guest) {
         let child = Command::new("sleep").arg("600").spawn().unwrap();
         let process = Process::open(child.id()).unwrap().unwrap();
@@ -222,7 +223,7 @@ mod tests {
             seen = seen => seen,
         };
         assert!(seen + FAREWELL >= until, "not before it is time");
-        // Reaped already: here the keeper is its parent.
+        // Already reaped: in this test the watchdog is its parent.
         let _ = ends.wait();
         assert!(stays.try_wait().unwrap().is_none(), "this one has no lease");
         assert_eq!(button.0.load(Ordering::SeqCst), 0, "it died in time");

@@ -1,4 +1,4 @@
-//! Bridges and taps as the kernel knows them, over one netlink connection of its own.
+//! Queries and configures bridges and taps over a dedicated netlink connection.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,16 +15,16 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::{Port, Tap, tap};
 use crate::hypervisor::{Plug, no_such_bridge};
 
-/// The links of the network namespace in which it was made.
+/// The links of the network namespace in which this value was created.
 pub struct Links {
     handle: Handle,
     /// Bridges by name, with their indexes.
     bridges: watch::Receiver<BTreeMap<String, u32>>,
-    /// Ends the tasks with it.
+    /// Stops the background tasks on drop.
     _stop: DropGuard,
 }
 
-/// What is of interest of a link.
+/// The link attributes that this module uses.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct Link {
     index: u32,
@@ -54,9 +54,9 @@ impl Links {
                             changed
                         });
                     }
-                    Err(error) => tracing::warn!(%error, "bridges cannot be listed"),
+                    Err(error) => tracing::warn!(%error, "cannot list bridges"),
                 }
-                // One look for all that has happened until then.
+                // Coalesce all pending notifications into one refresh.
                 if messages.next().await.is_none() {
                     return;
                 }
@@ -66,7 +66,7 @@ impl Links {
         Ok(Self { handle, bridges, _stop: stop.drop_guard() })
     }
 
-    /// A hint with each bridge that comes or goes.
+    /// Yields a hint whenever a bridge appears or disappears.
     pub fn changes(&self) -> BoxStream<'static, ()> {
         let bridges = self.bridges.clone();
         futures::stream::unfold(bridges, |mut bridges| async move {
@@ -81,7 +81,7 @@ impl Links {
         self.bridge(bridge).await.map(drop)
     }
 
-    /// A new tap in its bridge, up.
+    /// Creates a tap, attaches it to its bridge and brings it up.
     pub async fn open(&self, port: &Port<'_>) -> Result<Tap> {
         let bridge = self.bridge(port.bridge).await?;
         let name = port.link_name();
@@ -122,18 +122,18 @@ impl Links {
         self.plug_in(link.index, &link.name, &bridge).await
     }
 
-    /// Else the host itself would speak IPv6 to the guest. A kernel without IPv6 refuses, and is as
-    /// silent.
+    /// Disables IPv6 address generation, so that the host sends no IPv6 traffic to the guest. A
+    /// kernel without IPv6 rejects the request, but sends none either.
     async fn keep_silent(&self, index: u32) {
         let none = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
         let inet6 = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![none])]);
         let message = LinkUnspec::new_with_index(index).append_extra_attribute(inet6).build();
         if let Err(error) = self.handle.link().set(message).execute().await {
-            tracing::debug!(%error, "the tap has IPv6 of its own");
+            tracing::debug!(%error, "cannot disable IPv6 addresses on the tap");
         }
     }
 
-    /// The MTU first: a bridge takes the least of its ports'.
+    /// Attaches a tap. Sets the MTU first, because a bridge adopts the lowest MTU of its ports.
     async fn plug_in(&self, index: u32, name: &str, bridge: &Link) -> Result<()> {
         let sized = LinkUnspec::new_with_index(index).mtu(bridge.mtu).build();
         self.set(sized, name).await?;
@@ -148,7 +148,7 @@ impl Links {
         })
     }
 
-    /// The tap of a port, if it is NovaCron's.
+    /// Finds the tap of a port, if NovaCron created it.
     async fn own(&self, port: &Port<'_>) -> Result<Option<Link>> {
         let found = self.find(&port.link_name()).await?;
         Ok(found.filter(|link| link.alias == port.alias()))
@@ -159,7 +159,7 @@ impl Links {
             None => Err(no_such_bridge(name)),
             Some(link) if link.is_bridge => Ok(link),
             Some(_) => Err(Error::conflict(format!("\"{name}\" is not a Linux bridge"))
-                .hint("put it into a bridge, and name that; docs/networks.md shows how")),
+                .hint("add it to a bridge and use that bridge; see docs/networks.md")),
         }
     }
 
@@ -168,17 +168,16 @@ impl Links {
         match found.try_next().await {
             Ok(message) => Ok(message.as_ref().map(read)),
             Err(error) if code(&error) == Some(-libc::ENODEV) => Ok(None),
-            Err(error) => Err(Error::unavailable(format!(
-                "link \"{name}\" cannot be looked at: {}",
-                says(&error)
-            ))),
+            Err(error) => {
+                Err(Error::unavailable(format!("cannot query link \"{name}\": {}", says(&error))))
+            }
         }
     }
 }
 
 async fn list_bridges(handle: &Handle) -> Result<BTreeMap<String, u32>, rtnetlink::Error> {
     let mut request = handle.link().get();
-    // The kernel leaves the others out; one that does not is no harm.
+    // Ask the kernel to list only bridges. It is harmless if the kernel ignores the filter.
     let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
     request.message_mut().attributes.push(kind);
     let mut all = Box::pin(request.execute());
@@ -210,10 +209,10 @@ fn read(message: &LinkMessage) -> Link {
 }
 
 fn not_made(name: &str, error: &io::Error) -> Error {
-    let failed = Error::unavailable(format!("tap {name} cannot be made: {error}"));
+    let failed = Error::unavailable(format!("cannot create tap {name}: {error}"));
     match error.raw_os_error() {
         Some(libc::EBUSY) => failed.hint(format!(
-            "a link of this name is there already; `ip link delete {name}` removes it"
+            "a link with this name already exists; `ip link delete {name}` removes it"
         )),
         Some(libc::ENOENT | libc::ENODEV) => failed.hint("load the kernel module tun"),
         _ => failed,
@@ -225,7 +224,7 @@ fn code(error: &rtnetlink::Error) -> Option<i32> {
     message.code.map(i32::from)
 }
 
-/// The kernel's own words, where it is the kernel that refuses.
+/// Formats an error, using the errno text if the kernel rejected the request.
 fn says(error: &rtnetlink::Error) -> String {
     match code(error) {
         Some(code) => io::Error::from_raw_os_error(-code).to_string(),

@@ -1,4 +1,4 @@
-//! Whether this process may make taps and plug them into bridges.
+//! Checks whether this process may create taps and attach them to bridges.
 
 use std::fs;
 
@@ -7,13 +7,13 @@ use crate::hypervisor::BRIDGES_NEED;
 /// `CAP_NET_ADMIN` of `linux/capability.h`.
 const NET_ADMIN: u32 = 12;
 
-/// What it needs, if it may not.
+/// Describes the missing requirement, if there is one.
 pub fn lacking() -> Option<&'static str> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     if !has_net_admin(&status) {
         return Some(BRIDGES_NEED);
     }
-    super::tap::open().err().map(|_| "bridge networks need /dev/net/tun, which does not open")
+    super::tap::open().err().map(|_| "bridge networks need /dev/net/tun, which cannot be opened")
 }
 
 fn has_net_admin(status: &str) -> bool {

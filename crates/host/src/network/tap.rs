@@ -1,4 +1,4 @@
-//! Makes a tap: a link of the host whose other end is a descriptor.
+//! Creates a tap: a host network link whose other end is a file descriptor.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
@@ -11,7 +11,7 @@ const DEVICE: &str = "/dev/net/tun";
 #[derive(Debug)]
 pub struct Tap {
     pub fd: OwnedFd,
-    /// Bytes, as the bridge has it.
+    /// The bridge's MTU in bytes.
     pub mtu: u32,
 }
 
@@ -21,13 +21,13 @@ pub(super) fn open() -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(DEVICE, flags, Mode::empty())?)
 }
 
-/// A new tap of this name, which is down. Fails if there is a link of the name.
+/// Creates a tap with this name, initially down. Fails if a link with the name exists.
 pub(super) fn make(name: &str) -> io::Result<OwnedFd> {
     let fd = open()?;
     let mut request = libc::ifreq {
         ifr_name: [0; libc::IFNAMSIZ],
-        // No header of the tun driver before a frame, but the one of virtio: QEMU needs it to leave
-        // checksums and segments to the host.
+        // Frames carry the virtio header instead of the tun driver's: QEMU needs it to offload
+        // checksums and segmentation to the host.
         ifr_ifru: libc::__c_anonymous_ifr_ifru {
             ifru_flags: flags(
                 libc::IFF_TAP | libc::IFF_NO_PI | libc::IFF_VNET_HDR | libc::IFF_TUN_EXCL,
@@ -40,8 +40,8 @@ pub(super) fn make(name: &str) -> io::Result<OwnedFd> {
     for (slot, byte) in request.ifr_name.iter_mut().zip(name.bytes()) {
         *slot = byte.cast_signed();
     }
-    // SAFETY: TUNSETIFF reads and writes one `ifreq`, which is whole, ends its name with a zero and
-    // outlives the call; the descriptor is open.
+    // SAFETY: TUNSETIFF reads and writes one `ifreq`, which is fully initialized, has a
+    // NUL-terminated name and outlives the call; the descriptor is open.
     let done = unsafe { libc::ioctl(fd.as_raw_fd(), libc::TUNSETIFF, &raw mut request) };
     if done == 0 { Ok(fd) } else { Err(io::Error::last_os_error()) }
 }

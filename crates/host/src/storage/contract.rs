@@ -1,6 +1,6 @@
-//! What every pool must do, as one suite: a public function per property, and
-//! [`pool_contract`](crate::pool_contract), which makes a test of each. A breach panics. Left
-//! out: what only one kind of pool can show (its files, its full disk, its crash).
+//! The contract test suite for all pools: one public function per property, and
+//! [`pool_contract`](crate::pool_contract), which generates a test for each. A violation panics.
+//! Cases specific to one kind of pool (file layout, full disks, crashes) are not covered.
 
 mod copies;
 
@@ -21,11 +21,11 @@ pub use copies::*;
 /// A place in which pools of one kind can be opened.
 #[async_trait]
 pub trait Fixture: Send + Sync {
-    /// The pool as a new daemon would open it; the last one is closed by then.
+    /// Opens the pool as a restarted daemon would. The previous instance is closed by then.
     async fn open(&self) -> Box<dyn Pool>;
 }
 
-/// Makes a test of every property. The expression makes a fixture with an empty pool.
+/// Generates a test for every property. The expression creates a fixture with an empty pool.
 #[macro_export]
 macro_rules! pool_contract {
     ($fixture:expr) => {
@@ -80,7 +80,7 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
         if format == Raw {
             overwrite(&path, b"precious");
         }
-        // Of more than one L1 entry, so that the tables of a qcow2 disk grow too.
+        // 64 GiB needs more than one L1 entry, so the tables of a qcow2 disk grow too.
         for size in [Bytes::mib(8), Bytes::gib(64), Bytes::gib(64)] {
             assert_eq!(pool.grow_volume(wanted.uid, format, size).await, Ok(size));
         }
@@ -267,7 +267,7 @@ fn read(path: &PathBuf) -> Vec<u8> {
     fs::read(path).expect("a readable file")
 }
 
-/// The beginning of a file, which keeps its length.
+/// Overwrites the start of a file without truncating it.
 fn overwrite(path: &PathBuf, content: &[u8]) {
     use std::os::unix::fs::FileExt;
     let file = fs::OpenOptions::new().write(true).open(path).expect("a writable file");

@@ -1,17 +1,17 @@
-//! A pool that is a directory.
+//! A storage pool in a directory.
 //!
 //! ```text
-//!  PATH/novacron-pool          says that this directory is a pool; locked while it is open
+//!  PATH/novacron-pool          marks this directory as a pool; locked while it is open
 //!  PATH/images/UID/            an image's files, read-only
 //!  PATH/volumes/UID.FORMAT     a volume
-//!  PATH/epochs/UID/            under which epoch its VM has opened it, where several nodes could
-//!  PATH/coming/UID             which migration has brought a volume here
-//!  PATH/incoming/              what is being made; renamed out of here when it is whole
-//!  PATH/incoming/NODE/         the same, of one of the nodes that share the pool
+//!  PATH/epochs/UID/            the epoch of a volume's latest claim (shared pools only)
+//!  PATH/coming/UID             the migration that created a volume here
+//!  PATH/incoming/              files being created; renamed out of here when complete
+//!  PATH/incoming/NODE/         the same, for one node of a shared pool
 //! ```
 //!
-//! Whatever stands in `images` or `volumes` is complete: it was made in `incoming`, synced, and
-//! renamed. A qcow2 volume names its image by a relative path, so a pool can be moved.
+//! Everything in `images` and `volumes` is complete: it was created in `incoming`, synced, and
+//! renamed. A qcow2 volume refers to its image by a relative path, so a pool can be moved.
 
 mod claims;
 mod coming;
@@ -41,10 +41,10 @@ use crate::image::ship;
 
 const FORMATS: [DiskFormat; 2] = [DiskFormat::Qcow2, DiskFormat::Raw];
 const SECTOR: u64 = 512;
-/// A file in a staging folder with this name says that the image has wholly arrived, so that a
-/// crash must not throw it away.
+/// This file in a staging directory marks the image as fully received, so that crash cleanup keeps
+/// it.
 pub const ARRIVED: &str = "arrival.json";
-/// A file in a staging folder with this name says that a client may go on with its upload.
+/// This file in a staging directory marks an upload that its client may resume.
 pub const UPLOAD: &str = "upload.json";
 
 #[derive(Debug, Clone)]
@@ -55,24 +55,24 @@ pub struct DirPool {
 #[derive(Debug)]
 struct Inner {
     path: PathBuf,
-    /// Where this node makes things.
+    /// This node's staging area.
     incoming: PathBuf,
     qemu_img: QemuImg,
     share: Option<Share>,
-    /// Holds a shared lock on the marker of a pool that is this node's own. An open file would keep a
-    /// shared one from being unmounted.
+    /// Holds a shared lock on the marker of a node-local pool. `None` for a shared pool, because an
+    /// open file would prevent unmounting.
     _marker: Option<File>,
 }
 
 impl DirPool {
-    /// Opens a pool, making it where there is nothing yet, and sweeps what a crash has left.
-    /// Refuses a directory that holds other things. A full disk is no obstacle.
+    /// Opens a pool, creating it if needed, and removes crash leftovers. Rejects a directory that
+    /// holds unrelated files. Works on a full disk.
     pub async fn open(path: impl Into<PathBuf>, qemu_img: QemuImg) -> Result<Self> {
         Self::open_own(path, qemu_img, None).await
     }
 
-    /// The same where another machine may have the directory, too: there it is the pool of the node that makes
-    /// it one, and of no other.
+    /// Opens a node-local pool whose directory other hosts might mount too. The pool belongs only
+    /// to the node that created it.
     pub async fn open_own(
         path: impl Into<PathBuf>,
         qemu_img: QemuImg,
@@ -82,7 +82,7 @@ impl DirPool {
         blocking(move || {
             let marker = marker::enter(&path, node.as_deref())?;
             let incoming = path.join("incoming");
-            // Alone here: nothing in `incoming` can be in the making.
+            // No other process has the pool open, so nothing in `incoming` is in use.
             if marker::alone(&marker) {
                 sweep(&incoming)?;
             }
@@ -98,12 +98,12 @@ impl DirPool {
         blocking(move || marker::check_vacant(&path, &share)).await
     }
 
-    /// Makes a vacant directory the shared pool's, for all nodes.
+    /// Marks an empty directory as the shared pool, for all nodes.
     pub async fn mark(path: PathBuf, share: Share) -> Result<()> {
         blocking(move || marker::mark(&path, &share)).await
     }
 
-    /// Opens a pool that other nodes have open, too; [`DirPool::mark`] has made it one.
+    /// Opens a shared pool, which [`DirPool::mark`] must have created.
     pub async fn open_shared(
         path: impl Into<PathBuf>,
         qemu_img: QemuImg,
@@ -128,10 +128,10 @@ impl DirPool {
         self.inner.path.join("images").join(uid.to_string())
     }
 
-    /// In a folder of its own: a `qemu-img` that outlives a killed daemon by a moment finds no
-    /// place to write into once that folder has been swept.
+    /// Creates a separate work directory for a volume. A `qemu-img` that briefly outlives a killed
+    /// daemon then has nowhere to write once the directory has been cleaned up.
     fn begin(&self, volume: Uuid) -> Result<Making> {
-        // Each time elsewhere: a step of a try that was given up may still be on its way.
+        // Use a unique name: a step of a cancelled attempt may still be running.
         Making::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
     }
 
@@ -167,7 +167,8 @@ impl DirPool {
         .await
     }
 
-    /// What a volume lies over; any other base is copied into it.
+    /// Returns the volume's backing image, if it gets one. Any other base is copied into the
+    /// volume.
     fn beneath<'a>(&self, wanted: &'a VolumeWanted) -> Option<&'a Base> {
         let images = self.inner.path.join("images");
         let here = |base: &&Base| base.path.parent().and_then(Path::parent) == Some(&images);
@@ -175,7 +176,7 @@ impl DirPool {
         base.filter(|base| self.inner.share.is_none() || here(base))
     }
 
-    /// Makes a disk that nobody uses at least `size` large.
+    /// Grows a disk that is not in use to at least `size`.
     async fn enlarge(&self, disk: &Base, size: Bytes) -> Result<()> {
         if disk_size(disk).await? >= size {
             return Ok(());
@@ -367,7 +368,7 @@ impl Pool for DirPool {
         let doomed = self.inner.incoming.join(format!("deleted-{image}"));
         let dir = self.inner.path.join("images");
         blocking(move || {
-            // In one step, so that a crash leaves no half image where whole ones stand.
+            // Rename first, so that a crash leaves no partial image in `images`.
             remove_any(&doomed)?;
             if path.exists() {
                 fs::rename(&path, &doomed).map_err(fault::at(&path, "remove"))?;
@@ -386,7 +387,7 @@ impl Pool for DirPool {
     }
 }
 
-/// A folder in which something is made; goes when that is done or given up.
+/// A temporary work directory, removed on completion or cancellation.
 struct Making(PathBuf);
 
 impl Making {
@@ -403,9 +404,9 @@ impl Making {
         self.0.join(Self::FILE)
     }
 
-    /// The commit point: the file, whole and durable, gets its final name, unless another node was
-    /// faster. Whoever gives up meanwhile removes the folder: after that the file appears nowhere any
-    /// more.
+    /// The commit point: gives the complete, durable file its final name, unless another node did
+    /// so first. Cancellation removes the directory, after which the file can no longer be
+    /// published.
     async fn finish(&self, to: PathBuf) -> Result<PathBuf> {
         let (folder, file) = (self.0.clone(), self.file());
         blocking(move || {
@@ -423,8 +424,8 @@ impl Drop for Making {
     }
 }
 
-/// Removes what a crash has left; of images that had wholly arrived, only what was made of them.
-/// Uploads wait for their clients.
+/// Removes crash leftovers. Keeps the sources of fully received images, but not their work
+/// directories, and keeps uploads that can be resumed.
 fn sweep(incoming: &Path) -> Result<()> {
     for entry in fs::read_dir(incoming).map_err(fault::at(incoming, "read"))? {
         let path = entry.map_err(fault::at(incoming, "read"))?.path();
@@ -435,7 +436,7 @@ fn sweep(incoming: &Path) -> Result<()> {
         if path.join(UPLOAD).exists() && !crate::image::is_stale(&path) {
             continue;
         }
-        tracing::info!(path = %path.display(), "removing what a crash has left");
+        tracing::info!(path = %path.display(), "removing files left by a crash");
         remove_any(&path)?;
     }
     Ok(())
@@ -457,7 +458,7 @@ fn volume_size(wanted: &VolumeWanted) -> Result<Bytes> {
 }
 
 fn too_large() -> Error {
-    Error::invalid("spec.size", format!("a volume has at most {}", qcow2::SIZE_MAX))
+    Error::invalid("spec.size", format!("the maximum volume size is {}", qcow2::SIZE_MAX))
 }
 
 async fn disk_size(disk: &Base) -> Result<Bytes> {
@@ -476,7 +477,7 @@ fn base_size(base: &Base) -> Result<Bytes> {
     }
 }
 
-/// `path` as seen from `dir` where both lie in the same pool, else as it is.
+/// Makes `path` relative to `dir` if both are in the same pool; otherwise returns it unchanged.
 fn relative(dir: &Path, path: &Path) -> Result<String> {
     let pool = dir.parent().unwrap_or(dir);
     let seen = match path.strip_prefix(pool) {
@@ -494,10 +495,10 @@ fn rename(from: &Path, to: &Path) -> Result<()> {
     sync_dir(to.parent().unwrap_or(to))
 }
 
-/// File systems block; the runtime's workers must not.
+/// Runs blocking file system work off the runtime's worker threads.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T> + Send + 'static,
 ) -> Result<T> {
-    let lost = |error| Error::internal(format!("work on the pool was lost: {error}"));
+    let lost = |error| Error::internal(format!("a pool task failed: {error}"));
     tokio::task::spawn_blocking(work).await.map_err(lost)?
 }

@@ -1,7 +1,7 @@
-//! A volume, or a snapshot of it, as one file that stands alone.
+//! Exports a volume or one of its snapshots as a standalone file.
 //!
-//! The file is made in a folder of its own in the pool's staging area and has lost its name by the
-//! time anybody reads it, so it goes with its last reader. What a crash leaves is swept when the
+//! The file is created in its own directory in the pool's staging area and is unlinked before
+//! anyone reads it, so it disappears with its last reader. Crash leftovers are removed when the
 //! pool is opened.
 
 use std::fs::File;
@@ -12,24 +12,24 @@ use uuid::Uuid;
 
 use super::Base;
 
-/// What is to be written out.
+/// The parameters of an export.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportWanted {
     pub volume: Uuid,
-    /// Of the volume.
+    /// The volume's format.
     pub format: DiskFormat,
-    /// The image beneath a qcow2 volume.
+    /// The backing image of a qcow2 volume.
     pub backing: Option<Base>,
-    /// The tag of a snapshot in the volume; without one nobody may write it meanwhile.
+    /// The tag of the snapshot to export. Without one, the volume must not be written meanwhile.
     pub snapshot: Option<Uuid>,
-    /// Of the file that is made.
+    /// The format of the exported file.
     pub into: DiskFormat,
 }
 
-/// A file without a name.
+/// An exported file, open and already unlinked.
 #[derive(Debug)]
 pub struct Exported {
     pub file: File,
-    /// Of the file.
+    /// The file's size.
     pub size: Bytes,
 }

@@ -1,4 +1,4 @@
-//! IO errors as users should read them: a full disk is told apart from everything else.
+//! Converts I/O errors into errors for users, with a separate code for a full disk.
 
 use std::io::{Error as IoError, ErrorKind};
 use std::path::Path;
@@ -28,12 +28,12 @@ pub fn full(path: &Path) -> Error {
     Error::new(Code::StorageFull, message).hint("remove volumes or images, or enlarge the disk")
 }
 
-/// For a file whose path tells the user nothing.
+/// The error for an unreadable image whose path would mean nothing to the user.
 pub fn unreadable(error: &IoError) -> Error {
     Error::internal(format!("the image cannot be read: {error}"))
 }
 
-/// Whether a program's words say that the disk is full.
+/// Whether a program's output reports a full disk.
 pub fn tells_full(words: &str) -> bool {
     words.contains("No space left on device") || words.contains("Disk quota exceeded")
 }

@@ -1,11 +1,11 @@
-//! A disk and what lies below it, as `--image-opts` of QEMU's tools: every layer with its format, so
-//! that nothing is probed. What else a header may name is for [`super::qcow2::check_names`].
+//! Builds `--image-opts` for QEMU's tools, with an explicit format for each layer so that nothing
+//! is probed. [`super::qcow2::check_names`] checks the other files that a header may name.
 
 use std::path::Path;
 
 use novacron_model::volume::DiskFormat;
 
-/// The disk over its image, if it has one.
+/// The options for a disk and its backing image, if it has one.
 pub fn options(disk: (&Path, DiskFormat), image: Option<(&Path, DiskFormat)>) -> String {
     let own = own_options(disk);
     let Some((image, format)) = image else { return own };
@@ -13,7 +13,7 @@ pub fn options(disk: (&Path, DiskFormat), image: Option<(&Path, DiskFormat)>) ->
     format!("{own},backing.driver={format},backing.file.driver=file,backing.file.filename={image}")
 }
 
-/// The uppermost layer alone.
+/// The options for the top layer only.
 pub fn own_options((path, format): (&Path, DiskFormat)) -> String {
     let (format, path) = (format.as_str(), doubled_commas(path));
     format!("driver={format},file.driver=file,file.filename={path}")

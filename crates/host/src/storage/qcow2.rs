@@ -1,8 +1,8 @@
-//! The qcow2 format, as QEMU's `docs/interop/qcow2.txt` defines it: reading a header without
-//! trusting it ([`Header`]), writing new, empty disks ([`create`]), which is twenty times as fast as
-//! starting `qemu-img`, what a snapshot holds ([`held`]), and leaving nothing but snapshots ([`blank`]).
+//! The qcow2 format, as defined in QEMU's `docs/interop/qcow2.txt`: parsing an untrusted header
+//! ([`Header`]), creating empty disks ([`create`], twenty times as fast as running `qemu-img`),
+//! measuring a snapshot ([`held`]), and discarding everything but snapshots ([`blank`]).
 //!
-//! Data clusters are never touched here; that is QEMU's and qemu-img's work.
+//! This module never touches data clusters; QEMU and qemu-img do.
 
 mod blank;
 mod create;

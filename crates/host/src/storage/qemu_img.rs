@@ -1,5 +1,5 @@
-//! Running `qemu-img`: formats always named, never probed; bounded in memory, CPU, output and
-//! time; killed when its caller goes, or the daemon; its own words in the error.
+//! Runs `qemu-img` with explicit formats and with limits on memory, CPU, output size and time. The
+//! process is killed if its caller is cancelled or the daemon dies. Errors include its output.
 
 mod flatten;
 
@@ -29,10 +29,10 @@ const MEMORY_MAX: u64 = 4 << 30;
 /// A disk is expected to be read and written with at least this rate (bytes per second).
 const RATE_MIN: u64 = 10 << 20;
 const PATIENCE: Duration = Duration::from_mins(10);
-/// How much of its words is kept.
+/// How many bytes of its output are kept.
 const WORDS_MAX: u64 = 4096;
 
-/// The program on this machine.
+/// The `qemu-img` binary on this host.
 #[derive(Debug, Clone)]
 pub struct QemuImg {
     program: PathBuf,
@@ -44,7 +44,7 @@ impl Default for QemuImg {
     }
 }
 
-/// What a file is, as `qemu-img -f` names it.
+/// A disk format, as `qemu-img -f` names it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Format {
     Qcow2,
@@ -63,7 +63,7 @@ impl Format {
         }
     }
 
-    /// Whose tables are first read during a conversion.
+    /// Whether this format's tables are first read, and thus validated, during conversion.
     fn is_unchecked(self) -> bool {
         matches!(self, Self::Vmdk | Self::Vhdx)
     }
@@ -78,18 +78,18 @@ impl From<DiskFormat> for Format {
     }
 }
 
-/// What [`QemuImg::copy`] is to do.
+/// The parameters of [`QemuImg::copy`].
 #[derive(Debug)]
 pub struct Copy<'a> {
     pub from: &'a Path,
     pub to: &'a Path,
     pub format: DiskFormat,
-    /// What both lie over.
+    /// The backing image of both disks.
     pub image: Option<&'a Base>,
-    /// Tag of the snapshot that is copied. It does not change while a guest writes into the disk, so
-    /// the guest's lock is passed by; without one, a disk in use is refused.
+    /// The tag of the snapshot to copy. A snapshot does not change while a guest writes to the
+    /// disk, so the guest's lock is bypassed. Without a snapshot, a disk in use is rejected.
     pub snapshot: Option<Uuid>,
-    /// Of the new disk.
+    /// The size of the new disk.
     pub size: Bytes,
 }
 
@@ -103,7 +103,7 @@ impl Copy<'_> {
             args.extend(["-l".into(), format!("snapshot.name={tag}").into()]);
         }
         match image {
-            // Only what differs from it is written.
+            // Write only the clusters that differ from the backing image.
             Some((path, format)) => {
                 args.extend(["-B".into(), path.into(), "-F".into(), format.as_str().into()]);
             }
@@ -119,7 +119,7 @@ impl Copy<'_> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Check {
     Clean,
-    /// Some clusters are lost, nothing is wrong.
+    /// Some clusters are leaked; the data is intact.
     Leaks,
 }
 
@@ -148,12 +148,12 @@ impl QemuImg {
             Some(0) => Ok(Check::Clean),
             Some(3) => Ok(Check::Leaks),
             Some(2) => Err(Error::invalid("spec.source", "the image's tables are damaged")
-                .hint("`qemu-img check` on the original says more")),
+                .hint("run `qemu-img check` on the original for details")),
             _ => Err(ended.failure("check")),
         }
     }
 
-    /// Writes `from`'s content into a new file, not yet durable. `progress` hears per cent.
+    /// Converts `from` into a new file, without syncing. `progress` receives percentages.
     pub async fn convert(
         &self,
         from: (&Path, Format),
@@ -176,8 +176,8 @@ impl QemuImg {
         ended.succeeded("convert")
     }
 
-    /// Copies what a disk itself holds into an empty disk of the same format that lies over the same
-    /// image; not yet durable. `progress` hears per cent.
+    /// Copies a disk's own clusters into an empty disk with the same format and backing image,
+    /// without syncing. `progress` receives percentages.
     pub async fn copy(&self, copy: &Copy<'_>, progress: Percent<'_>) -> Result<()> {
         check_names((copy.from, copy.format), copy.image.is_some())?;
         let limits = Limits { output: room_for(copy.size), time: time_for(copy.size.0) };
@@ -190,12 +190,12 @@ impl QemuImg {
         ended.succeeded("convert")
     }
 
-    /// Raises the size of a qcow2 disk that nobody uses; not yet durable. Its tables are written
-    /// anew and named in the header last, so a crash leaves the old size or the new one.
+    /// Grows a qcow2 disk that is not in use, without syncing. The new tables are written first and
+    /// the header last, so a crash leaves either the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
         let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
-        // the tables of the new part; snapshots hold theirs besides
+        // Allow for the tables of the new part; snapshots keep their own tables as well.
         let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);
         let limits = Limits { output, time: PATIENCE };
         let bytes = size.0.to_string();
@@ -208,8 +208,8 @@ impl QemuImg {
         ended.succeeded("resize")
     }
 
-    /// Has the header of a qcow2 disk that nobody uses name the image beneath it, whose content is the same as
-    /// that of the one it named; not yet durable.
+    /// Changes the backing file name of a qcow2 disk that is not in use, without syncing. The new
+    /// backing image must have the same content as the old one.
     pub async fn rebase(&self, path: &Path, base: (&str, DiskFormat)) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
         let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
@@ -220,7 +220,7 @@ impl QemuImg {
         self.run(&args, limits, &mut |_| ()).await?.succeeded("rebase")
     }
 
-    /// Makes the reference counts of a qcow2 disk that nobody uses agree with its tables; not yet durable.
+    /// Rebuilds the refcounts of a qcow2 disk that is not in use, without syncing.
     pub async fn recount(&self, path: &Path, image: Option<&Base>) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), image.is_some())?;
         let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
@@ -252,10 +252,10 @@ impl QemuImg {
         };
         match timeout(limits.time, all).await {
             Ok(Ok(ended)) => Ok(ended),
-            Ok(Err(error)) => Err(Error::internal(format!("qemu-img was lost: {error}"))),
+            Ok(Err(error)) => Err(Error::internal(format!("cannot wait for qemu-img: {error}"))),
             Err(_) => Err(Error::new(
                 Code::Timeout,
-                format!("qemu-img did not finish in {} s and was ended", limits.time.as_secs()),
+                format!("qemu-img did not finish in {} s and was killed", limits.time.as_secs()),
             )),
         }
     }
@@ -267,13 +267,13 @@ impl QemuImg {
     }
 }
 
-/// Ends the program with this process, however that ends, so that nobody writes into a pool that
-/// the next daemon sweeps, or holds a disk that it is to use. The kernel goes by the thread that
-/// starts it: one of the runtime's own, which live as long as the process.
+/// Kills the child when this process exits for any reason, so that it cannot write to a pool that
+/// the next daemon cleans up, or hold a disk that the next daemon needs. The kernel ties the signal
+/// to the spawning thread, which is a runtime worker that lives as long as the process.
 pub(crate) fn die_with(command: &mut Command, parent: Pid) {
     let ask = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        // It may have ended before it was asked for.
+        // The parent may have exited before the signal was requested.
         if getppid() == Some(parent) { Ok(()) } else { Err(Errno::SRCH.into()) }
     };
     // SAFETY: between fork and exec `ask` does two system calls, and neither allocates nor locks.
@@ -282,7 +282,7 @@ pub(crate) fn die_with(command: &mut Command, parent: Pid) {
     }
 }
 
-/// The tables of a qcow2 disk take about a 8000th of its content.
+/// The file size limit for a disk of `size`. qcow2 tables take about 1/8000 of the content.
 fn room_for(size: Bytes) -> u64 {
     size.0.saturating_add(size.0 / 1000).saturating_add(64 << 20)
 }
@@ -302,7 +302,7 @@ impl Ended {
         if self.status.success() { Ok(()) } else { Err(self.failure(doing)) }
     }
 
-    /// What it said first.
+    /// The first non-empty line of stderr, without the program name.
     fn words(&self) -> &str {
         let words = self.stderr.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
         words.strip_prefix("qemu-img: ").unwrap_or(words)
@@ -318,7 +318,7 @@ impl Ended {
 }
 
 struct Limits {
-    /// Bytes of the largest file that it may write.
+    /// The maximum size in bytes of a file that the process may write.
     output: u64,
     time: Duration,
 }
@@ -328,7 +328,7 @@ impl Limits {
         Self { output: 0, time: Duration::from_secs(30) }
     }
 
-    /// The child runs a moment without them, before it has opened anything.
+    /// Applies the limits. The child runs briefly without them, before it has opened anything.
     fn put_on(&self, child: &Child) -> Result<()> {
         let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let Some(pid) = pid else { return Ok(()) };
@@ -341,7 +341,7 @@ impl Limits {
         for (resource, value) in limits {
             let limit = Rlimit { current: Some(value), maximum: Some(value) };
             match prlimit(Some(pid), resource, limit) {
-                // it has ended already
+                // the child has already exited
                 Ok(_) | Err(Errno::SRCH) => (),
                 Err(error) => {
                     return Err(Error::internal(format!("qemu-img cannot be limited: {error}")));
@@ -352,7 +352,7 @@ impl Limits {
     }
 }
 
-/// Reads to the end, keeps the beginning, and hears qemu-img's `(12.34/100%)`.
+/// Reads a stream to its end, keeps the start, and reports qemu-img's progress (`(12.34/100%)`).
 async fn listen(
     from: Option<impl AsyncRead + Unpin>,
     progress: &mut (dyn FnMut(u64) + Send),

@@ -197,7 +197,7 @@ async fn holds_still(
     let held = freeze.freeze(handle).await.unwrap();
     assert!(writes(&*driver).await, "it is thawed when its time is up");
     let late = held.thaw().await.unwrap_err();
-    assert!(late.message.contains("longer than"), "{late}");
+    assert!(late.message.contains("limit for keeping"), "{late}");
 
     let mark = qemu.data.join("run").join(handle.uid.to_string()).join("frozen");
     assert!(!mark.exists(), "a mark is left");

@@ -351,7 +351,7 @@ async fn a_pid_given_to_another_process_is_not_adopted() {
     let same_pid = Handle { pid: std::process::id(), ..handle };
     let seen = contract::observe(&*driver, &same_pid).await;
     assert_eq!(seen.phase, Phase::Absent);
-    assert_eq!(seen.reason.as_deref(), Some("QEMU ended while no daemon watched"));
+    assert_eq!(seen.reason.as_deref(), Some("QEMU exited with an unknown status"));
     driver.destroy(&same_pid).await.unwrap();
     let handle = contract::start(&*driver, &machine).await;
     contract::end(&*driver, &handle).await;

@@ -208,7 +208,7 @@ async fn a_freeze_lasts_until_it_is_let_go_and_no_longer_than_a_few_seconds() {
     tokio::time::sleep(Duration::from_secs(20)).await;
     assert!(sim.0.frozen().is_empty(), "nobody let it go");
     let late = forgotten.thaw().await.unwrap_err();
-    assert!(late.message.contains("longer than"), "{late}");
+    assert!(late.message.contains("limit for keeping"), "{late}");
     // The daemon dies.
     std::mem::forget(freeze.freeze(&handle).await);
     drop(driver);

@@ -86,12 +86,12 @@ async fn vmdk_disks_that_name_other_files_are_refused() {
         (with("parentCID=ffffffff", "parentCID=12345678"), "parent disk"),
         (with("monolithicSparse", "monolithicFlat"), "monolithicFlat"),
         (with("monolithicSparse", "vmfsRawDeviceMap"), "vmfsRawDeviceMap"),
-        (with("createType=\"monolithicSparse\"", ""), "of the type"),
+        (with("createType=\"monolithicSparse\"", ""), "has type"),
         (with(extent, "RW 6144 FLAT \"/etc/shadow\" 0"), "other files"),
         (with(extent, "RW 6144 SPARSE \"/etc/shadow\""), "other files"),
-        (with(extent, &format!("{extent}\n{extent}")), "in one file"),
-        (with(extent, ""), "in one file"),
-        (with(extent, "RW 6145 SPARSE \"disk.made\""), "another size"),
+        (with(extent, &format!("{extent}\n{extent}")), "not a single file"),
+        (with(extent, ""), "not a single file"),
+        (with(extent, "RW 6145 SPARSE \"disk.made\""), "different size"),
     ] {
         assert_refused(&place, file, words).await;
     }

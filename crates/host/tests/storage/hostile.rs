@@ -115,7 +115,7 @@ const LIES: [(&str, usize, &[u8]); 15] = [
     ("snapshots", 60, &[0, 0, 0xff, 0xff]),
     ("unknown", 72, &[0x80, 0, 0, 0, 0, 0, 0, 0]),
     ("too wide", 96, &[0, 0, 0, 7]),
-    ("length is said", 100, &[0xff, 0xff, 0xff, 0xff]),
+    ("its length of", 100, &[0xff, 0xff, 0xff, 0xff]),
 ];
 
 #[tokio::test]
@@ -162,7 +162,7 @@ async fn isos_that_lie_are_refused() {
         ("contradicts itself", 84, &[0; 4]),
         ("contradicts itself", 80, &[0; 8]),
         ("cut short", 80, &[0xff, 0xff, 0xff, 0x7f, 0x7f, 0xff, 0xff, 0xff]),
-        ("without a mark", 6, &[9]),
+        ("no terminator", 6, &[9]),
         ("no primary volume", 0, &[255]),
     ];
     for (words, offset, bytes) in lies {

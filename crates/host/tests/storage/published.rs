@@ -53,7 +53,7 @@ async fn another_checksum_leaves_nothing() {
     }
     let unnamed = catalogue(&place, &image, format!("{}  y.img\n", sha256(b""))).await;
     let error = unnamed.resolve("a/1").await.unwrap_err();
-    assert!(error.message.contains("do not name a/1"), "{error}");
+    assert!(error.message.contains("do not list a/1"), "{error}");
     assert_eq!(unnamed.resolve("a/2").await.unwrap_err().code, Code::NotFound);
 }
 

@@ -71,7 +71,7 @@ async fn what_is_damaged_or_cut_on_its_way_leaves_nothing() {
     *piece.last_mut().unwrap() ^= 1;
     damaged[0] = piece.into();
     let error = adopt(&here, image, None, of(damaged)).await.unwrap_err();
-    assert!(error.message.contains("damaged on their way"), "{error}");
+    assert!(error.message.contains("damaged in transit"), "{error}");
     assert_untouched(&here);
     let lost = Error::unavailable("the connection broke: reset");
     let files = stream::iter([Ok(whole[0].clone()), Err(lost.clone())]).boxed();

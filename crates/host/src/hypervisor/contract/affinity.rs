@@ -1,5 +1,5 @@
-//! The contract of the power `affinity`, on whatever machine this is: CPUs 0 and, where there is
-//! one, 1; NUMA cell 0.
+//! Contract tests for the `affinity` capability. To run on any host, they use only CPU 0, CPU 1 if
+//! it exists, and NUMA cell 0.
 
 use novacron_model::vm::NumaPolicy;
 use novacron_model::{Bytes, CpuSet};

@@ -1,5 +1,5 @@
-//! The contract of the power `bridges`. A driver may lack it for want of rights; then the rest of
-//! the driver is as it should be without.
+//! Contract tests for the `bridges` capability. A driver may lack it for lack of privileges; the
+//! rest of the driver must then still work.
 
 use futures::stream::StreamExt;
 use novacron_model::Code;
@@ -36,7 +36,7 @@ pub async fn a_missing_bridge_is_named(fixture: &dyn Fixture) {
     let machine = machine(fixture);
     assert_eq!(driver.ensure(&machine).await.expect_err("started nowhere").message, error.message);
     assert_eq!(driver.find(machine.uid).await, Ok(None));
-    // A try that failed leaves nothing in the way of the next.
+    // A failed attempt leaves nothing behind that blocks the next one.
     fixture.bridge(BRIDGE, true).await;
     bridges.check(BRIDGE).await.expect("the bridge is there");
     let handle = start(&*driver, &machine).await;
@@ -87,7 +87,7 @@ pub async fn an_adopted_guest_keeps_its_nics(fixture: &dyn Fixture) {
     assert_eq!(plugs(bridges, &handle, &machine).await, [Plug::In, Plug::In]);
     fixture.kill(&handle);
     phase(&*driver, &handle, Phase::Absent).await;
-    // Nothing of the killed one is in the way.
+    // The killed process leaves nothing behind that blocks a restart.
     let handle = start(&*driver, &machine).await;
     end(&*driver, &handle).await;
 }

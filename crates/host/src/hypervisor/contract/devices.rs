@@ -1,5 +1,5 @@
-//! The contract of the power `hotplug`. What needs a guest that obeys is shown by the drivers' own
-//! tests.
+//! Contract tests for the `hotplug` capability. Cases that need a cooperating guest are in the
+//! drivers' own tests.
 
 use std::path::Path;
 
@@ -16,12 +16,12 @@ fn hotplug(driver: &dyn Hypervisor) -> &dyn Hotplug {
     driver.hotplug().expect("power hotplug")
 }
 
-/// A further drive with a file of its own.
+/// An additional drive with its own file.
 fn another(fixture: &dyn Fixture, serial: &str) -> Drive {
     Drive { serial: serial.to_owned(), boot_index: 2, ..fixture.machine().drives.remove(0) }
 }
 
-/// Whether the guest has a drive with this file: only such a one grows.
+/// Whether the guest has a drive backed by this file. Only an attached drive can be resized.
 async fn has(driver: &dyn Hypervisor, handle: &Handle, path: &Path) -> bool {
     let growth = driver.growth().expect("power growth");
     growth.grow(handle, path, Bytes(0)).await.expect("a live guest is asked").is_some()
@@ -39,7 +39,7 @@ pub async fn a_disk_comes_to_a_live_guest(fixture: &dyn Fixture) {
         hotplug(&*driver).attach(&handle, drive).await.expect("a free slot");
         assert!(has(&*driver, &handle, &data.path).await);
     }
-    // It is a disk like any other, also for the next daemon.
+    // The hotplugged disk behaves like any other, even after a daemon restart.
     drop(driver);
     let driver = fixture.driver().await;
     hotplug(&*driver).attach(&handle, &data).await.expect("it is there");
@@ -62,7 +62,7 @@ pub async fn a_disk_that_does_not_fit_leaves_the_guest_as_it_was(fixture: &dyn F
     let refused = hotplug(&*driver).attach(&handle, &sata).await;
     assert_eq!(refused.expect_err("SATA is not plugged in").code, Code::Unsupported);
     assert!(!has(&*driver, &handle, &data.path).await);
-    // What the guest does not have is gone, and cannot be limited.
+    // Detaching or limiting a drive that the guest does not have is a no-op.
     for _ in 0..2 {
         hotplug(&*driver).detach(&handle, &data.path).await.expect("nothing to let go of");
     }

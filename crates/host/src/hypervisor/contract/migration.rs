@@ -1,4 +1,4 @@
-//! Power `migration`.
+//! Contract tests for the `migration` capability.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -43,7 +43,7 @@ pub async fn a_guest_goes_on_where_its_memory_went(fixture: &dyn Fixture) {
     let waiting = waits(&*target, &machine).await;
     let id = Uuid::now_v7();
     carry(&*source, &handle, &*target, &waiting, id).await;
-    // Neither runs, whatever their daemons do: that is decided elsewhere.
+    // Neither side runs, whatever the daemons do: the control plane decides which one resumes.
     phase(&*source, &handle, Phase::Sent).await;
     phase(&*target, &waiting, Phase::Paused).await;
     let transfer = observe(&*source, &handle).await.transfer.expect("it was sent");
@@ -86,7 +86,7 @@ pub async fn a_guest_that_comes_back_can_go_again(fixture: &dyn Fixture) {
             phase(&*source, &handle, wanted).await;
         }
     }
-    // A stream that breaks leaves the guest as it was, and ends who has a part of it.
+    // A broken stream leaves the source guest unchanged and terminates the target process.
     let waiting = waits(&*target, &machine).await;
     let out = power(&*source).send(&handle, &sending(Uuid::now_v7())).await.expect("send");
     power(&*target).receive(&waiting, MigrationMethod::default()).await.expect("receive");
@@ -116,7 +116,7 @@ pub async fn a_disk_comes_along_with_its_guest(fixture: &dyn Fixture) {
     let away = Machine { drives: vec![there.empty(&machine.drives[0])], ..machine.clone() };
     let (here, into) = (&machine.drives[0].path, away.drives[0].path.clone());
 
-    // The first time the line breaks while the disk is being copied: the guest keeps it.
+    // On the first attempt the connection breaks during the disk copy; the source keeps its disk.
     let waiting = waits(&*target, &away).await;
     let mirror = async |id| power(&*source).mirror(&handle, id, here).await.expect("mirror");
     let lent = power(&*target).lend(&waiting, &into).await.expect("lend");
@@ -149,13 +149,13 @@ pub async fn a_disk_comes_along_with_its_guest(fixture: &dyn Fixture) {
     source.destroy(&handle).await.expect("destroy");
     control(&*target).resume(&waiting).await.expect("it has all");
     phase(&*target, &waiting, Phase::Running).await;
-    // It boots from what has come.
+    // The guest boots from the migrated disk.
     control(&*target).reset(&waiting).await.expect("reset");
     history_with(&*target, machine.uid, "guest is up", 1).await;
     end(&*target, &waiting).await;
 }
 
-/// The same machine in its next epoch, waiting for its guest.
+/// Starts the same machine with its next epoch, waiting for an incoming migration.
 pub(super) async fn waits(target: &dyn Hypervisor, machine: &Machine) -> Handle {
     let machine = Machine { epoch: machine.epoch + 1, incoming: true, ..machine.clone() };
     let handle = start(target, &machine).await;
@@ -163,7 +163,7 @@ pub(super) async fn waits(target: &dyn Hypervisor, machine: &Machine) -> Handle 
     handle
 }
 
-/// Brings all bytes over, as daemons do.
+/// Relays the whole migration stream, as the daemons do.
 async fn carry(
     source: &dyn Hypervisor,
     from: &Handle,
@@ -177,7 +177,8 @@ async fn carry(
     relay(streams, (target, to), &AtomicBool::new(true), phase(source, from, Phase::Sent)).await;
 }
 
-/// Leads streams into the target while `work` is done, and breaks them then. What that says is lost without `answers`.
+/// Relays the streams to the target until `work` completes, then breaks them. The target's
+/// responses are dropped while `answers` is false.
 pub(super) async fn relay(
     streams: Streams,
     (target, to): (&dyn Hypervisor, &Handle),
@@ -195,7 +196,7 @@ pub(super) async fn relay(
                 }
             }
         };
-        // How they ended, both sides are asked for.
+        // The caller queries both sides for the outcome.
         let _ = tokio::join!(copy(&mut from_out, &mut to_into), back);
     });
     tokio::select! {

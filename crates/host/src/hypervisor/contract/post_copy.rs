@@ -1,4 +1,4 @@
-//! Power `post_copy`.
+//! Contract tests for the `post_copy` capability.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -14,10 +14,10 @@ use super::{
     start,
 };
 
-/// In a second: what the guest holds takes several.
+/// Bytes per second; low enough that the guest's memory takes several seconds to transfer.
 const SLOW: Bytes = Bytes(128 << 10);
 
-/// A guest whose post-copy has begun.
+/// The source and target of a post-copy migration that has started.
 struct Pair {
     source: Box<dyn Hypervisor>,
     from: Handle,
@@ -36,7 +36,7 @@ pub async fn a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_strea
     };
     let answers = AtomicBool::new(true);
     relay(streams, (&*target, &to), &answers, goes_on).await;
-    // With the stream, both daemons have gone.
+    // Both daemons stop along with the stream.
     drop((source, target));
     let (source, target) = (fixture.driver().await, there.driver().await);
     reaches(&*source, &from, |state| *state == TransferState::PostCopy { broken: true }).await;
@@ -58,7 +58,7 @@ pub async fn a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_strea
 pub async fn a_source_never_goes_on_after_a_post_copy(fixture: &dyn Fixture) {
     let there = fixture.elsewhere();
     let (Pair { source, from, target, to }, streams) = split(fixture, &*there).await;
-    // The target gets all, and the source never hears of that.
+    // The target receives all memory, but its acknowledgement never reaches the source.
     let answers = AtomicBool::new(true);
     let whole = async {
         phase(&*target, &to, Phase::Paused).await;
@@ -79,7 +79,7 @@ pub async fn a_source_never_goes_on_after_a_post_copy(fixture: &dyn Fixture) {
     end(&*target, &to).await;
 }
 
-/// With its streams, which nobody carries yet.
+/// Starts a post-copy migration and returns its streams, which are not relayed yet.
 async fn split(here: &dyn Fixture, there: &dyn Fixture) -> (Pair, Streams) {
     let (source, target, machine) = (here.driver().await, there.driver().await, here.machine());
     let from = start(&*source, &machine).await;

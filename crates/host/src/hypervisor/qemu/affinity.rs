@@ -1,7 +1,7 @@
-//! Power `affinity`: which CPUs of the host the threads of a guest's process run on (sched(7)).
+//! The `affinity` capability: pins the threads of a guest's process to host CPUs (sched(7)).
 //!
-//! A process begins on the CPUs of its virtual CPUs, so that these never run elsewhere. Once it
-//! answers, each virtual CPU gets its own, and all other threads theirs.
+//! The process starts on the union of its vCPUs' host CPUs, so that vCPUs never run elsewhere. Once
+//! QEMU responds, each vCPU thread and all other threads get their own affinity.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -33,7 +33,7 @@ impl Affinity for QemuHypervisor {
 impl Guest {
     pub(super) async fn seat(&self, seats: &Seats) -> Result<()> {
         let own = self.cpu_threads().await?;
-        // What the first thread starts from now on sits where it does.
+        // Threads that the main thread creates from now on inherit its affinity.
         move_to(self.process.pid, &seats.rest)?;
         for thread in threads(self.process.pid) {
             let seat = own.get(&thread).and_then(|number| seats.cpus.get(*number));
@@ -42,7 +42,7 @@ impl Guest {
         Ok(())
     }
 
-    /// The threads of the virtual CPUs, with the numbers of these.
+    /// Maps the thread id of each vCPU to its index.
     async fn cpu_threads(&self) -> Result<BTreeMap<u32, usize>> {
         let answer = self.call("query-cpus-fast", Value::Null).await?;
         let thread = |cpu: &Value| {
@@ -53,14 +53,14 @@ impl Guest {
     }
 }
 
-/// All CPUs on which some virtual CPU runs.
+/// The union of the host CPUs of all vCPUs.
 pub(super) fn of_all(seats: &Seats) -> Mask {
     mask(&seats.cpus.iter().fold(CpuSet::new(), |all, cpus| all.or(cpus)))
 }
 
 fn mask(cpus: &CpuSet) -> Mask {
     let mut mask = Mask::new();
-    // The kernel's call takes more, its wrapper does not.
+    // The system call accepts higher CPU numbers, but its wrapper does not.
     let numbers = cpus.iter().map(|cpu| cpu as usize);
     numbers.filter(|cpu| *cpu < Mask::MAX_CPU).for_each(|cpu| mask.set(cpu));
     mask
@@ -73,19 +73,22 @@ fn threads(pid: u32) -> Vec<u32> {
 
 fn move_to(thread: u32, cpus: &CpuSet) -> Result<()> {
     match sched_setaffinity(pid(thread), &mask(cpus)) {
-        // It has ended just now.
+        // The thread has just exited.
         Ok(()) | Err(Errno::SRCH) => Ok(()),
         Err(error) => Err(Error::unavailable(format!(
             "a guest cannot run on the host's CPUs {cpus}: {}",
             std::io::Error::from(error)
         ))
-        .hint("see that they are online, and that the daemon may use them")),
+        .hint("check that they are online and that the daemon may use them")),
     }
 }
 
 fn seat_of(thread: u32) -> Result<CpuSet> {
     let mask = sched_getaffinity(pid(thread)).map_err(|error| {
-        Error::unavailable(format!("a thread cannot be looked at: {}", std::io::Error::from(error)))
+        Error::unavailable(format!(
+            "cannot read a thread's affinity: {}",
+            std::io::Error::from(error)
+        ))
     })?;
     let all = 0..u32::try_from(Mask::MAX_CPU).unwrap_or(0);
     Ok(all.filter(|cpu| mask.is_set(*cpu as usize)).collect())

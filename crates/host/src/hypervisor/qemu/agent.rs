@@ -1,4 +1,4 @@
-//! Power `guest_agent`: what the guest tells of itself, programs and files in it.
+//! The `guest_agent` capability: guest information, program execution and file transfer.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use super::guest::Guest;
 use super::qga::{Qga, QgaError};
 use super::run_dir::AGENT;
 
-/// Bytes of a file per message; the agent reads JSON byte by byte and slowly.
+/// File bytes per message. The agent parses JSON slowly, byte by byte.
 const CHUNK: usize = 192 << 10;
 const POLL_FIRST: Duration = Duration::from_millis(5);
 const POLL_MAX: Duration = Duration::from_millis(200);
@@ -40,13 +40,13 @@ impl Agent for QemuHypervisor {
             Err(_) => Err(Error::new(
                 Code::Timeout,
                 format!(
-                    "program \"{}\" did not end within {} s; it goes on as process {pid} of the \
-                     guest",
+                    "program \"{}\" did not exit within {} s; it is still running as process \
+                     {pid} in the guest",
                     exec.argv.first().map_or("", String::as_str),
                     exec.timeout.as_secs(),
                 ),
             )
-            .hint("give a longer timeout")),
+            .hint("use a longer timeout")),
         }
     }
 
@@ -74,7 +74,7 @@ impl Agent for QemuHypervisor {
         let guest = self.guest(handle)?;
         let file = guest.open_file(path, "r").await?;
         let pulled = guest.read_file(file, to).await;
-        // The agent closes it at the latest when it ends.
+        // If this fails, the file is closed when the agent exits.
         let _ = guest.agent("guest-file-close", json!({"handle": file})).await;
         pulled
     }
@@ -84,7 +84,7 @@ impl Guest {
     pub async fn agent_info(&self) -> Result<GuestAgent> {
         let info = self.agent("guest-info", Value::Null).await;
         let info = info.map_err(|error| agent_failed(&error))?;
-        // Agents may be told to answer less; what they do not tell stays empty.
+        // An agent may have these commands disabled; the missing fields stay empty.
         let host = self.agent("guest-get-host-name", Value::Null).await.unwrap_or_default();
         let os = self.agent("guest-get-osinfo", Value::Null).await.unwrap_or_default();
         let nets = self.agent("guest-network-get-interfaces", Value::Null).await;
@@ -165,7 +165,7 @@ impl Guest {
             chunk.clear();
             let read = (&mut *from).take(CHUNK as u64).read_to_end(&mut chunk).await;
             let read =
-                read.map_err(|error| Error::unavailable(format!("the upload broke: {error}")))?;
+                read.map_err(|error| Error::unavailable(format!("the upload failed: {error}")))?;
             if read == 0 {
                 return Ok(total);
             }
@@ -184,7 +184,7 @@ impl Guest {
 
     async fn read_file(&self, file: u64, to: &mut (dyn AsyncWrite + Send + Unpin)) -> Result<u64> {
         let broken =
-            |error: std::io::Error| Error::unavailable(format!("the download broke: {error}"));
+            |error: std::io::Error| Error::unavailable(format!("the download failed: {error}"));
         let mut total = 0;
         loop {
             let arguments = json!({"handle": file, "count": CHUNK});
@@ -200,7 +200,7 @@ impl Guest {
         }
     }
 
-    /// One command to the agent. Commands of several callers take turns.
+    /// Sends one command to the agent. Concurrent commands are serialized.
     async fn agent(&self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         let mut slot = self.qga.lock().await;
         let result = self.synced(&mut slot).await?.call(command, arguments).await;
@@ -210,7 +210,8 @@ impl Guest {
         result
     }
 
-    /// The connection, agreed with the agent; made anew if it does not answer any more.
+    /// Returns a synchronized connection to the agent, reconnecting if the old one does not
+    /// respond.
     pub(super) async fn synced<'a>(
         &self,
         slot: &'a mut Option<Qga>,
@@ -243,7 +244,7 @@ fn agent_failed(error: &QgaError) -> Error {
     }
 }
 
-/// From the answer of `guest-exec-status`.
+/// Parses the response to `guest-exec-status`.
 fn output(status: &Value) -> ExecOutput {
     let number = |value: &Value| value.as_i64().and_then(|code| i32::try_from(code).ok());
     let killed = number(&status["signal"]).map(|signal| 128 + signal);
@@ -259,7 +260,8 @@ fn decoded(base64: &Value) -> Vec<u8> {
     BASE64.decode(base64.as_str().unwrap_or_default()).unwrap_or_default()
 }
 
-/// From the answer of `guest-network-get-interfaces`, without loopback and link-local addresses.
+/// Parses the response to `guest-network-get-interfaces`, skipping loopback and link-local
+/// addresses.
 fn addresses(interfaces: &Value) -> Vec<String> {
     let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
     list(interfaces)
@@ -274,7 +276,7 @@ fn addresses(interfaces: &Value) -> Vec<String> {
         .collect()
 }
 
-/// In the words of Linux and of Windows.
+/// Whether a Linux or Windows error message means that the file does not exist.
 fn tells_absent(refusal: &str) -> bool {
     ["No such file", "cannot find the file", "cannot find the path"]
         .iter()

@@ -1,4 +1,4 @@
-//! Power `bridges`: taps for the NICs of a machine, and what becomes of them while it runs.
+//! The `bridges` capability: creates tap devices for a machine's NICs and keeps them attached.
 
 use std::collections::BTreeMap;
 
@@ -50,8 +50,8 @@ impl Shared {
         })
     }
 
-    /// The taps of a machine that is about to start, by the index of the NIC. They go with the last
-    /// of their descriptors: with QEMU, or at once if that does not start.
+    /// Opens the taps of a machine that is about to start, keyed by NIC index. A tap disappears
+    /// with its last descriptor: when QEMU exits, or immediately if QEMU fails to start.
     pub(super) async fn taps(&self, machine: &Machine) -> Result<BTreeMap<usize, Tap>> {
         let mut taps = BTreeMap::new();
         for port in ports(machine.uid, &machine.nics) {

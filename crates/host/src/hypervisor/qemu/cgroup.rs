@@ -1,8 +1,8 @@
-//! A cgroup for each guest, outside the daemon's own, so that stopping the daemon's service does
-//! not end guests. Version 2 and version 1 (its `name=systemd` tree) alike; no limits are set.
+//! Puts each guest in its own cgroup outside the daemon's, so that stopping the daemon's service
+//! does not kill guests. Supports cgroup v2 and the `name=systemd` hierarchy of v1. Sets no limits.
 //!
-//! A guest starts in the daemon's group and is moved once it answers, because a process cannot make
-//! threads while the kernel moves it. A daemon that dies in between leaves that to the next one.
+//! A guest starts in the daemon's cgroup and is moved once it responds, because a process cannot
+//! create threads while the kernel moves it. If the daemon dies in between, the next one moves it.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -13,12 +13,12 @@ use uuid::Uuid;
 
 #[derive(Debug, Clone, Default)]
 pub(super) struct Cgroups {
-    /// `<mount>/novacron` of each tree that service managers kill by.
+    /// `<mount>/novacron` in each hierarchy that service managers use to kill processes.
     parents: Vec<PathBuf>,
 }
 
 impl Cgroups {
-    /// The trees in which this process may make groups.
+    /// Finds the hierarchies in which this process may create cgroups.
     pub fn probe() -> Self {
         let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
         let mut seen = BTreeSet::new();
@@ -38,10 +38,10 @@ impl Cgroups {
         self.parents.is_empty()
     }
 
-    /// Moves a guest's process into a group of its own in each tree where it is not in one yet.
-    /// What fails is left out: the guest then stays in the daemon's group. The kernel may take ten
-    /// milliseconds and more to move a process, so nothing should wait for it. `lives` is asked
-    /// right before: the pid must not be another process's by then.
+    /// Moves a guest's process into its own cgroup in each hierarchy, unless it is already there.
+    /// Failures are ignored: the guest then stays in the daemon's cgroup. A move can take ten
+    /// milliseconds or more, so callers should not wait for it. `lives` is checked just before the
+    /// move, to guard against pid reuse.
     pub fn admit(&self, uid: Uuid, pid: u32, lives: impl Fn() -> bool) {
         for parent in &self.parents {
             let group = parent.join(uid.to_string());
@@ -52,17 +52,18 @@ impl Cgroups {
                 .and_then(|()| fs::write(group.join("cgroup.procs"), format!("{pid}\n")));
             if let Err(error) = moved {
                 tracing::debug!(%uid, %error, group = %group.display(), "no cgroup for the guest");
-                // It ended just now, most likely, and nobody else would clear this up.
+                // The process has most likely just exited, and nothing else would remove the
+                // cgroup.
                 let _ = fs::remove_dir(&group);
             }
         }
     }
 
-    /// The guest's process must be gone.
+    /// Removes the guest's cgroups. Its process must have exited.
     pub fn remove(&self, uid: Uuid) {
         for parent in &self.parents {
-            // Fails while the kernel still takes the process apart, or if there is none; an empty
-            // group does no harm and is taken again at the next start.
+            // Fails while the kernel is still tearing down the process, or if the cgroup does not
+            // exist. An empty cgroup is harmless and is reused at the next start.
             let _ = fs::remove_dir(parent.join(uid.to_string()));
         }
     }

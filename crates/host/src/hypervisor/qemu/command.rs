@@ -1,8 +1,8 @@
-//! QEMU's command line for a machine. Pure: the same machine gives the same words.
+//! Builds QEMU's command line. Pure: the same machine produces the same arguments.
 //!
-//! Disks, devices and networks are given as JSON, so that no path or name can be read as an
-//! option; where QEMU takes only `key=value` lists, commas are doubled. Every disk has its format
-//! and its backing file said; nothing is probed.
+//! Disks, devices and networks are passed as JSON, so that no path or name can be parsed as an
+//! option. Where QEMU accepts only `key=value` lists, commas are doubled. Every disk has an
+//! explicit format and backing file; nothing is probed.
 
 mod drives;
 mod firmware;
@@ -25,41 +25,41 @@ use crate::network::Tap;
 pub(super) use drives::{cdrom_id, disk_block, disk_device, medium_block, medium_nodes};
 pub(super) use firmware::FirmwareFiles;
 
-/// Empty slots for devices that are plugged in later.
+/// The number of empty PCI root ports for hotplugged devices.
 pub(super) const SPARE_PORTS: usize = 4;
-/// The slot of `pcie.0` that the spare ports share as its functions: the last free one, as QEMU
-/// gives the others from the first on.
+/// The `pcie.0` slot whose functions are the spare ports. It is the last free slot, because QEMU
+/// assigns the others from the first one up.
 const SPARE_SLOT: u8 = 0x1e;
 /// TCG's cache of translated code, in MiB; QEMU's own default may take an eighth of guest memory.
 const TRANSLATION_CACHE_MIB: u32 = 256;
-/// On a busy host the interrupts of an emulated machine's timers come late; Linux, which counts them at boot, would
-/// panic ("IO-APIC + timer doesn't work!") unless it is told to trust them.
+/// On a busy host, emulated timer interrupts arrive late. Linux counts them at boot and would panic
+/// ("IO-APIC + timer doesn't work!") without this kernel parameter.
 const TRUST_TIMERS: &str = "no_timer_check";
-/// Shows a Windows guest the interfaces of Hyper-V that make it fast under KVM (QEMU's
+/// Hyper-V enlightenments that speed up Windows guests under KVM (QEMU's
 /// `docs/system/i386/hyperv.rst`).
 const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,\
     hv-synic=on,hv-time=on,hv-stimer=on,hv-frequencies=on,hv-tlbflush=on,hv-ipi=on";
-/// Bytes that guests take for granted.
+/// The MTU that guests assume by default, in bytes.
 const MTU: u32 = 1500;
-/// QEMU's list of system calls to do without, as strict as its features here allow.
+/// QEMU's seccomp policy, as strict as the features in use allow.
 const SANDBOX: &str = "on,obsolete=deny,spawn=deny,resourcecontrol=deny";
 
-/// What a command line needs beside the machine.
+/// The host-specific inputs to the command line.
 pub(super) struct Place<'a> {
     pub accelerator: Accelerator,
-    /// Whom it runs as once it has started; the daemon's user unless said.
+    /// The user that QEMU switches to after startup; `None` keeps the daemon's user.
     pub user: Option<u32>,
     pub pid_file: &'a Path,
     pub serial_log: &'a Path,
-    /// Numbers of inherited, listening sockets.
+    /// Descriptor numbers of inherited listening sockets.
     pub qmp: i32,
     pub serial: i32,
     pub agent: i32,
-    /// Where there is more than the machine's own BIOS.
+    /// UEFI firmware files; `None` for the built-in BIOS.
     pub firmware: Option<FirmwareFiles>,
-    /// The socket on which a TPM listens to this machine.
+    /// The descriptor of the socket that is connected to the TPM emulator.
     pub tpm: Option<i32>,
-    /// Inherited too, by the index of the NIC.
+    /// Inherited tap devices, keyed by NIC index.
     pub taps: &'a BTreeMap<usize, Tap>,
 }
 
@@ -99,7 +99,7 @@ pub(super) fn arguments(machine: &Machine, place: &Place<'_>) -> Result<Vec<OsSt
 struct Line {
     words: Vec<OsString>,
     has_scsi: bool,
-    /// Drives on SATA so far.
+    /// The number of SATA ports assigned so far.
     sata: usize,
 }
 
@@ -124,11 +124,12 @@ impl Line {
         self.option("-uuid", machine.uid.to_string());
         self.word("-nodefaults");
         self.word("-no-user-config");
-        // Else the reason why a guest ended would go with the process.
+        // Keep the process alive after shutdown; otherwise the reason would be lost with it.
         self.word("-no-shutdown");
         self.option("-action", "panic=pause");
         if let Some(user) = place.user {
-            // The calls that raise rights are the ones that give them up; after that they fail by themselves.
+            // QEMU drops privileges with the same system calls that raise them, so they must stay
+            // allowed. After the drop they fail anyway.
             self.option("-sandbox", SANDBOX);
             self.option("-run-with", format!("user={user}:{user}"));
         } else {
@@ -155,10 +156,10 @@ impl Line {
         Ok(())
     }
 
-    /// Memory that has its place on the host, for each NUMA node of the guest.
+    /// Adds a memory backend, bound to host cells, for each NUMA node of the guest.
     fn memory(&mut self, cells: &[GuestCell]) {
         if let [only] = cells {
-            // Named as without this, so that either guest can take over the other's memory.
+            // Use QEMU's default name, so that guests can migrate between bound and unbound memory.
             self.json("-object", backend("pc.ram", only));
             self.option("-machine", "memory-backend=pc.ram");
             return;
@@ -186,7 +187,7 @@ impl Line {
         self.option("-serial", "chardev:serial0");
         self.option("-chardev", socket("agent0", place.agent));
         self.json("-device", json!({"driver": "virtio-serial-pci", "id": "channels"}));
-        // Only a port with an id tells of a program that opens it.
+        // Only a port with an id emits an event when a guest program opens it.
         self.json(
             "-device",
             json!({
@@ -230,7 +231,7 @@ impl Line {
         // Without the option ROM: guests do not boot from the network.
         let mut device = json!({"driver": driver, "netdev": id, "mac": mac, "romfile": ""});
         if let Some(tap) = tap.filter(|tap| tap.mtu != MTU && nic.model == NicModel::Virtio) {
-            // Guests' drivers take it over; the others have to be told by DHCP.
+            // Virtio drivers adopt this MTU; other NIC models must learn it from DHCP.
             device["host_mtu"] = tap.mtu.into();
         }
         self.json("-device", device);
@@ -248,7 +249,7 @@ impl Line {
         // A tablet gives the screen an absolute pointer.
         self.json("-device", json!({"driver": "qemu-xhci", "id": "usb"}));
         self.json("-device", json!({"driver": "usb-tablet", "bus": "usb.0"}));
-        // Connections are handed in over QMP; nothing listens.
+        // Connections are passed in over QMP; no VNC socket listens.
         self.option("-vnc", "none");
         for port in 0..SPARE_PORTS {
             let id = spare_port(port);
@@ -272,8 +273,7 @@ fn backend(id: &str, cell: &GuestCell) -> Value {
     })
 }
 
-/// An empty slot for a device that comes or goes while the guest runs: function `function` of the
-/// slot `slot` of the machine.
+/// An empty PCI root port for hotplug, at function `function` of slot `slot`.
 fn root_port(id: &str, chassis: usize, slot: usize, function: usize) -> Value {
     json!({
         "driver": "pcie-root-port",
@@ -289,7 +289,7 @@ pub(super) fn spare_port(number: usize) -> String {
     format!("spare{number}")
 }
 
-/// As QEMU writes it: `tcp:127.0.0.1:8080-:80`.
+/// Formats a port forward in QEMU's syntax: `tcp:127.0.0.1:8080-:80`.
 pub(super) fn forward_rule(forward: &Forward) -> Result<String> {
     let protocol = match forward.protocol {
         Protocol::Tcp => "tcp",
@@ -309,7 +309,7 @@ fn forward(forward: &Forward) -> Result<Value> {
     Ok(json!({"str": forward_rule(forward)?}))
 }
 
-/// JSON holds only Unicode.
+/// Converts a path to a string, because JSON holds only Unicode.
 fn text(path: &Path) -> Result<&str> {
     path.to_str().ok_or_else(|| {
         Error::new(

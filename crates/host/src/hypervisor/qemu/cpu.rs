@@ -1,7 +1,8 @@
-//! Which CPU QEMU can give to guests here, and how it is told to give one.
+//! Queries the CPU features that QEMU can offer on this host, and builds the `-cpu` argument.
 //!
-//! Named models differ between QEMU's versions and end where a host lacks a part of them. So guests get
-//! its plainest one, and by name all that goes beyond it: the same words make the same CPU everywhere.
+//! Named CPU models differ between QEMU versions and are unusable if the host lacks one of their
+//! features. Guests therefore get the baseline model plus each further feature by name, so the same
+//! argument produces the same CPU everywhere.
 
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -16,13 +17,14 @@ use tokio::process::Command;
 use super::qmp::Qmp;
 use crate::hardware::Accelerator;
 
-/// For a question that QEMU answers within a tenth of a second.
+/// The timeout for a query that normally takes under 100 ms.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The vendor whose CPUs tell by [`INTEL_TELLS`] what need not be mended.
+/// The vendor whose CPUs use the [`INTEL_TELLS`] flags to report which mitigations they do not
+/// need.
 const INTEL: &str = "GenuineIntel";
 
-/// What is given to guests if it is there, beside what the levels of x86-64 stand for. Virtualization
-/// in guests is not among it, nor what depends on the host's settings.
+/// Features exposed to guests if available, in addition to those of the x86-64 levels. Excludes
+/// nested virtualization and features that depend on host settings.
 const GIVEN: [&str; 62] = [
     "3dnowprefetch",
     "abm",
@@ -97,7 +99,8 @@ const INTEL_TELLS: [&str; 7] = [
     "taa-no",
 ];
 
-/// Asks a QEMU without a machine for the most that it can give. `without`: what it is not to give.
+/// Asks a QEMU with no machine for its largest CPU feature set, excluding the features in
+/// `without`.
 pub(super) async fn offer(
     binary: &Path,
     accelerator: Accelerator,
@@ -141,7 +144,7 @@ pub(super) fn argument(cpu: Option<&Cpu>, accelerator: Accelerator) -> String {
         (None, Accelerator::Kvm) => "host".to_owned(),
         (None, Accelerator::Tcg) => "max".to_owned(),
         (Some(cpu), _) => {
-            // It does not start if anything of that is not to be had.
+            // With `enforce`, QEMU refuses to start if any feature is unavailable.
             let mut words = format!("qemu64,svm=off,enforce=on,vendor={}", cpu.vendor);
             for feature in cpu.all() {
                 words.extend([",", feature, "=on"]);

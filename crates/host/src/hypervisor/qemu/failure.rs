@@ -1,32 +1,33 @@
-//! QEMU's last words, turned into an error that a user can act on. Pure.
+//! Pure functions that turn QEMU's last output into an error that a user can act on.
 
 use novacron_model::{Code, Error};
 
-/// What QEMU said before it ended, when it could not start.
+/// Builds the error for a failed start from QEMU's output.
 pub(super) fn of_start(name: &str, ended: Option<&str>, output: &str) -> Error {
     let said = last_line(output);
-    // The line that tells may be followed by advice.
+    // Lines of advice may follow the line with the cause.
     if let Some(error) = output.lines().rev().find_map(known) {
         return error;
     }
-    let ended = ended.unwrap_or("QEMU ended");
+    let ended = ended.unwrap_or("QEMU exited");
     let message = match said {
         Some(said) => format!("VM \"{name}\" could not be started: {said}"),
-        None => format!("VM \"{name}\" could not be started: {ended} without a word"),
+        None => format!("VM \"{name}\" could not be started: {ended} without output"),
     };
     Error::unavailable(message).hint("see the VM's qemu log")
 }
 
-/// Why a running process ended, as one sentence. `ended`: when this daemon was its parent.
+/// Explains in one sentence why a running process exited. `ended` is its exit status, known only if
+/// this daemon was its parent.
 pub(super) fn of_run(ended: Option<&str>, output: &str) -> String {
-    let ended = ended.unwrap_or("QEMU ended while no daemon watched");
+    let ended = ended.unwrap_or("QEMU exited with an unknown status");
     match last_line(output) {
         Some(said) => format!("{ended}: {said}"),
         None => ended.to_owned(),
     }
 }
 
-/// The last line that tells something, without the program's name in front.
+/// The last non-empty line of QEMU's own output, without the program name prefix.
 fn last_line(output: &str) -> Option<&str> {
     let told = |line: &&str| !line.is_empty() && !line.starts_with(super::LOG_MARK);
     let line = output.lines().rev().map(str::trim).find(told)?;
@@ -47,13 +48,13 @@ fn known(said: &str) -> Option<Error> {
         let (address, port) = (parts.nth(1)?, parts.next()?.trim_end_matches('-'));
         return Some(
             Error::conflict(format!("port {port} on {address} is used by another program"))
-                .hint("choose another host port, or end the program that listens there"),
+                .hint("choose another host port, or stop the program that listens on it"),
         );
     }
     if said.contains("Failed to get") && said.contains("lock") {
         return Some(
             Error::conflict("a disk of the VM is in use by another process")
-                .hint("end the other process that has the disk open"),
+                .hint("stop the other process that has the disk open"),
         );
     }
     if said.contains("Cannot allocate memory") || said.contains("cannot set up guest memory") {
@@ -95,13 +96,13 @@ mod tests {
         let error = of_start("web", None, output);
         assert_eq!(error.message, "VM \"web\" could not be started: something: new");
         let error = of_start("web", Some("QEMU was killed by signal 9"), "");
-        assert!(error.message.ends_with("QEMU was killed by signal 9 without a word"), "{error}");
+        assert!(error.message.ends_with("QEMU was killed by signal 9 without output"), "{error}");
     }
 
     #[test]
     fn an_end_is_told_with_the_last_words() {
-        assert_eq!(of_run(Some("QEMU ended with status 1"), "\n"), "QEMU ended with status 1");
+        assert_eq!(of_run(Some("QEMU exited with status 1"), "\n"), "QEMU exited with status 1");
         let told = of_run(None, "x\nqemu-system-x86_64: abort\n");
-        assert_eq!(told, "QEMU ended while no daemon watched: abort");
+        assert_eq!(told, "QEMU exited with an unknown status: abort");
     }
 }

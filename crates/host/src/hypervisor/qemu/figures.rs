@@ -1,8 +1,8 @@
-//! Power `figures`: what a guest has used, from its process's entries in `/proc` (proc(5)) and from
-//! QEMU's own count of what went to and from its disks.
+//! The `figures` capability: guest metrics from the process's `/proc` entries (proc(5)) and from
+//! QEMU's block statistics.
 //!
-//! The memory is that of the whole process: the guest's pages that were ever touched, and what QEMU
-//! itself needs beside them. QEMU does not count the traffic of user networks: it is absent.
+//! Memory is that of the whole process: all guest pages ever touched, plus QEMU's overhead. Network
+//! metrics are absent because QEMU does not count traffic on user networks.
 
 use std::fs;
 use std::sync::Arc;
@@ -29,7 +29,7 @@ impl Figures for QemuHypervisor {
         let disk = guest.disk_totals().await;
         let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", handle.pid));
         let (stat, statm) = (read("stat").unwrap_or_default(), read("statm").unwrap_or_default());
-        // The pid may be another process's by now.
+        // The pid may have been reused by now.
         if guest.gone.is_cancelled() {
             return Ok(None);
         }
@@ -39,11 +39,11 @@ impl Figures for QemuHypervisor {
 }
 
 impl Guest {
-    /// Of all disks together. At most one question is open at a time.
+    /// Returns the I/O totals of all disks. At most one query is in flight at a time.
     async fn disk_totals(self: &Arc<Self>) -> Option<DiskTotals> {
         let turn = Arc::clone(&self.counting).try_lock_owned().ok()?;
         let guest = Arc::clone(self);
-        // On its own: a command that is dropped half written would break the channel.
+        // Use a separate task: cancelling a half-written command would corrupt the QMP connection.
         let asked = tokio::spawn(async move {
             let _turn = turn;
             tokio::select! {
@@ -56,8 +56,8 @@ impl Guest {
     }
 }
 
-/// Fields 14 and 15, user and system time of all threads, counted from behind the program's name,
-/// which may hold anything.
+/// Sums fields 14 and 15, the user and system time of all threads. Fields are counted from the end
+/// of the program name, which may contain any character.
 fn cpu(stat: &str) -> Option<Duration> {
     let (_, rest) = stat.rsplit_once(')')?;
     let mut fields = rest.split_whitespace().skip(11);
@@ -72,7 +72,7 @@ fn memory(statm: &str) -> Option<Bytes> {
     Some(Bytes(pages * page))
 }
 
-/// The sum over the devices of an answer to `query-blockstats`.
+/// Sums the statistics of all devices in a `query-blockstats` response.
 fn disks(answer: &Value) -> Option<DiskTotals> {
     let sum = answer.as_array()?.iter().fold(DiskTotals::default(), |sum, device| {
         let count = |name: &str| device["stats"][name].as_u64().unwrap_or(0);

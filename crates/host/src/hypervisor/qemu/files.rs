@@ -1,6 +1,8 @@
-//! Files that come to a running guest. The daemon opens them and hands them over, for QEMU may have no rights left.
+//! Passes files to a running guest. The daemon opens them and sends the descriptors, because QEMU
+//! may have dropped its privileges.
 //!
-//! QEMU knows such a file as `/dev/fdset/N`. The number follows from the path, so the next daemon knows it too.
+//! QEMU refers to such a file as `/dev/fdset/N`. The number is derived from the path, so a
+//! restarted daemon can compute it too.
 
 use std::fs::File;
 use std::os::fd::AsFd;
@@ -14,7 +16,7 @@ use sha2::{Digest, Sha256};
 use super::guest::Guest;
 use super::run_dir::io_failed;
 
-/// Whether QEMU means this file by `name`, be it one that it was started with.
+/// Whether QEMU's `name` refers to `path`, either directly (opened at startup) or by its fdset.
 pub(super) fn is_called(path: &Path, name: &Value) -> bool {
     name.as_str().is_some_and(|name| Path::new(name) == path || name == alias(path))
 }
@@ -23,14 +25,15 @@ fn alias(path: &Path) -> String {
     format!("/dev/fdset/{}", set(path))
 }
 
-/// QEMU takes 31 bits.
+/// Derives the fdset id of a path. QEMU accepts 31 bits.
 fn set(path: &Path) -> u32 {
     let hash = Sha256::digest(path.as_os_str().as_bytes());
     u32::from_be_bytes([hash[0], hash[1], hash[2], hash[3]]) >> 1
 }
 
 impl Guest {
-    /// Adds a block node that names its file, and that of its image, by their paths.
+    /// Adds a block node. The paths of its file and backing image are replaced by passed
+    /// descriptors.
     pub(super) async fn add_block(&self, mut block: Value) -> Result<()> {
         let mut given = Vec::new();
         let added = async {
@@ -44,14 +47,14 @@ impl Guest {
             self.call("blockdev-add", block).await.map(drop)
         };
         let added = added.await;
-        // The node has descriptors of its own: these would keep the files open after it.
+        // The node has its own descriptors; these would keep the files open after it is deleted.
         for set in given {
             self.call("remove-fd", json!({"fdset-id": set})).await?;
         }
         added
     }
 
-    /// Takes back what a daemon has left that died in the midst of [`Self::add_block`].
+    /// Removes an fdset left behind by a daemon that died during [`Self::add_block`].
     pub(super) async fn take_file(&self, path: &Path) -> Result<()> {
         match self.call("remove-fd", json!({"fdset-id": set(path)})).await {
             Err(error) if error.message.contains("not found") => Ok(()),

@@ -1,11 +1,12 @@
-//! Power `freeze`, by the guest agent. A task of its own keeps the guest frozen, so that whoever
-//! asked for it may vanish; a file in the run directory outlives the daemon.
+//! The `freeze` capability, implemented with the guest agent. A separate task owns the freeze, so
+//! the caller may be cancelled. A marker file in the run directory survives a daemon crash.
 //!
 //! ```text
-//!   probe ─▶ mark ─▶ freeze ─▶ held ─▶ thaw, again and again until it is answered ─▶ no mark
+//!   probe ─▶ mark ─▶ freeze ─▶ frozen ─▶ thaw (retried until confirmed) ─▶ unmark
 //! ```
 //!
-//! Meanwhile the agent's port is kept: a frozen agent refuses other commands.
+//! The task holds the agent connection during the freeze, because a frozen agent rejects other
+//! commands.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,7 @@ use super::guest::Guest;
 use super::qga::{Qga, QgaError};
 use super::run_dir::Mark;
 
-/// How long whoever held a guest still waits for its thaw; that is tried on without end.
+/// How long the caller waits for the thaw. The thaw itself is retried indefinitely.
 const THAW_PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE_FIRST: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
@@ -42,12 +43,12 @@ impl Freeze for QemuHypervisor {
         let (release, released) = oneshot::channel();
         let keeper = keep(guest, tell, released);
         tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(keeper));
-        told.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is ending")))?;
+        told.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))?;
         Ok(Box::new(Hold { release }))
     }
 }
 
-/// Where the keeper is to tell whether the guest held still.
+/// The channel on which the freeze task reports whether the guest stayed frozen.
 type Release = oneshot::Sender<Result<()>>;
 
 struct Hold {
@@ -68,7 +69,7 @@ impl Frozen for Hold {
     }
 }
 
-/// Holds the guest still until it is released, or nobody is left to do so.
+/// Keeps the guest frozen until the caller releases it or goes away.
 async fn keep(
     guest: Arc<Guest>,
     tell: oneshot::Sender<Result<()>>,
@@ -82,7 +83,7 @@ async fn keep(
     let mut slot = match timeout_at(until, prepared).await.unwrap_or_else(|_| Err(no_agent())) {
         Ok(slot) => slot,
         Err(error) => {
-            // It has been asked for nothing yet. Nobody may be waiting any more, here and below.
+            // The agent has not been asked to freeze yet. Here and below, the caller may be gone.
             let _ = tell.send(Err(error));
             return;
         }
@@ -107,7 +108,7 @@ async fn keep(
 }
 
 impl Guest {
-    /// A guest that surely cannot freeze costs no waiting.
+    /// Fails fast if the guest certainly cannot be frozen.
     async fn check_agent(self: &Arc<Self>) -> Result<()> {
         if self.run_state().await? != "running" {
             return Err(paused());
@@ -119,7 +120,7 @@ impl Guest {
         if self.agent_present() { Ok(()) } else { Err(no_agent()) }
     }
 
-    /// The agent answers, and the mark is there that outlives this process.
+    /// Checks that the agent responds, and writes the marker that outlives this process.
     async fn prepare(&self, slot: &mut Slot<'_>) -> Result<()> {
         self.synced(slot).await.map_err(|_| no_agent())?;
         self.run.mark(Mark::Frozen)
@@ -133,7 +134,7 @@ impl Guest {
             }
             Ok(Ok(_)) => Ok(()),
             Ok(Err(QgaError::Silent)) | Err(_) => {
-                // What it says later is no answer to what it is asked next.
+                // Drop the connection, so that a late response is not matched to the next command.
                 **slot = None;
                 Err(too_slow())
             }
@@ -146,7 +147,7 @@ impl Guest {
         }
     }
 
-    /// How many file systems have thawed.
+    /// Tries to thaw once, and returns the number of thawed file systems.
     async fn thaw_once(&self, slot: &mut Slot<'_>) -> Result<u64, QgaError> {
         let qga = self.synced(slot).await?;
         let thawed = timeout(FREEZE_PATIENCE, qga.call("guest-fsfreeze-thaw", Value::Null)).await;
@@ -162,8 +163,8 @@ impl Guest {
         }
     }
 
-    /// Thaws until the agent says that it has, or the guest is gone. Others may speak with the
-    /// agent in between.
+    /// Retries the thaw until the agent confirms it or the guest exits. Other callers may use the
+    /// agent between attempts.
     async fn thaw(&self) {
         let mut pause = PAUSE_FIRST;
         loop {
@@ -175,14 +176,14 @@ impl Guest {
             match self.thaw_once(&mut slot).await {
                 Ok(_) => return self.run.remove_mark(Mark::Frozen),
                 Err(error) => {
-                    tracing::warn!(uid = %self.handle.uid, %error, "a guest does not thaw yet");
+                    tracing::warn!(uid = %self.handle.uid, %error, "cannot thaw the guest yet");
                 }
             }
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
-    /// Thaws what a daemon froze that has died since.
+    /// Thaws a guest that an earlier daemon left frozen.
     pub fn thaw_if_marked(self: &Arc<Self>, stop: CancellationToken) {
         if self.run.is_marked(Mark::Frozen) {
             tracing::warn!(uid = %self.handle.uid, "a guest was left frozen; thawing it");

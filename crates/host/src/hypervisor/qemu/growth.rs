@@ -1,4 +1,4 @@
-//! Power `growth`: QEMU enlarges a disk, and the guest's driver is told.
+//! The `growth` capability: QEMU resizes a disk online and notifies the guest's driver.
 
 use std::path::Path;
 
@@ -29,14 +29,14 @@ impl Growth for QemuHypervisor {
 }
 
 impl Guest {
-    /// The block node over a file, and its size.
+    /// Returns the name and virtual size of the block node backed by `path`.
     async fn disk_at(&self, path: &Path) -> Result<Option<(String, Bytes)>> {
         let nodes = self.block_nodes().await?;
         let Some(node) = snapshots::node_over(&nodes, path) else { return Ok(None) };
         let size = node["image"]["virtual-size"].as_u64().map(Bytes);
         let name = node["node-name"].as_str().map(str::to_owned);
         name.zip(size).map(Some).ok_or_else(|| {
-            Error::internal(format!("QEMU does not tell the size of {}: {}", path.display(), {
+            Error::internal(format!("QEMU does not report the size of {}: {}", path.display(), {
                 Value::clone(node)
             }))
         })

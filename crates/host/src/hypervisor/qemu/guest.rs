@@ -1,7 +1,8 @@
-//! One live QEMU process: its control channel, its end, what its agent last told.
+//! One live QEMU process: its QMP connection, its exit, and cached guest agent information.
 //!
-//! A task keeps the channel open and dials anew when it breaks; callers wait for it. Another, in
-//! the parent, waits for the process's end. Both stop with the driver, the guest does not.
+//! One task keeps the connection open and reconnects when it breaks; callers wait for it. Another
+//! task, in the parent module, waits for the process to exit. Both stop with the driver, while the
+//! guest keeps running.
 
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -24,14 +25,14 @@ use super::qmp::{Event, Qmp, QmpError};
 use super::run_dir::{Mark, QMP, RunDir};
 use super::{migration, status};
 
-/// How long a call waits for the control channel. QEMU serves it before the guest's first
-/// instruction; this is for machines that are short of everything.
+/// How long a call waits for the QMP connection. QEMU serves it before the guest's first
+/// instruction; the long timeout is for overloaded hosts.
 const LINK_PATIENCE: Duration = Duration::from_secs(30);
 const REDIAL_FIRST: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(5);
-/// Names of descriptors on their way must differ.
+/// A counter that makes the names of passed descriptors unique.
 static NEXT_SOCKET: AtomicU64 = AtomicU64::new(0);
-/// What the agent told is asked again after this time.
+/// How long guest agent information is cached.
 const AGENT_FRESH: Duration = Duration::from_mins(1);
 
 pub(super) struct Guest {
@@ -41,16 +42,16 @@ pub(super) struct Guest {
     pub line: Line,
     pub process: Process,
     pub qga: tokio::sync::Mutex<Option<Qga>>,
-    /// Cancelled once the process is gone and buried.
+    /// Cancelled once the process has exited and has been removed from the registry.
     pub gone: CancellationToken,
     pub events: broadcast::Sender<GuestEvent>,
     pub link: watch::Sender<Option<Arc<Qmp>>>,
     pub agent: Mutex<AgentNews>,
-    /// Held while QEMU is asked for its counters.
+    /// Held while QEMU is queried for its counters.
     pub counting: Arc<tokio::sync::Mutex<()>>,
 }
 
-/// What is known of the guest agent.
+/// The cached state of the guest agent.
 #[derive(Default)]
 pub(super) struct AgentNews {
     /// A program in the guest has the agent's port open.
@@ -60,7 +61,7 @@ pub(super) struct AgentNews {
 }
 
 impl Guest {
-    /// Starts keeping the channel until `stop` or the guest's end.
+    /// Spawns a task that keeps the QMP connection open until `stop` or until the guest exits.
     pub fn keep_linked(self: &Arc<Self>, stop: CancellationToken) {
         let guest = Arc::clone(self);
         tokio::spawn(async move {
@@ -94,25 +95,25 @@ impl Guest {
     async fn dial(&self) -> Result<(Qmp, broadcast::Receiver<Event>)> {
         let stream = self.run.connect(QMP).await;
         let stream = stream.map_err(|error| {
-            Error::unavailable(format!("QEMU's control channel is not there: {error}"))
+            Error::unavailable(format!("cannot connect to QEMU's control channel: {error}"))
         })?;
         let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.told(&error))?;
         let answer = qmp.call("query-uuid", Value::Null).await;
         let answer = answer.map_err(|error| self.told(&error))?;
         if answer["UUID"] != self.handle.uid.to_string() {
             return Err(Error::internal(format!(
-                "the process {} says that it is guest {}, not {}",
+                "process {} identifies as guest {}, not {}",
                 self.handle.pid, answer["UUID"], self.handle.uid
             )));
         }
         Ok((qmp, events))
     }
 
-    /// Passes events on until the channel breaks.
+    /// Forwards events until the connection breaks.
     async fn follow(self: &Arc<Self>, qmp: Qmp, mut events: broadcast::Receiver<Event>) {
         let qmp = Arc::new(qmp);
         self.link.send_replace(Some(Arc::clone(&qmp)));
-        // Events were missed while nobody was connected.
+        // Events may have been missed while disconnected.
         self.look_for_agent(&qmp).await;
         loop {
             tokio::select! {
@@ -135,11 +136,11 @@ impl Guest {
     }
 
     pub fn tell(&self, name: &str) {
-        // Nobody may be listening; events are hints.
+        // There may be no subscriber; events are only hints.
         let _ = self.events.send(GuestEvent { uid: self.handle.uid, name: name.to_owned() });
     }
 
-    /// Calls QEMU; waits for the channel first.
+    /// Waits for the QMP connection and runs a command.
     pub async fn call(&self, command: &str, arguments: Value) -> Result<Value> {
         let qmp = self.qmp().await?;
         qmp.call(command, arguments).await.map_err(|error| self.told(&error))
@@ -180,7 +181,8 @@ impl Guest {
         }
     }
 
-    /// Gives QEMU one end of a new socket pair, and returns the other with the name of the first.
+    /// Passes one end of a new socket pair to QEMU. Returns the other end and the passed end's
+    /// name.
     pub async fn give_socket(&self, what: &str) -> Result<(UnixStream, String)> {
         let no_pair = |error| Error::internal(format!("no socket pair for a {what}: {error}"));
         let (ours, theirs) = UnixStream::pair().map_err(no_pair)?;
@@ -188,7 +190,7 @@ impl Guest {
         Ok((ours, self.pass_socket(what, theirs.as_fd()).await?))
     }
 
-    /// Gives QEMU a socket, and returns the name that it has there.
+    /// Passes a socket to QEMU and returns its name there.
     pub async fn pass_socket(&self, what: &str, socket: BorrowedFd<'_>) -> Result<String> {
         let name = format!("{what}-{}", NEXT_SOCKET.fetch_add(1, Ordering::Relaxed));
         let qmp = self.qmp().await?;
@@ -197,11 +199,11 @@ impl Guest {
         Ok(name)
     }
 
-    /// Calls QEMU with a socket that it was given; where it refuses, it forgets that.
+    /// Runs a command that uses a passed socket. If the command fails, QEMU's descriptor is closed.
     pub async fn call_on_socket(&self, name: &str, command: &str, arguments: Value) -> Result<()> {
         let done = self.call(command, arguments).await;
         if done.is_err() {
-            // Else QEMU keeps the descriptor; that this may fail too changes nothing.
+            // QEMU would otherwise leak the descriptor. A failure to close it is ignored.
             let _ = self.call("closefd", json!({"fdname": name})).await;
         }
         done.map(drop)
@@ -213,7 +215,7 @@ impl Guest {
         Ok(answer["status"].as_str().unwrap_or("unknown").to_owned())
     }
 
-    /// The phase that a run state means for this guest, and a sentence where there is something to say.
+    /// Maps a QEMU run state to this guest's phase and an optional explanation.
     pub fn phase_of(&self, run_state: &str) -> (Phase, Option<&'static str>) {
         let serves = run_state != "running" && self.run.is_marked(Mark::Serving);
         if serves { (Phase::Serving, None) } else { status::phase(run_state) }
@@ -227,12 +229,12 @@ impl Guest {
         }
     }
 
-    /// What QEMU says of a guest that is all here.
+    /// Queries the state of a guest whose memory is fully present.
     pub async fn ask(self: &Arc<Self>) -> Result<Observed> {
         let run_state = self.run_state();
         let (run_state, transfer) = match self.run.sending() {
-            // Asked in this order: a transfer that was over before the guest was seen running had
-            // been taken back.
+            // The order matters: if the transfer finished before the guest was seen running, the
+            // migration was rolled back.
             Some(sending) => {
                 let mirrors = self.mirrors().await?;
                 let told = self.call("query-migrate", Value::Null).await?;
@@ -302,7 +304,7 @@ impl Guest {
         });
     }
 
-    /// What the agent has told somebody else; observers are not to hear an older answer.
+    /// Caches agent information that another caller fetched, so that observers see nothing older.
     pub fn note_agent(&self, info: &GuestAgent) {
         let mut news = self.lock_agent();
         if news.present {

@@ -1,8 +1,8 @@
-//! Power `hotplug`: disks come and go through slots of their own, media through the drive's tray,
-//! forwards through the user network's own rules.
+//! The `hotplug` capability: hotplugs disks in dedicated PCI ports, changes CD-ROM media, and
+//! edits the port forwards of user networks.
 //!
-//! QEMU asks the guest to let go of a disk and tells nothing when it does not: whoever asks looks
-//! for a while, and may ask again.
+//! QEMU asks the guest to release a disk, but reports nothing if the guest does not. The driver
+//! polls for a limited time, and the caller may retry.
 
 use std::path::Path;
 use std::time::Duration;
@@ -19,7 +19,7 @@ use super::guest::Guest;
 use super::run_dir::Mark;
 use super::{QemuHypervisor, command, files, snapshots};
 
-/// How long a guest may take to let go of a disk, or of the medium in a drive.
+/// How long a guest may take to release a disk or a CD-ROM medium.
 const LET_GO: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -53,7 +53,7 @@ impl Hotplug for QemuHypervisor {
 }
 
 impl Guest {
-    /// Holds the drives of a guest that was just started to their limits.
+    /// Applies the I/O limits of all drives to a guest that has just started.
     pub(super) async fn limit_all(&self, drives: &[Drive]) -> Result<()> {
         for drive in drives.iter().filter(|drive| drive.limits != IoLimits::default()) {
             self.limit(&drive.path, drive.limits).await?;
@@ -63,14 +63,15 @@ impl Guest {
 
     async fn attach(&self, drive: &Drive) -> Result<()> {
         if drive.bus == DiskBus::Sata {
-            let message = format!("disk \"{}\" is on SATA, which takes no disks now", drive.serial);
+            let message =
+                format!("disk \"{}\" is on SATA, which does not support hotplug", drive.serial);
             return Err(Error::unsupported(message));
         }
         if self.device_over(&drive.path).await?.is_none() {
             self.run.mark(Mark::Rebuilt)?;
             let node = self.open(drive).await?;
             if let Err(error) = self.plug_in(&node, drive).await {
-                // The first error is the one to tell; what is left is found by its path.
+                // Report the first error. A leftover node is found by its path later.
                 let _ = self.call("blockdev-del", json!({"node-name": node})).await;
                 return Err(error);
             }
@@ -88,7 +89,7 @@ impl Guest {
         Ok(node)
     }
 
-    /// Puts a disk into the first slot that is free.
+    /// Plugs a disk into the first free port.
     async fn plug_in(&self, node: &str, drive: &Drive) -> Result<()> {
         let mut device = command::disk_device(node, drive);
         device["driver"] = json!("virtio-blk-pci");
@@ -99,7 +100,7 @@ impl Guest {
                 done => return done.map(drop),
             }
         }
-        let message = format!("all {} slots for further disks are taken", command::SPARE_PORTS);
+        let message = format!("all {} disk hotplug slots are in use", command::SPARE_PORTS);
         Err(Error::conflict(message).hint("detach another disk, or restart the VM"))
     }
 
@@ -110,7 +111,7 @@ impl Guest {
             self.ask_to_let_go(&device).await?;
             while self.device_over(path).await?.is_some() {
                 if asked.elapsed() > LET_GO {
-                    let message = "the guest does not let go of the disk";
+                    let message = "the guest did not release the disk";
                     let hint = "unmount it in the guest, or stop the VM";
                     return Err(Error::new(Code::Timeout, message).hint(hint));
                 }
@@ -119,7 +120,7 @@ impl Guest {
         }
         while let Some(node) = self.node_at(path).await? {
             match self.call("blockdev-del", json!({"node-name": node})).await {
-                // What is left of the device goes a moment after it is no longer shown.
+                // QEMU finishes removing the device shortly after it stops listing it.
                 Err(error) if error.message.contains("in use") && asked.elapsed() <= LET_GO => {
                     sleep(LOOK_AGAIN).await;
                 }
@@ -130,13 +131,13 @@ impl Guest {
     }
 
     async fn ask_to_let_go(&self, device: &str) -> Result<()> {
-        // A virtio disk's file belongs to a part of its device.
+        // The file of a virtio disk belongs to a child object of the device.
         let id = device.strip_suffix("/virtio-backend").unwrap_or(device);
         match self.call("device_del", json!({"id": id})).await {
             Ok(_) => Ok(()),
             Err(error) if error.message.contains("in the process of unplug") => Ok(()),
             Err(error) if error.message.contains("not support hotplug") => {
-                Err(Error::unsupported("the disk sits where it cannot be taken out now"))
+                Err(Error::unsupported("the disk's slot does not support hot-unplug"))
             }
             Err(error) => Err(error),
         }
@@ -165,7 +166,7 @@ impl Guest {
         if is_wanted && drive["tray_open"] != true {
             return Ok(());
         }
-        // Opened before the old one is given up: a file that cannot be read changes nothing.
+        // Open the new medium before ejecting the old one, so an unreadable file changes nothing.
         let old = drive["inserted"]["node-name"].as_str();
         let new = match wanted {
             Some(medium) => Some(self.open_medium(&cdrom.name, old, medium).await?),
@@ -178,7 +179,7 @@ impl Guest {
                 if let Some(new) = &new {
                     self.close_medium(new).await?;
                 }
-                let message = format!("the guest holds the medium in drive \"{}\"", cdrom.name);
+                let message = format!("the guest locks the medium in drive \"{}\"", cdrom.name);
                 return Err(Error::new(Code::Timeout, message).hint("eject it in the guest"));
             }
             sleep(LOOK_AGAIN).await;
@@ -188,7 +189,7 @@ impl Guest {
             let inserts = json!({"id": id, "node-name": new});
             self.call("blockdev-insert-medium", inserts).await?;
         }
-        // With the old medium what a try left that was broken off.
+        // Close the old medium and any node left by an interrupted attempt.
         for node in
             command::medium_nodes(&cdrom.name).into_iter().filter(|n| Some(n) != new.as_ref())
         {
@@ -197,17 +198,17 @@ impl Guest {
         self.call("blockdev-close-tray", json!({"id": id})).await.map(drop)
     }
 
-    /// Opens a medium beside the one that lies in the drive, and returns its block node.
+    /// Opens a medium in addition to the inserted one (`lies`), and returns its block node.
     async fn open_medium(&self, drive: &str, lies: Option<&str>, medium: &Path) -> Result<String> {
         let [one, other] = command::medium_nodes(drive);
         let node = if lies == Some(one.as_str()) { other } else { one };
-        // Of a try that was broken off.
+        // An interrupted attempt may have left this node behind.
         self.close_medium(&node).await?;
         self.add_block(command::medium_block(&node, medium)?).await?;
         Ok(node)
     }
 
-    /// Does nothing where there is no such node.
+    /// Deletes the block node of a medium, if it exists.
     async fn close_medium(&self, node: &str) -> Result<()> {
         if self.block_nodes().await?.iter().any(|open| open["node-name"] == node) {
             self.call("blockdev-del", json!({"node-name": node})).await?;
@@ -221,8 +222,8 @@ impl Guest {
         ends: &[Forward],
         begins: &[Forward],
     ) -> Result<()> {
-        // What works goes on until it is known that the rest can be had. A port that another
-        // forward of this guest holds can only be had after it.
+        // Keep existing forwards until the new ones are known to work. A port used by another
+        // forward of this guest can be bound only after that forward is removed.
         let held = |begin: &&Forward| {
             ends.iter().any(|end| (end.host, end.protocol) == (begin.host, begin.protocol))
         };
@@ -231,17 +232,19 @@ impl Guest {
         let (barred, begins): (Vec<&Forward>, Vec<_>) = begins.iter().partition(barred);
         let (taken_over, free): (Vec<&Forward>, Vec<_>) = begins.into_iter().partition(held);
         self.begin_forwards(nic, &free).await?;
-        // Those stay: after a migration they are what the guest had before.
+        // Keep the added forwards: after a migration they are the ones the guest had before.
         for forward in barred {
             if held(&forward) || !self.has_forward(forward).await? {
-                let message =
-                    format!("port {} can be had only while the guest is started", forward.host);
+                let message = format!(
+                    "port {} is privileged and can be forwarded only when the VM starts",
+                    forward.host
+                );
                 return Err(Error::conflict(message)
                     .hint("restart the VM, or forward a port of 1024 or above"));
             }
         }
         let Err(error) = self.take_over(nic, ends, &taken_over).await else { return Ok(()) };
-        // As far as it can be had, all is as before; the first error is the one to tell.
+        // Roll back as far as possible, and report the first error.
         for forward in free {
             let _ = self.end_forward(nic, forward).await;
         }
@@ -258,10 +261,10 @@ impl Guest {
         self.begin_forwards(nic, begins).await
     }
 
-    /// All or none.
+    /// Adds all of the forwards, or none.
     async fn begin_forwards(&self, nic: usize, forwards: &[&Forward]) -> Result<()> {
         for (index, forward) in forwards.iter().enumerate() {
-            // A try that was broken off may have begun it.
+            // An interrupted attempt may have added it already.
             self.end_forward(nic, forward).await?;
             let Err(error) = self.begin_forward(nic, forward).await else { continue };
             for begun in &forwards[..index] {
@@ -280,7 +283,7 @@ impl Guest {
         }
         let message =
             format!("port {} on {} cannot be used: {said}", forward.host, forward.address);
-        Err(Error::conflict(message).hint("end what uses it, or forward another port"))
+        Err(Error::conflict(message).hint("stop the program that uses it, or forward another port"))
     }
 
     async fn has_forward(&self, forward: &Forward) -> Result<bool> {
@@ -292,20 +295,20 @@ impl Guest {
         }))
     }
 
-    /// Does nothing where there is no such forward.
+    /// Removes a port forward, if it exists.
     async fn end_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
         let rule = command::forward_rule(forward)?;
         let from = rule.split_once('-').map_or(&*rule, |(from, _)| from);
         self.say(format!("hostfwd_remove net{nic} {from}")).await.map(drop)
     }
 
-    /// Says a line to the human monitor, which alone knows of forwards.
+    /// Runs a human monitor (HMP) command. QMP has no commands for port forwards.
     async fn say(&self, line: String) -> Result<String> {
         let answer = self.call("human-monitor-command", json!({"command-line": line})).await?;
         Ok(answer.as_str().unwrap_or_default().trim().to_owned())
     }
 
-    /// The device that has a file open, by its QOM path or id.
+    /// Returns the QOM path or id of the device backed by `path`.
     async fn device_over(&self, path: &Path) -> Result<Option<String>> {
         let Some(node) = self.node_at(path).await? else { return Ok(None) };
         let blocks = self.call("query-block", Value::Null).await?;
@@ -314,14 +317,14 @@ impl Guest {
         Ok(block.and_then(|block| block["qdev"].as_str()).map(str::to_owned))
     }
 
-    /// The block node over a file.
+    /// Returns the name of the block node backed by `path`.
     pub(super) async fn node_at(&self, path: &Path) -> Result<Option<String>> {
         let nodes = self.block_nodes().await?;
         let node = snapshots::node_over(&nodes, path);
         Ok(node.and_then(|node| node["node-name"].as_str()).map(str::to_owned))
     }
 
-    /// What QEMU tells of a drive with removable media.
+    /// Returns the `query-block` entry of a drive with removable media.
     async fn drive_of(&self, id: &str) -> Result<Value> {
         let blocks = self.call("query-block", Value::Null).await?;
         let blocks = blocks.as_array().map_or(&[][..], Vec::as_slice);

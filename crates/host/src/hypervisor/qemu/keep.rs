@@ -1,5 +1,5 @@
-//! What a VM keeps from one start to the next beside its disks: UEFI variables and the TPM's state,
-//! in `<data>/vms/<uid>/` (mode 0700).
+//! Non-disk VM state that persists across starts: UEFI variables and TPM state, stored in
+//! `<data>/vms/<uid>/` (mode 0700).
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -13,14 +13,14 @@ use uuid::Uuid;
 use super::command::FirmwareFiles;
 use super::run_dir::io_failed;
 
-/// UEFI code and the variables that a new machine begins with: Debian, Fedora, Arch.
+/// Paths of the UEFI code and the variables template on Debian, Fedora and Arch.
 const UEFI: [(&str, &str); 4] = [
     ("/usr/share/OVMF/OVMF_CODE_4M.fd", "/usr/share/OVMF/OVMF_VARS_4M.fd"),
     ("/usr/share/OVMF/OVMF_CODE.fd", "/usr/share/OVMF/OVMF_VARS.fd"),
     ("/usr/share/edk2/ovmf/OVMF_CODE.fd", "/usr/share/edk2/ovmf/OVMF_VARS.fd"),
     ("/usr/share/edk2/x64/OVMF_CODE.4m.fd", "/usr/share/edk2/x64/OVMF_VARS.4m.fd"),
 ];
-/// The same, with the vendors' keys enrolled.
+/// The same for Secure Boot, with the vendors' keys enrolled.
 const UEFI_SECURE: [(&str, &str); 3] = [
     ("/usr/share/OVMF/OVMF_CODE_4M.ms.fd", "/usr/share/OVMF/OVMF_VARS_4M.ms.fd"),
     ("/usr/share/OVMF/OVMF_CODE.ms.fd", "/usr/share/OVMF/OVMF_VARS.ms.fd"),
@@ -30,12 +30,12 @@ const UEFI_SECURE: [(&str, &str); 3] = [
 const VARIABLES: &str = "variables.fd";
 const VARIABLES_SECURE: &str = "variables-secure.fd";
 
-/// Where UEFI firmware lies on this machine.
+/// The path of the UEFI firmware on this host.
 pub(crate) fn uefi() -> Option<&'static str> {
     find(&UEFI).map(|(code, _)| code)
 }
 
-/// The kinds of firmware that this machine has not.
+/// The kinds of firmware that are not installed on this host.
 pub(super) fn missing() -> impl Iterator<Item = &'static str> {
     let kinds = [("uefi", &UEFI[..]), ("uefi_secure", &UEFI_SECURE[..])];
     kinds.into_iter().filter(|(_, pairs)| find(pairs).is_none()).map(|(kind, _)| kind)
@@ -50,12 +50,12 @@ pub(super) struct Keep {
 }
 
 impl Keep {
-    /// `data` is the driver's data directory. Touches nothing.
+    /// `data` is the driver's data directory. Does no I/O.
     pub fn new(data: &Path, uid: Uuid) -> Self {
         Self { path: data.join("vms").join(uid.to_string()) }
     }
 
-    /// The files of this firmware, made at first use; none for a BIOS, which QEMU brings.
+    /// Returns the firmware files, created on first use; `None` for QEMU's built-in BIOS.
     pub fn firmware(&self, firmware: Firmware) -> Result<Option<FirmwareFiles>> {
         let (found, name) = match firmware {
             Firmware::Bios => return Ok(None),
@@ -75,8 +75,9 @@ impl Keep {
         Ok(Some(FirmwareFiles { code: code.into(), variables }))
     }
 
-    /// Takes over the UEFI variables of another VM, unless there are own ones: boot entries and
-    /// enrolled keys belong to what is on the disks. A TPM's state is one machine's alone.
+    /// Copies the UEFI variables of another VM, unless this one has its own: boot entries and
+    /// enrolled keys belong with the disk contents. TPM state is unique to a machine and is never
+    /// copied.
     pub fn inherit(&self, from: &Self) -> Result<()> {
         for name in [VARIABLES, VARIABLES_SECURE] {
             let (theirs, ours) = (from.path.join(name), self.path.join(name));
@@ -89,12 +90,12 @@ impl Keep {
         Ok(())
     }
 
-    /// Where the TPM's state lies, if it ever had one.
+    /// The path of the TPM state directory, which may not exist.
     pub fn tpm_path(&self) -> PathBuf {
         self.path.join("tpm")
     }
 
-    /// The directory of the TPM's state, made at first use.
+    /// The TPM state directory, created on first use.
     pub fn tpm(&self) -> Result<PathBuf> {
         let path = self.tpm_path();
         let made = fs::DirBuilder::new().recursive(true).mode(0o700).create(&path);
@@ -117,7 +118,7 @@ impl Keep {
     }
 }
 
-/// Whole or not at all, also after a crash.
+/// Copies a file atomically and durably.
 fn copy(from: &Path, to: &Path) -> std::io::Result<()> {
     let unfinished = to.with_extension("new");
     fs::write(&unfinished, fs::read(from)?)?;

@@ -1,6 +1,6 @@
-//! The serial line of a live guest. QEMU serves one connection, many clients share it: each sees
-//! all output, any may type. The connection lasts while there are clients, and is always read, so
-//! that a slow client loses output but never holds up the guest.
+//! The serial console of a live guest. QEMU serves one connection, which all clients share: each
+//! receives all output, and each may send input. The connection stays open while there are clients
+//! and is always read, so a slow client loses output but never blocks the guest.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -20,10 +20,11 @@ use super::guest::Guest;
 use super::run_dir::{SERIAL, io_failed};
 
 const BUFFER: usize = 64 << 10;
-/// QEMU may drop what it has not read when a connection ends; and clients often come back.
+/// How long the connection stays open after a client leaves. QEMU may drop unread input on
+/// disconnect, and clients often reconnect.
 const LINGER: Duration = Duration::from_secs(1);
 
-/// Where clients find the one connection.
+/// Holds the shared serial connection.
 #[derive(Default)]
 pub(super) struct Line {
     shared: tokio::sync::Mutex<Weak<Connection>>,
@@ -81,7 +82,7 @@ impl Guest {
     }
 }
 
-/// Between QEMU and all clients, until QEMU goes or the last client has been served.
+/// Relays between QEMU and all clients until QEMU disconnects or the last client is done.
 async fn carry(
     stream: UnixStream,
     output: broadcast::Sender<Bytes>,
@@ -109,8 +110,8 @@ async fn carry(
     }
 }
 
-/// Between the connection and one client, until either goes. What a client typed before it went is
-/// still delivered.
+/// Relays between the connection and one client until either closes. Input that the client sent
+/// before it closed is still delivered.
 async fn serve(
     connection: Arc<Connection>,
     mut output: broadcast::Receiver<Bytes>,

@@ -1,28 +1,28 @@
-//! Logs that QEMU writes and nobody may overflow: the serial line's and QEMU's own.
+//! Size-bounded logs that QEMU writes: the serial log and QEMU's own output.
 //!
 //! ```text
-//!   NAME.log    what was printed before, cut to `keep` bytes by the daemon
-//!   NAME.live   what QEMU appends to
+//!   NAME.log    older output, truncated to `keep` bytes by the daemon
+//!   NAME.live   the file that QEMU appends to
 //!               |<------- hole ------->|<-- at most 4 * keep -->|
-//!               0                      base                     largest file of the file system
+//!               0                      base                     maximum file size
 //! ```
 //!
-//! While a daemon lives it moves the live part to `NAME.log` and truncates it to `base`; QEMU
-//! appends (`O_APPEND`), so the next byte lands there. While no daemon lives, the kernel itself
-//! ends the growth: a write past the largest file size fails, and QEMU drops what it cannot log.
-//! The hole takes no room. A guest is never held up, nothing needs a process of its own, and the
-//! history outlives both daemon and guest. Where a file system has no such limit to lean on, `base`
-//! is 0 and only the daemon bounds the file.
+//! A running daemon moves the live part to `NAME.log` and truncates it to `base`. QEMU appends
+//! (`O_APPEND`), so its next byte lands there. Without a daemon, the kernel bounds the file: a
+//! write past the maximum file size fails, and QEMU drops what it cannot log. The hole uses no disk
+//! space. This never blocks the guest, needs no extra process, and keeps the log after both daemon
+//! and guest exit. If the file system has no usable size limit, `base` is 0 and only the daemon
+//! bounds the file.
 //!
-//! A few bytes of a flood can be lost from the history between reading and truncating; the live
-//! line has them all.
+//! During a flood, a few bytes can be lost from the log between reading and truncating. Connected
+//! serial clients still receive them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// Room of the live part, as a multiple of what is kept.
+/// The capacity of the live part, as a multiple of `keep`.
 const ROOM: u64 = 4;
 
 #[derive(Debug, Clone)]
@@ -34,7 +34,7 @@ pub(super) struct Log {
 }
 
 impl Log {
-    /// `limit`: of the file system, from [`largest_file`].
+    /// `limit` is the file system's maximum file size, from [`largest_file`].
     pub fn new(dir: &Path, name: &str, keep: u64, limit: Option<u64>) -> Self {
         let base = limit.and_then(|limit| limit.checked_sub(ROOM * keep)).unwrap_or(0);
         Self {
@@ -55,14 +55,14 @@ impl Log {
         let file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&self.live)?;
         let length = file.metadata()?.len();
-        // New, or brought here from another file system.
+        // The file is new, or was moved here from another file system.
         if length < self.base || length > self.base + ROOM * self.keep {
             file.set_len(self.base)?;
         }
         Ok(file)
     }
 
-    /// Moves the live part away once it is longer than what is kept.
+    /// Rotates the live part once it reaches `keep` bytes.
     pub fn trim(&self) -> io::Result<()> {
         let Ok(metadata) = fs::metadata(&self.live) else { return Ok(()) };
         if metadata.len().saturating_sub(self.base) < self.keep {
@@ -75,7 +75,7 @@ impl Log {
         live.set_len(self.base)
     }
 
-    /// The newest bytes, at most `limit`.
+    /// Returns the last `limit` bytes at most.
     pub fn tail(&self, limit: u64) -> io::Result<Vec<u8>> {
         let recent = match File::open(&self.live) {
             Ok(live) => self.live_tail(&live, limit)?,
@@ -92,7 +92,7 @@ impl Log {
         Ok(tail)
     }
 
-    /// Puts `before` in front of all that is kept.
+    /// Prepends `before` to the retained log.
     pub fn precede(&self, before: &[u8]) -> io::Result<()> {
         let kept = match fs::read(&self.kept) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -129,7 +129,7 @@ fn start_of_tail(length: usize, limit: u64) -> usize {
     length.saturating_sub(usize::try_from(limit).unwrap_or(usize::MAX))
 }
 
-/// The largest size that a file in `dir` may have, found by trying. `None`: not to be relied on.
+/// Probes the maximum file size in `dir`. Returns `None` if the limit is not enforced reliably.
 pub(super) fn largest_file(dir: &Path) -> Option<u64> {
     let path = dir.join(".largest-file");
     let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path).ok()?;
@@ -196,7 +196,7 @@ mod tests {
         assert_eq!(tail, "0001998\n0001999\n");
         let all = log.tail(u64::MAX).unwrap();
         assert!(all.len() as u64 >= KEEP && all.len() as u64 <= (ROOM + 1) * KEEP, "{}", all.len());
-        // Without a gap across the moved part.
+        // There is no gap at the rotation boundary.
         let lines: Vec<u32> =
             String::from_utf8(all).unwrap().lines().flat_map(str::parse).collect();
         assert!(lines.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{lines:?}");

@@ -1,7 +1,8 @@
-//! Power `migration`: QEMU speaks through a socket in its own directory, which nobody but the daemon reaches.
+//! The `migration` capability. QEMU migrates through a socket in its own directory, which only the
+//! daemon can access.
 //!
-//! With a return path the source counts as done only when the target has loaded all. Disks are the
-//! source's until the target is told to go on (`late-block-activate`).
+//! With a return path, the source completes only after the target has loaded everything. The source
+//! owns the disks until the target is resumed (`late-block-activate`).
 
 use std::path::Path;
 use std::sync::Arc;
@@ -23,20 +24,21 @@ use super::mirror::Job;
 use super::run_dir::{Mark, io_failed};
 use super::{QemuHypervisor, rescue};
 
-/// QEMU's own limit is meant for shared lines; here the line itself is the limit.
+/// Effectively unlimited, in bytes per second. QEMU's default is meant for shared links.
 const BANDWIDTH: u64 = 100 << 30;
-/// For a transfer to end that was cancelled.
+/// How long a cancelled transfer may take to stop.
 pub(super) const CANCEL_PATIENCE: Duration = Duration::from_secs(30);
 pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(10);
-/// After so many passes a guest may stand still for as long as it is allowed to.
+/// After this many pre-copy passes, the downtime limit is raised to its maximum.
 const SHORT_PASSES: u64 = 5;
-/// QEMU looks at so many pages of each GiB (the most that it takes), twice.
+/// Pages sampled per GiB to measure the dirty rate (QEMU's maximum). Each is sampled twice.
 const SAMPLES: u64 = 4096;
-/// Milliseconds in between. Who changes much is watched for longer: it may be the same pages again and again.
+/// Short sampling periods, in milliseconds. A high rate is measured again over a longer period,
+/// because the guest may be dirtying the same pages repeatedly.
 const GLANCES: [u64; 2] = [50, 200];
 const WATCH: Duration = Duration::from_secs(1);
 const SAMPLE_PATIENCE: Duration = Duration::from_secs(10);
-/// Samples of a smaller guest say little: it may change all that it has.
+/// Sampling is unreliable for smaller guests; they are assumed to dirty all their memory.
 const SAMPLED_FROM: u64 = 128 << 20;
 
 #[async_trait]
@@ -76,7 +78,7 @@ impl Migration for QemuHypervisor {
             ("return-path", true),
             ("auto-converge", sending.slow_down),
             ("pause-before-switchover", with_disks),
-            // Those of disks that both sides reach are handed over in the files.
+            // The bitmaps of shared disks are handed over inside the disk files.
             ("dirty-bitmaps", with_disks),
         ];
         let bandwidth = sending.bandwidth.map_or(BANDWIDTH, |most| most.0.min(BANDWIDTH));
@@ -105,12 +107,13 @@ impl Migration for QemuHypervisor {
 
     async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
         let guest = self.guest(handle)?;
-        let failed = |error| io_failed("call QEMU in", guest.run.path(), &error);
+        let failed = |error| io_failed("connect to QEMU in", guest.run.path(), &error);
         let stream = guest.run.connect(guest.run.memory()).await.map_err(failed)?;
-        // A link there might lead to any socket of the host, which would take what comes for root's word.
+        // A symlink here could point to any socket on the host, whose server would trust the data
+        // as coming from root.
         if stream.peer_cred().map_err(failed)?.pid() != i32::try_from(handle.pid).ok() {
             return Err(Error::conflict(format!(
-                "another than guest {} waits for its memory",
+                "the migration socket of guest {} belongs to another process",
                 handle.uid
             )));
         }
@@ -139,14 +142,14 @@ impl Migration for QemuHypervisor {
                 if run_state == "postmigrate" {
                     guest.call("cont", Value::Null).await?;
                     if paused {
-                        // Halted without having run, it could not be sent a second time.
+                        // Without the `cont` above, the paused guest could not be migrated again.
                         guest.call("stop", Value::Null).await?;
                     }
                 }
                 return Ok(());
             }
             if asked.elapsed() > CANCEL_PATIENCE {
-                let message = format!("guest {} is still being sent", handle.uid);
+                let message = format!("guest {} is still being migrated", handle.uid);
                 return Err(Error::new(Code::Timeout, message));
             }
             guest.call("migrate_cancel", Value::Null).await?;
@@ -156,29 +159,29 @@ impl Migration for QemuHypervisor {
 }
 
 impl Guest {
-    /// Has QEMU begin to send, or `resume` a post-copy.
+    /// Starts an outgoing migration or, with `resume`, recovers a post-copy.
     pub(super) async fn migrate(&self, resume: bool) -> Result<Streams> {
         let listener = self.run.listen_for_memory()?;
         let listener =
             listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener));
         let listener = listener.map_err(|error| io_failed("listen in", self.run.path(), &error))?;
         self.call("migrate", json!({"uri": self.run.memory_uri(), "resume": resume})).await?;
-        // A stream that cannot be taken is closed with the listener, which QEMU tells.
+        // If `accept` fails, the listener and the stream are closed, and QEMU reports the error.
         Ok(Box::pin(futures::stream::unfold(listener, async |listener| {
             let stream: Box<dyn Duplex> = Box::new(listener.accept().await.ok()?.0);
             Some((stream, listener))
         })))
     }
 
-    /// Sees a transfer to its end; memory alone goes on without company, too.
+    /// Drives a transfer to completion. A memory-only transfer also completes without this task.
     async fn accompany(self: Arc<Self>, longest_pause: Duration, with_disks: bool) {
         let Err(error) = self.try_accompany(longest_pause).await else { return };
         if !with_disks {
             return;
         }
-        // Should that fail, its process has ended, or whoever sent the guest takes it back.
+        // If the cancel fails, the process has exited or the caller will roll the migration back.
         if self.call("migrate_cancel", Value::Null).await.is_ok() {
-            tracing::warn!(uid = %self.handle.uid, %error, "the guest stays");
+            tracing::warn!(uid = %self.handle.uid, %error, "migration cancelled");
         }
     }
 
@@ -190,33 +193,33 @@ impl Guest {
             let passes = told["ram"]["dirty-sync-count"].as_u64().unwrap_or(0);
             match told["status"].as_str() {
                 Some("pre-switchover") => {
-                    // Its disks and the last of its memory belong together.
+                    // The disks must be consistent with the last of the memory.
                     self.complete_mirrors().await?;
                     let from = json!({"state": "pre-switchover"});
                     return self.call("migrate-continue", from).await.map(drop);
                 }
                 None | Some("none" | "completed" | "failed" | "cancelled") => return Ok(()),
                 Some(status) if status.starts_with("postcopy") => return Ok(()),
-                // It changes more than while it was watched.
+                // The dirty rate is higher than was measured.
                 Some(_) if pauses_shortly && passes > SHORT_PASSES => {
                     let limit = json!({"downtime-limit": millis(longest_pause)});
                     self.call("migrate-set-parameters", limit).await?;
                     pauses_shortly = false;
                 }
-                // An event tells of the next step; should it be missed, time does.
+                // An event signals the next step; the timeout covers a missed event.
                 Some(_) => drop(timeout(LOOK_AGAIN * 10, events.recv()).await),
             }
         }
     }
 
-    /// What changes in a second, seen from one look at the memory to the next after this time.
+    /// Measures the dirty rate in bytes per second from two samples taken `time` apart.
     async fn changes_within(&self, time: Duration) -> Result<Bytes> {
         let precise = json!({
             "calc-time": millis(time), "calc-time-unit": "millisecond", "sample-pages": SAMPLES,
         });
         if self.call("calc-dirty-rate", precise).await.is_err() {
-            // QEMU before 8.2 knows whole seconds only. Refused while somebody else's question is open, whose
-            // answer is as good.
+            // QEMU before 8.2 supports only whole seconds. The call is rejected while another
+            // measurement is running, whose result serves just as well.
             let whole = json!({"calc-time": 1, "sample-pages": SAMPLES});
             let _ = self.call("calc-dirty-rate", whole).await;
         }
@@ -231,19 +234,20 @@ impl Guest {
             }
             sleep(LOOK_AGAIN / 4).await;
         }
-        Err(Error::new(Code::Timeout, "QEMU does not say what the guest changes"))
+        Err(Error::new(Code::Timeout, "QEMU did not report the guest's dirty rate"))
     }
 
-    /// Both sides must mean the same machine.
+    /// Fails if disks were hotplugged, because source and target need the same device layout.
     pub(super) fn check_as_started(&self) -> Result<()> {
         if self.run.is_marked(Mark::Rebuilt) {
-            let message = "the guest has other disks than it was started with";
+            let message = "the guest's disks have changed since it was started";
             return Err(Error::unsupported(message).hint("restart the VM, then migrate it"));
         }
         Ok(())
     }
 
-    /// Says all of the method: a process remembers how its guest came.
+    /// Sets every option of the method, because QEMU retains those of an earlier incoming
+    /// migration.
     async fn set(
         &self,
         method: MigrationMethod,
@@ -254,7 +258,7 @@ impl Guest {
             ("events", true),
             ("multifd", method.channels > 0),
             ("postcopy-ram", method.post_copy),
-            // Pages that the guest waits for must not queue behind all that is on its way.
+            // Pages that the guest is blocked on must not queue behind the background transfer.
             ("postcopy-preempt", method.post_copy),
         ];
         let each = |(name, on): &(&str, bool)| json!({"capability": name, "state": on});
@@ -270,7 +274,8 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// `told` is from before `run_state`: a guest halts for good a moment after its transfer is over.
+/// Whether a migration is active. `told` must be queried before `run_state`: the guest reaches its
+/// final run state shortly after the transfer completes.
 fn is_active(told: &Value, run_state: &str) -> bool {
     match told["status"].as_str() {
         None | Some("none" | "failed" | "cancelled") => false,
@@ -279,7 +284,7 @@ fn is_active(told: &Value, run_state: &str) -> bool {
     }
 }
 
-/// How far a guest has been sent, from `query-migrate` and the jobs that copy its disks. Pure.
+/// Computes migration progress from `query-migrate` and the disk mirror jobs. Pure.
 pub(super) fn transfer(
     (id, yet): (Uuid, bool),
     told: &Value,
@@ -300,7 +305,7 @@ pub(super) fn transfer(
         Some("completed") if run_state == "postmigrate" => TransferState::Done,
         _ if yet => TransferState::Disks { alike: mirrors.iter().all(|job| job.ready) },
         _ => {
-            let why = told["error-desc"].as_str().unwrap_or("the transfer was broken off");
+            let why = told["error-desc"].as_str().unwrap_or("the transfer was interrupted");
             TransferState::Failed(why.to_owned())
         }
     };
@@ -334,7 +339,7 @@ mod tests {
             Job::of(&json!({"id": "mirror-disk0", "status": status, "error": error}))
         };
         let state = |status: &str, jobs: &[Job]| {
-            // From an earlier time, when the guest was taken back.
+            // The status is left over from an earlier migration that was rolled back.
             transfer((Uuid::nil(), true), &json!({"status": status}), "running", jobs).state
         };
         let [copying, ready] = ["running", "ready"].map(|status| job(status, None));

@@ -1,13 +1,13 @@
-//! Disks of a guest on its way to another machine, where a process waits for it with empty ones.
+//! Storage migration: mirrors a guest's disks over NBD to the empty disks of the target process.
 //!
 //! ```text
-//!  source  mirror: NBD's client ─ a job that copies ─ ready … the guest halts ─▶ the job ends ─▶ memory goes on
+//!  source  mirror: NBD client ─ mirror job ─ ready … guest pauses ─▶ job ends ─▶ last memory
 //!                       │
-//!  target  lend:   NBD's server over the disk … … … … … … … … … … … … … closed ─▶ the guest runs
+//!  target  lend:   NBD server for the disk … … … … … … … … … … … … … closed ─▶ guest runs
 //! ```
 //!
-//! Until all is there the guest writes at its own speed. From then on each write goes to both sides, so
-//! that next to nothing is left to be done while it stands still.
+//! During the initial copy, the guest writes at full speed. After that, each write goes to both
+//! sides, so that almost nothing remains to copy during the downtime.
 
 use std::os::fd::AsFd;
 use std::path::Path;
@@ -24,9 +24,9 @@ use super::guest::Guest;
 use super::migration::{CANCEL_PATIENCE, LOOK_AGAIN};
 use super::run_dir::DISKS;
 
-/// Begins the names of jobs and of the other side's disks; what follows is the disk's own node.
+/// The prefix of job ids and NBD node names; the disk's own node name follows it.
 const MIRROR: &str = "mirror-";
-/// For the last writes to reach the other side.
+/// How long the last writes may take to reach the target.
 const LAST_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// A job that copies a disk.
@@ -37,13 +37,13 @@ pub(super) struct Job {
     over: bool,
     pub done: Bytes,
     pub total: Bytes,
-    /// Why it has ended early.
+    /// The error, if the job failed.
     pub error: Option<String>,
 }
 
 impl Guest {
-    /// Names on both sides are those of the disks' nodes: either process has the same disks in the same
-    /// order, as its memory demands anyway.
+    /// Starts mirroring a disk. Both sides identify it by its node name: the processes have the
+    /// same disks in the same order, which memory migration requires anyway.
     pub(super) async fn mirror(self: &Arc<Self>, id: Uuid, path: &Path) -> Result<Mirror> {
         self.check_as_started()?;
         self.run.mark_sending(id, true)?;
@@ -59,7 +59,7 @@ impl Guest {
         let server = json!({"type": "fd", "str": socket});
         let there = json!({"driver": "nbd", "node-name": name, "server": server, "export": node});
         self.call_on_socket(socket, "blockdev-add", there).await?;
-        // The other side lies over the same image, if there is one.
+        // Copy only the top layer: the target has the same backing image, if there is one.
         let job = json!({
             "job-id": name, "device": node, "target": name, "sync": "top", "auto-dismiss": false,
         });
@@ -71,28 +71,28 @@ impl Guest {
         Ok(jobs.as_array().into_iter().flatten().filter_map(job).collect())
     }
 
-    /// From now on the guest's writes go to both sides at once, where this QEMU can do that.
+    /// Switches the mirrors to synchronous writes, if this QEMU supports it.
     pub(super) async fn keep_alike(&self, mirrors: &[Job]) {
         for job in mirrors {
             let change = json!({"id": job.id, "type": "mirror", "copy-mode": "write-blocking"});
             if let Err(error) = self.call("block-job-change", change).await {
-                tracing::debug!(uid = %self.handle.uid, %error, "its writes follow later");
+                tracing::debug!(uid = %self.handle.uid, %error, "the mirror stays asynchronous");
             }
         }
     }
 
-    /// Brings the guest's disks to the same state on both sides. To be called while it halts for the last of its
-    /// memory, which may go on after this.
+    /// Brings the disks to the same state on both sides. Call it while the guest is paused for
+    /// switchover; the final memory transfer may continue afterwards.
     pub(super) async fn complete_mirrors(&self) -> Result<()> {
         for job in self.mirrors().await? {
-            // One that is ready ends so when both sides are alike, and flushed.
+            // Cancelling a ready job completes it once both sides are in sync and flushed.
             self.call("block-job-cancel", json!({"device": job.id})).await?;
         }
         self.await_mirrors(|job| job.over).await?;
         self.drop_mirrors().await
     }
 
-    /// Waits for the last writes of a guest that stands still.
+    /// Waits for the last writes of a paused guest to be mirrored.
     pub(super) async fn await_mirrors(&self, reached: fn(&Job) -> bool) -> Result<()> {
         let asked = Instant::now();
         loop {
@@ -104,20 +104,20 @@ impl Guest {
                 return Ok(());
             }
             if asked.elapsed() > LAST_PATIENCE {
-                return Err(Error::new(Code::Timeout, "the last writes do not arrive"));
+                return Err(Error::new(Code::Timeout, "timed out mirroring the last writes"));
             }
             sleep(LOOK_AGAIN / 10).await;
         }
     }
 
-    /// Ends all mirrors, whatever they have come to.
+    /// Cancels and removes all mirror jobs, in any state.
     pub(super) async fn drop_mirrors(&self) -> Result<()> {
         let asked = Instant::now();
         loop {
             let jobs = self.mirrors().await?;
             for job in &jobs {
                 let verb = if job.over { "job-dismiss" } else { "job-cancel" };
-                // It may have come further meanwhile.
+                // The job may have changed state in the meantime.
                 let _ = self.call(verb, json!({"id": job.id})).await;
             }
             if jobs.iter().all(|job| job.over) {
@@ -150,18 +150,18 @@ impl Guest {
         });
         self.call("block-export-add", export).await?;
         let line = self.run.connect(DISKS).await.map_err(|error| {
-            Error::unavailable(format!("QEMU does not lend its disks: {error}"))
+            Error::unavailable(format!("cannot connect to QEMU's disk export: {error}"))
         })?;
         Ok(Box::new(line))
     }
 
-    /// From now on nobody but the guest writes to its disks.
+    /// Stops the NBD server, so that only the guest writes to its disks.
     pub(super) async fn end_loan(&self) -> Result<()> {
         if !self.run.has(DISKS) {
             return Ok(());
         }
         match self.call("nbd-server-stop", Value::Null).await {
-            // A daemon may have died right after it.
+            // An earlier daemon may have died just after stopping the server.
             Err(error) if !error.message.contains("not running") => Err(error),
             _ => self.run.remove_socket(DISKS),
         }

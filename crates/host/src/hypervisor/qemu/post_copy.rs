@@ -1,8 +1,9 @@
-//! A guest in two processes: one has halted for good and serves its memory, the other runs it and waits for each page
-//! that it lacks.
+//! Post-copy migration. The source process is paused permanently and serves memory; the target runs
+//! the guest and blocks on each missing page.
 //!
-//! Any thread of that one may wait so, also the one that answers QMP. While the stream is broken it is therefore not
-//! waited for, and told by [`rescue`] to listen for another.
+//! Any thread of the target may block, including the one that serves QMP. While the stream is
+//! broken, the driver therefore does not wait for QMP, and uses [`rescue`] to make the target
+//! listen for a new stream.
 
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
 use std::sync::Arc;
@@ -19,15 +20,16 @@ use super::migration::LOOK_AGAIN;
 use super::run_dir::Mark;
 use super::{QemuHypervisor, rescue};
 
-/// A process that takes longer to answer is taken to wait for a page.
+/// A process that takes longer than this to respond is assumed to be blocked on a page.
 const ANSWER: Duration = Duration::from_secs(1);
 
-/// Whether processes of this daemon may handle faults of their own memory, in either of the ways that QEMU tries.
+/// Whether this daemon's processes may use userfaultfd, by either method that QEMU tries: the
+/// system call or the device.
 pub(super) fn is_allowed() -> bool {
-    // SAFETY: the call takes flags alone.
+    // SAFETY: the call takes only flags.
     let made = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC) };
     let made = RawFd::try_from(made).ok().filter(|fd| *fd >= 0);
-    // SAFETY: the descriptor is new, and nobody else's.
+    // SAFETY: the descriptor is new and has no other owner.
     let made = made.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
     made.is_some()
         || std::fs::File::options().read(true).write(true).open("/dev/userfaultfd").is_ok()
@@ -44,22 +46,24 @@ impl PostCopy for QemuHypervisor {
                 sleep(LOOK_AGAIN).await;
             }
         };
-        let deaf = |_| Error::unavailable(format!("guest {} waits for no stream", handle.uid));
+        let deaf =
+            |_| Error::unavailable(format!("guest {} is not listening for a stream", handle.uid));
         timeout(ANSWER, listens).await.map_err(deaf)
     }
 }
 
 impl Guest {
-    /// The guest is halted here, not by the post-copy: when the stream of that breaks behind its last byte, QEMU 10.0
-    /// lets go on whatever it has halted itself, although the other side runs.
+    /// Switches to post-copy. The guest is paused here, not by QEMU's post-copy code: if the stream
+    /// breaks after its last byte, QEMU 10.0 resumes a guest that it paused itself, even though the
+    /// target is running.
     pub(super) async fn split(&self) -> Result<()> {
         let ran = self.run_state().await? == "running";
         self.call("stop", Value::Null).await?;
-        // While a disk that fails is no more than a reason to stay.
+        // Sync the disks first, while a disk failure can still abort the migration safely.
         let alike = self.await_mirrors(|job| job.done >= job.total).await;
         let told = self.call("query-migrate", Value::Null).await?;
         if self.run_state().await? != "paused" {
-            // QEMU was the first, with the last pass of a pre-copy.
+            // QEMU has already reached the final pre-copy pass.
             return Ok(());
         }
         let marked = match told["status"].as_str() {
@@ -78,7 +82,7 @@ impl Guest {
 
     pub(super) async fn send_again(&self) -> Result<Streams> {
         let (streams, asked) = (self.migrate(true).await?, Instant::now());
-        // Before 9.1, QEMU calls them broken until it has opened the first.
+        // Before 9.1, QEMU reports the streams as broken until it has opened the first one.
         while asked.elapsed() < ANSWER
             && self.call("query-migrate", Value::Null).await?["status"] == "postcopy-paused"
         {
@@ -89,7 +93,7 @@ impl Guest {
 
     pub(super) async fn observe_partial(self: &Arc<Self>) -> Result<Observed> {
         let asked = async {
-            // It says `running` also when its source is lost.
+            // The run state is `running` even when the source is lost.
             let partial = self.call("query-migrate", Value::Null).await?["status"] != "completed";
             let observed = Observed { partial, ..self.ask().await? };
             if !partial {

@@ -1,4 +1,4 @@
-//! Power `control`: pause, resume, reset.
+//! The `control` capability: pause, resume and reset.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::super::{Control, Handle, Phase};
 use super::QemuHypervisor;
 use super::guest::Guest;
 
-/// QEMU resets a halted machine a moment after it has said yes.
+/// QEMU resets a stopped machine shortly after it acknowledges the command.
 const RESET_POLL: Duration = Duration::from_millis(10);
 const RESET_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -71,8 +71,8 @@ impl Guest {
         let why = match phase {
             Phase::PausedOnIoError => "a volume could not be written",
             Phase::ShutDown => "it has powered itself off",
-            Phase::Arriving => "it has not arrived yet",
-            Phase::Sent | Phase::Serving => "it was sent to another node",
+            Phase::Arriving => "its incoming migration has not finished",
+            Phase::Sent | Phase::Serving => "it was migrated to another node",
             _ => "it has crashed",
         };
         Error::conflict(format!("guest {} {what}: {why}", self.handle.uid))

@@ -1,6 +1,6 @@
-//! A process told apart from any other by pid and start time, held by a pidfd.
+//! A process identified by pid and start time, and held by a pidfd.
 //!
-//! The daemon may be its parent or not: after a restart guests belong to init.
+//! The daemon is not always its parent: after a daemon restart, guests are children of init.
 
 use std::fs;
 use std::io;
@@ -22,14 +22,15 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// The live process of this pid; `None` when there is none or it is a zombie. Not being able to
-    /// look (for want of descriptors, say) is an error: whoever takes it for an end starts twice.
+    /// Opens the live process with this pid; `None` if there is none or it is a zombie. A failed
+    /// check (out of descriptors, for example) is an error: treating it as an exit would start the
+    /// guest twice.
     pub fn open(pid: u32) -> io::Result<Option<Self>> {
         let Some(raw) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return Ok(None) };
         let pidfd = pidfd_open(raw, PidfdFlags::empty()).map_err(io::Error::from);
         let Some(pidfd) = unless_gone(pidfd)? else { return Ok(None) };
-        // Read after the descriptor was taken: had the process ended between, its entry is gone or
-        // tells another start time than the handle.
+        // Read this after opening the pidfd. If the process exited in between, its entry is gone or
+        // its start time differs from the handle's.
         let stat = unless_gone(fs::read_to_string(stat_path(pid)))?;
         let Some(start_ticks) = stat.as_deref().and_then(live_start_ticks) else { return Ok(None) };
         // SAFETY: an `OwnedFd` keeps its one descriptor open for as long as it lives.
@@ -37,13 +38,13 @@ impl Process {
         Ok(Some(Self { pid, start_ticks, pidfd: pidfd? }))
     }
 
-    /// Whether the command line has `word` in it.
+    /// Whether the command line contains `word`.
     pub fn mentions(&self, word: &str) -> bool {
         let line = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
         line.windows(word.len()).any(|window| window == word.as_bytes())
     }
 
-    /// Waits for the end; says how it ended when this daemon is the parent.
+    /// Waits for the process to exit. Describes the exit status if this daemon is the parent.
     pub async fn ended(&self) -> Option<String> {
         // The descriptor becomes readable at exit; an error here would mean that it is not a pidfd.
         let _ = self.pidfd.readable().await;
@@ -60,7 +61,7 @@ impl Process {
     }
 }
 
-/// `None` where the error says that the process is no more.
+/// Maps "no such process" errors to `None`.
 fn unless_gone<T>(looked: io::Result<T>) -> io::Result<Option<T>> {
     let gone = [Errno::SRCH, Errno::NOENT].map(Errno::raw_os_error);
     match looked {
@@ -72,8 +73,8 @@ fn unless_gone<T>(looked: io::Result<T>) -> io::Result<Option<T>> {
 fn describe(status: &WaitIdStatus) -> String {
     match (status.terminating_signal(), status.exit_status()) {
         (Some(signal), _) => format!("QEMU was killed by signal {signal}"),
-        (_, Some(code)) => format!("QEMU ended with status {code}"),
-        _ => "QEMU ended".to_owned(),
+        (_, Some(code)) => format!("QEMU exited with status {code}"),
+        _ => "QEMU exited".to_owned(),
     }
 }
 

@@ -1,8 +1,8 @@
-//! A client of the guest agent's protocol (QGA): JSON lines without ids over a port that may hold
-//! half an answer of an earlier talk. Every call therefore begins with `guest-sync-delimited`,
-//! whose answer is marked with a byte 0xFF and carries a number of ours.
+//! A client for the QEMU guest agent protocol (QGA): JSON lines without ids, over a port that may
+//! still hold part of a response from an earlier session. Every call therefore starts with
+//! `guest-sync-delimited`, whose response is marked with a 0xFF byte and echoes our number.
 //!
-//! The guest is not trusted: lines are bounded, every wait has an end.
+//! The guest is untrusted: line lengths are bounded and every wait has a timeout.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use super::qmp::take_line;
 /// An agent that runs answers a sync in milliseconds.
 const SYNC_PATIENCE: Duration = Duration::from_secs(5);
 const CALL_PATIENCE: Duration = Duration::from_secs(30);
-/// The agent keeps 16 MiB of output of each kind, which base64 and JSON stretch.
+/// The agent keeps up to 16 MiB each of stdout and stderr, which base64 and JSON expand.
 const LINE_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum QgaError {
     #[error("the guest agent does not answer")]
     Silent,
-    #[error("the guest agent does not know {0}")]
+    #[error("the guest agent does not support {0}")]
     Unknown(String),
     #[error("{0}")]
     Refused(String),
@@ -41,12 +41,12 @@ impl Qga {
         Self { stream, buffer: BytesMut::new(), sync_patience: SYNC_PATIENCE }
     }
 
-    /// Agrees with the agent on where the next answer begins.
+    /// Synchronizes with the agent on where the next response starts.
     pub async fn sync(&mut self) -> Result<(), QgaError> {
         let number = number();
         let patience = self.sync_patience;
         let command = json!({"execute": "guest-sync-delimited", "arguments": {"id": number}});
-        // The mark makes the agent forget half a command.
+        // The 0xFF byte makes the agent discard a partial command.
         let line = [b"\xff", command.to_string().as_bytes(), b"\n"].concat();
         let exchange = async {
             self.stream.write_all(&line).await.map_err(|_| QgaError::Silent)?;
@@ -62,7 +62,8 @@ impl Qga {
         tokio::time::timeout(patience, exchange).await.unwrap_or(Err(QgaError::Silent))
     }
 
-    /// Only after [`Self::sync`]. After `Silent` the connection is of no more use.
+    /// Runs a command. Call [`Self::sync`] first. After a `Silent` error the connection is
+    /// unusable.
     pub async fn call(&mut self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         self.send(command, arguments).await?;
         let answer = tokio::time::timeout(CALL_PATIENCE, self.line());
@@ -70,7 +71,7 @@ impl Qga {
         read_answer(command, &line)
     }
 
-    /// For commands that answer only when they fail.
+    /// Sends a command that has a response only on failure.
     pub async fn send(&mut self, command: &str, arguments: Value) -> Result<(), QgaError> {
         let mut message = json!({"execute": command});
         if !arguments.is_null() {
@@ -100,7 +101,8 @@ impl Qga {
     }
 }
 
-/// Differs from any number of an earlier talk, and fits a double, as some agents read numbers.
+/// A sync id that differs from those of earlier sessions. It fits a double, because some agents
+/// parse numbers as doubles.
 fn number() -> u64 {
     Uuid::now_v7().as_u64_pair().1 & ((1 << 53) - 1)
 }

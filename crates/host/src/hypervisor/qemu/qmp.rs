@@ -1,5 +1,5 @@
-//! A tolerant client of QEMU's control protocol (QMP): unknown events and fields are kept, noise
-//! is skipped, every call has a time limit. What the commands mean is the callers' matter.
+//! A tolerant client for the QEMU Machine Protocol (QMP). It keeps unknown events and fields, skips
+//! invalid lines, and applies a timeout to every call. Callers interpret the commands.
 
 mod wire;
 
@@ -23,9 +23,9 @@ use tokio_util::sync::CancellationToken;
 use wire::Message;
 pub(super) use wire::{Event, take_line};
 
-/// QEMU answers within milliseconds; this is for machines that are short of everything.
+/// QEMU responds within milliseconds; the long timeout is for overloaded hosts.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// No answer of QEMU is longer; more is not QEMU.
+/// No QEMU response is longer than this; a longer line is not from QEMU.
 const LINE_MAX: usize = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -43,7 +43,7 @@ type Pending = Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>;
 
 pub(super) struct Qmp {
     stream: Arc<UnixStream>,
-    /// Held while a command is written, so that two do not mix.
+    /// Held while a command is written, so that commands do not interleave.
     writing: tokio::sync::Mutex<()>,
     pending: Arc<Pending>,
     next_id: AtomicU64,
@@ -103,7 +103,7 @@ impl Qmp {
         self.call_with(command, arguments, None).await
     }
 
-    /// Sends a descriptor along.
+    /// Runs a command and passes a file descriptor with it.
     pub async fn call_with_fd(
         &self,
         command: &str,
@@ -177,7 +177,7 @@ fn send_some(socket: BorrowedFd<'_>, line: &[u8], fd: Option<BorrowedFd<'_>>) ->
     Ok(sendmsg(socket, &[io::IoSlice::new(line)], &mut control, flags)?)
 }
 
-/// Takes a call out of the list when its caller no longer waits.
+/// Removes a pending call when its caller stops waiting.
 struct Forget<'a> {
     pending: &'a Pending,
     id: u64,
@@ -227,14 +227,14 @@ impl Reader {
                     let _ = greeting.send(());
                 }
             }
-            // Nobody may be listening.
+            // There may be no subscriber.
             Message::Event(event) => drop(self.events.send(event)),
             Message::Answer { id, answer } => {
                 if let Some(waiting) = lock(&self.pending).remove(&id) {
                     let _ = waiting.send(answer);
                 }
             }
-            Message::Noise => tracing::debug!("skipped a line of QMP that is no message"),
+            Message::Noise => tracing::debug!("skipped a line that is not a QMP message"),
         }
     }
 }

@@ -1,8 +1,8 @@
-//! A second way to speak to a process that takes a guest in, for when its main thread waits for a page.
+//! A second QMP monitor for a migration target whose main thread is blocked on a page.
 //!
-//! QMP answers some commands out of band then, but only on a connection that has asked for this before, and a new
-//! daemon has none. This monitor reads a FIFO, which knows no connections: asked once, it obeys every daemon. Nobody
-//! reads its answers.
+//! QMP can still run some commands out of band, but only on a connection that negotiated this
+//! beforehand, which a restarted daemon does not have. This monitor reads from a FIFO, which has no
+//! connections: once negotiated, it accepts commands from any daemon. Its responses are discarded.
 
 use std::fs::File;
 use std::io::{self, Write};
@@ -14,20 +14,20 @@ use serde_json::{Value, json};
 
 use super::run_dir::{RunDir, io_failed};
 
-/// QEMU's options; it finds [`FILES`] beside its working directory.
+/// QEMU's options. It finds [`FILES`] in the parent of its working directory.
 pub(super) const OPTIONS: [(&str, &str); 2] =
     [("-chardev", "pipe,id=rescue,path=../rescue"), ("-mon", "chardev=rescue,mode=control")];
 pub(super) const FILES: [&str; 2] = ["rescue.in", "rescue.out"];
 
-/// Before the process is started.
+/// Creates the FIFO. Call it before the process starts.
 pub(super) fn make(run: &RunDir) -> Result<()> {
     let [input, output] = FILES.map(|name| run.path().join(name));
     let made = mkfifoat(CWD, input, Mode::RUSR | Mode::WUSR).map_err(io::Error::from);
     let made = made.and_then(|()| symlink("/dev/null", output));
-    made.map_err(|error| io_failed("make a FIFO in", run.path(), &error))
+    made.map_err(|error| io_failed("create a FIFO in", run.path(), &error))
 }
 
-/// While its main thread still answers.
+/// Enables out-of-band commands. Call it while the main thread still responds.
 pub(super) fn open(run: &RunDir) -> Result<()> {
     say(run, &json!({"execute": "qmp_capabilities", "arguments": {"enable": ["oob"]}}))
 }
@@ -36,7 +36,7 @@ pub(super) fn order(run: &RunDir, command: &str, arguments: &Value) -> Result<()
     say(run, &json!({"exec-oob": command, "arguments": arguments}))
 }
 
-/// A line this short goes in whole or not at all.
+/// Writes a command. A line this short is written atomically.
 fn say(run: &RunDir, line: &Value) -> Result<()> {
     let path = run.path().join(FILES[0]);
     let fifo = File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&path);

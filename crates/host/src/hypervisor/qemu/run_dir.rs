@@ -1,10 +1,11 @@
-//! A guest's directory `<data>/run/<uid>/`, mode 0700: sockets, pid, epoch and logs.
+//! A guest's run directory `<data>/run/<uid>/`, mode 0700: sockets, pid, epoch and logs.
 //!
-//! Unix socket paths hold 107 bytes at most, data directories may be longer. Sockets are therefore
-//! reached through a descriptor of their directory (`/proc/self/fd/N/qmp.sock`), and QEMU gets
-//! them listening already, as inherited descriptors.
+//! Unix socket paths are limited to 107 bytes, but data directories may be longer. Sockets are
+//! therefore accessed through a descriptor of their directory (`/proc/self/fd/N/qmp.sock`), and
+//! QEMU inherits them as descriptors that are already listening.
 //!
-//! QEMU works in `home/` below it, the one place that a guest's own user may change: nothing in there is believed.
+//! QEMU's working directory is the `home/` subdirectory. It is the only place that the guest's
+//! dedicated user may modify, so nothing in it is trusted.
 
 use std::fs;
 use std::io::{self, ErrorKind};
@@ -24,27 +25,27 @@ pub(super) const QMP: &str = "qmp.sock";
 pub(super) const SERIAL: &str = "serial.sock";
 pub(super) const AGENT: &str = "agent.sock";
 const SOCKETS: [&str; 3] = [QMP, SERIAL, AGENT];
-/// There while disks are lent to another machine.
+/// Exists while disks are exported over NBD for storage migration.
 pub(super) const DISKS: &str = "disks.sock";
-/// There while memory leaves or enters.
+/// Exists while memory is being sent or received.
 const MEMORY: &str = "memory.sock";
 const HOME: &str = "home";
 const MEMORY_AT_HOME: &str = "home/memory.sock";
 const SOCKET_PATH_MAX: usize = 107;
-/// Follows the id while a guest's memory has yet to go.
+/// Appended to the migration id until the memory transfer starts.
 const NOT_YET: &str = " not yet";
 
-/// What the next daemon has to know of a guest, and QEMU does not tell. It need not survive the host: the guest does
-/// not either.
+/// A marker file for guest state that a restarted daemon needs and QEMU does not report. It need
+/// not survive a host crash, because the guest does not either.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Mark {
-    /// Its file systems may be frozen.
+    /// The guest's file systems may be frozen.
     Frozen,
-    /// It has other disks, or in other slots, than it was started with.
+    /// The guest's disks or their slots have changed since it started.
     Rebuilt,
-    /// It has halted for good.
+    /// The guest is paused permanently as the source of a post-copy.
     Serving,
-    /// It comes by post-copy, and was not seen whole yet.
+    /// The guest is the target of a post-copy that has not yet been seen to complete.
     Partial,
 }
 
@@ -67,7 +68,7 @@ pub(super) struct RunDir {
 }
 
 impl RunDir {
-    /// `parent` is `<data>/run`. Touches nothing.
+    /// `parent` is `<data>/run`. Does no I/O.
     pub fn new(parent: &Path, uid: Uuid) -> Self {
         Self { path: parent.join(uid.to_string()) }
     }
@@ -89,7 +90,7 @@ impl RunDir {
         made.map_err(|error| self.failed("create", &error))
     }
 
-    /// Written before QEMU is started, so that a process found later tells its epoch.
+    /// Written before QEMU starts, so that the epoch of a process found later is known.
     pub fn write_epoch(&self, epoch: u64) -> Result<()> {
         let written = fs::write(self.epoch_file(), epoch.to_string());
         written.map_err(|error| self.failed("write to", &error))
@@ -109,7 +110,7 @@ impl RunDir {
         self.number(&self.pid_file())
     }
 
-    /// What a file holds; `None` when there is none, or a crash has left it empty.
+    /// Parses the number in a file; `None` if the file is missing or a crash left it empty.
     fn number<T: FromStr>(&self, file: &Path) -> Result<Option<T>> {
         match fs::read_to_string(file) {
             Ok(text) => Ok(text.trim().parse().ok()),
@@ -125,14 +126,14 @@ impl RunDir {
         Some(Time(stamp.as_millisecond()))
     }
 
-    /// A listening socket, made anew.
+    /// Creates a listening socket, replacing any existing one.
     pub fn listen(&self, name: &str) -> Result<UnixListener> {
         let listen = || {
             remove_if_there(&self.path.join(name))?;
             let dir = self.open()?;
             UnixListener::bind(short_path(&dir, name))
         };
-        listen().map_err(|error| self.failed(&format!("make the socket {name} in"), &error))
+        listen().map_err(|error| self.failed(&format!("create the socket {name} in"), &error))
     }
 
     pub async fn connect(&self, name: &str) -> io::Result<UnixStream> {
@@ -149,33 +150,35 @@ impl RunDir {
         removed.map_err(|error| self.failed("clear", &error))
     }
 
-    /// Makes QEMU's working directory, for `user` unless that is the daemon's.
+    /// Creates QEMU's working directory, owned by `user` or, if `None`, by the daemon's user.
     pub fn make_home(&self, user: Option<u32>) -> Result<PathBuf> {
         let home = self.path.join(HOME);
         let made = fs::DirBuilder::new().mode(0o700).create(&home);
         let given = made.and_then(|()| lchown(&home, user, user));
-        given.map(|()| home).map_err(|error| self.failed("make a folder in", &error))
+        given.map(|()| home).map_err(|error| self.failed("create a directory in", &error))
     }
 
-    /// The guest's own user, if it has one.
+    /// The guest's dedicated user, if it has one.
     pub fn user(&self) -> Option<u32> {
         let owner = fs::metadata(self.path.join(HOME)).ok()?.uid();
         (owner != rustix::process::geteuid().as_raw()).then_some(owner)
     }
 
-    /// The name of the socket for memory. Guests that an earlier version has started have no home.
+    /// The relative path of the migration socket. Guests started by an earlier version have no
+    /// `home/`.
     pub fn memory(&self) -> &'static str {
         if self.has(HOME) { MEMORY_AT_HOME } else { MEMORY }
     }
 
-    /// That socket as QEMU names it.
+    /// The migration socket as a QEMU URI.
     pub fn memory_uri(&self) -> String {
         let path = self.path.join(MEMORY);
         let whole = !self.has(HOME) && path.as_os_str().len() <= SOCKET_PATH_MAX;
         format!("unix:{}", if whole { &path } else { Path::new(MEMORY) }.display())
     }
 
-    /// Listens on it. It changes owners before the guest can put something else in its place.
+    /// Listens on the migration socket. Its owner is changed before it moves to `home/`, where the
+    /// guest's user could replace it.
     pub fn listen_for_memory(&self) -> Result<UnixListener> {
         let (listener, made) = (self.listen(MEMORY)?, self.path.join(MEMORY));
         lchown(&made, self.user(), self.user())
@@ -194,8 +197,8 @@ impl RunDir {
 
     pub fn remove_mark(&self, mark: Mark) {
         if let Err(error) = remove_if_there(&self.path.join(mark.name())) {
-            // Whoever finds it thaws what is not frozen, or asks once more: that does no harm.
-            tracing::warn!(path = %self.path.display(), %error, "a mark was not removed");
+            // A stale marker is harmless: it causes only a redundant thaw or query.
+            tracing::warn!(path = %self.path.display(), %error, "cannot remove a marker file");
         }
     }
 
@@ -203,22 +206,23 @@ impl RunDir {
         self.path.join("sending")
     }
 
-    /// Left before a guest is sent anywhere, so that no daemon takes one time for another. What QEMU says
-    /// is of an earlier one as long as this guest's memory has `yet` to go.
+    /// Records the migration id before a migration starts, so that no daemon confuses two attempts.
+    /// `yet` means that the memory transfer has not started, so QEMU's status is from an earlier
+    /// attempt.
     pub fn mark_sending(&self, id: Uuid, yet: bool) -> Result<()> {
         let mark = format!("{id}{}", if yet { NOT_YET } else { "" });
         let written = fs::write(self.sending_file(), mark);
         written.map_err(|error| self.failed("write to", &error))
     }
 
-    /// The last time that the guest was sent, and whether its memory has yet to go.
+    /// The id of the latest outgoing migration, and whether its memory transfer has yet to start.
     pub fn sending(&self) -> Option<(Uuid, bool)> {
         let mark = fs::read_to_string(self.sending_file()).ok()?;
         let id = mark.strip_suffix(NOT_YET);
         Some((id.unwrap_or(&mark).parse().ok()?, id.is_some()))
     }
 
-    /// Removes all that was noted of a guest.
+    /// Removes all markers and temporary files of a guest.
     pub fn unmark(&self) -> Result<()> {
         self.remove_tree(&self.path.join(HOME))?;
         let names = Mark::ALL
@@ -232,7 +236,7 @@ impl RunDir {
             .map_err(|error| self.failed("clear", &error))
     }
 
-    /// Removes what speaks of a live process; logs stay.
+    /// Removes the files that describe a live process; logs are kept.
     pub fn clear(&self) -> Result<()> {
         self.unmark()?;
         let clear = || {
@@ -268,7 +272,7 @@ impl RunDir {
     }
 }
 
-/// An error of the file system, told by what was tried with which path.
+/// Converts a file system error, naming the operation and the path.
 pub(super) fn io_failed(what: &str, path: &Path, error: &io::Error) -> Error {
     let code = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Code::StorageFull,

@@ -1,5 +1,5 @@
-//! The guest's screen: one end of a socket pair is handed to QEMU's VNC server over the control
-//! channel. Nothing listens, so nobody else can connect.
+//! The guest's graphical console. One end of a socket pair is passed to QEMU's VNC server over QMP.
+//! No socket listens, so no one else can connect.
 
 use async_trait::async_trait;
 use novacron_model::Result;

@@ -1,5 +1,5 @@
-//! Power `snapshots`: internal snapshots of qcow2 files, by QEMU while the guest lives and by
-//! `qemu-img` while it does not. Disks only, no memory. A snapshot is named by its tag.
+//! The `snapshots` capability: internal qcow2 snapshots, taken by QEMU for a live guest and by
+//! `qemu-img` for a stopped one. They cover disks only, not memory. A snapshot's name is its tag.
 
 use std::fs::File;
 use std::path::Path;
@@ -46,7 +46,7 @@ impl Snapshots for QemuHypervisor {
 
     async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
         check_formats(drives)?;
-        // All or none: nothing is changed while one disk lacks the snapshot.
+        // Check first, so that nothing changes if any disk lacks the snapshot.
         for drive in drives {
             if !self.has_snapshot(drive, tag).await? {
                 return Err(snapshot_missing(drive, tag));
@@ -70,7 +70,7 @@ impl Snapshots for QemuHypervisor {
     }
 }
 
-/// Says which disks show the snapshot and which do not: together they are no moment of the VM.
+/// Adds to an error which disks were restored and which were not: together they are inconsistent.
 fn half_restored(error: Error, restored: &[Drive], others: &[Drive]) -> Error {
     if restored.is_empty() {
         return error;
@@ -80,7 +80,7 @@ fn half_restored(error: Error, restored: &[Drive], others: &[Drive]) -> Error {
         names.collect::<Vec<_>>().join(", ")
     };
     let message = format!(
-        "{}; of the VM's disks {} went back to the snapshot and {} did not",
+        "{}; of the VM's disks, {} were restored and {} were not",
         error.message,
         names(restored),
         names(others)
@@ -106,7 +106,7 @@ fn check_formats(drives: &[Drive]) -> Result<()> {
 }
 
 impl Guest {
-    /// All disks in one transaction, so that they show one moment.
+    /// Snapshots all disks in one transaction, so that they are consistent with each other.
     async fn take_snapshot(&self, drives: &[Drive], tag: Uuid) -> Result<()> {
         let nodes = self.block_nodes().await?;
         let mut actions = Vec::new();
@@ -124,7 +124,7 @@ impl Guest {
         if done == drives.len() {
             return Ok(());
         }
-        // Part of an earlier, broken try shows another moment.
+        // Snapshots left by a failed earlier attempt are from a different point in time.
         for drive in drives {
             self.delete_snapshot(drive, tag).await?;
         }
@@ -162,8 +162,7 @@ impl Guest {
     }
 }
 
-/// The format node of a drive, found by the file beneath it: the order of the drives at the
-/// guest's start need not be known.
+/// Finds the format node of a drive by its file, so the original drive order need not be known.
 pub(super) fn node_over<'a>(nodes: &'a [Value], path: &Path) -> Option<&'a Value> {
     let file = nodes.iter().find(|node| node["drv"] == "file" && is_called(path, &node["file"]));
     let name = file.and_then(|node| node["node-name"].as_str()?.strip_suffix("-file"));
@@ -188,7 +187,7 @@ impl QemuHypervisor {
             }
             if let Err(error) = self.snapshot_command("-c", drive, tag).await {
                 for taken in &drives[..index] {
-                    // The first error is the one to tell.
+                    // Report the first error.
                     let _ = self.snapshot_command("-d", taken, tag).await;
                 }
                 return Err(error);

@@ -1,5 +1,5 @@
-//! Starting QEMU so that it outlives the daemon: a session of its own, no descriptor of the
-//! daemon's but the given sockets, output into a bounded log.
+//! Spawns QEMU so that it outlives the daemon: in its own session, with only the given sockets
+//! inherited from the daemon, and with its output in a bounded log.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -13,17 +13,17 @@ use rustix::io::FdFlags;
 use rustix::process::{Resource, Rlimit};
 use rustix::thread::CpuSet;
 
-/// What a new process gets.
+/// The parameters of a new QEMU process.
 pub(super) struct Launch<'a> {
     pub binary: &'a Path,
     pub arguments: &'a [OsString],
     /// Its working directory.
     pub dir: &'a Path,
-    /// Where it runs from its first instruction on; anywhere unless said.
+    /// The initial CPU affinity; `None` does not restrict it.
     pub cpus: Option<CpuSet>,
-    /// Whether it has a device for userfaultfd of its own.
+    /// Whether the process gets a private userfaultfd device.
     pub own_device: bool,
-    /// Takes standard output and error.
+    /// Receives standard output and standard error.
     pub log: File,
     /// Sockets and taps, kept open under the same numbers.
     pub sockets: Vec<OwnedFd>,
@@ -40,13 +40,13 @@ impl Launch<'_> {
             .current_dir(self.dir)
             .env_clear()
             .env("PATH", "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin")
-            // By the local time of the daemon some guests' clocks go.
+            // Some guests' clocks use the daemon's local time.
             .envs(std::env::var_os("TZ").map(|zone| ("TZ", zone)))
             .stdin(Stdio::null())
             .stdout(self.log.try_clone()?)
             .stderr(self.log);
-        // SAFETY: `enter` makes system calls only; it neither allocates nor takes locks, as is
-        // asked of code between fork and exec. Its descriptors stay open until `spawn` returns.
+        // SAFETY: `enter` only makes system calls; it neither allocates nor takes locks, as
+        // required between fork and exec. Its descriptors stay open until `spawn` returns.
         unsafe {
             command.pre_exec(move || enter(&sockets, cpus.as_ref(), own_device));
         }
@@ -59,11 +59,11 @@ impl Launch<'_> {
 fn enter(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> io::Result<()> {
     rustix::process::setsid()?;
     if let Some(cpus) = cpus {
-        // Whoever seats the guest's threads next says what is wrong with them.
+        // An invalid CPU set is reported later, when the threads are pinned.
         let _ = rustix::thread::sched_setaffinity(None, cpus);
     }
     if own_device {
-        // A pre-copy does without, and a post-copy says what it lacks before it begins.
+        // Pre-copy does not need the device, and post-copy reports its absence before it starts.
         let _ = super::user::use_device();
     }
     // A core file would hold the guest's memory.
@@ -76,15 +76,16 @@ fn enter(sockets: &[RawFd], cpus: Option<&CpuSet>, own_device: bool) -> io::Resu
     Ok(())
 }
 
-/// Also what the daemon itself has inherited without knowing.
+/// Marks all descriptors above stderr close-on-exec, including any the daemon inherited
+/// unknowingly.
 pub(super) fn close_all_at_exec() -> io::Result<()> {
     let flags = libc::CLOSE_RANGE_CLOEXEC.cast_signed();
-    // SAFETY: plain numbers; nothing is closed before exec.
+    // SAFETY: the arguments are plain integers; nothing is closed before exec.
     let done = unsafe { libc::close_range(3, libc::c_uint::MAX, flags) };
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 pub(super) fn borrow<'a>(fd: RawFd) -> BorrowedFd<'a> {
-    // SAFETY: the descriptors' owners live until the child has been made.
+    // SAFETY: the descriptors' owners live until the child has been spawned.
     unsafe { BorrowedFd::borrow_raw(fd) }
 }

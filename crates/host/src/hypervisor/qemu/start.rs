@@ -1,4 +1,4 @@
-//! Starting a guest: directory, sockets, process, then its first answer.
+//! Starts a guest: creates its directory and sockets, spawns QEMU and waits for its first response.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -20,7 +20,7 @@ use crate::network::Tap;
 use crate::storage::qcow2;
 
 impl Shared {
-    /// No process of this VM may live.
+    /// Starts the guest. The VM must have no live process.
     pub(super) async fn start(self: &Arc<Self>, machine: &Machine) -> Result<Handle> {
         if !machine.tpm {
             return self.start_guest(machine).await;
@@ -29,7 +29,7 @@ impl Shared {
         tpm::end(&state).await?;
         let started = self.start_guest(machine).await;
         if started.is_err() {
-            // Nobody ever spoke with it: it would wait for ever.
+            // QEMU never connected to the TPM emulator, which would otherwise wait forever.
             tpm::end(&state).await?;
         }
         started
@@ -60,13 +60,13 @@ impl Shared {
         };
         match answers.await {
             Ok(()) => {
-                // Not before: while the kernel moves a process, that cannot make threads.
+                // Only now: a process cannot create threads while the kernel moves it to a cgroup.
                 self.admit(Arc::clone(&guest));
                 Ok(handle)
             }
             Err(_) if guest.gone.is_cancelled() => Err(self.start_failed(machine, &run)),
             Err(error) => {
-                // A process that does not answer must not stay behind a failed start.
+                // A failed start must not leave an unresponsive process behind.
                 guest.end().await?;
                 run.clear()?;
                 Err(error)
@@ -76,11 +76,11 @@ impl Shared {
 
     fn launch(&self, machine: &Machine, run: &RunDir, taps: BTreeMap<usize, Tap>) -> Result<u32> {
         for drive in &machine.drives {
-            // QEMU is told the image, or that there is none.
+            // QEMU ignores the header's backing file: it is given the image explicitly, or none.
             qcow2::check_names((&drive.path, drive.format), true)?;
         }
         run.create()?;
-        // Of a guest that has gone since.
+        // Remove the markers of the previous process.
         run.unmark()?;
         let user = self.own_users.then(|| user::of(machine.uid));
         let home = run.make_home(user)?;
@@ -113,7 +113,7 @@ impl Shared {
         let mut log = qemu_log(run, self.largest_file).prepare().map_err(in_run)?;
         let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
         let now = jiff::Timestamp::now();
-        // A full log is no reason not to start.
+        // A full log must not prevent the start.
         let _ = writeln!(log, "{LOG_MARK}{now:.0} epoch {}: {}", machine.epoch, words.join(" "));
         run.write_epoch(machine.epoch)?;
         let launch = Launch {
@@ -136,7 +136,7 @@ impl Shared {
     fn start_failed(&self, machine: &Machine, run: &RunDir) -> Error {
         let output = qemu_output(run, self.largest_file, 16 << 10);
         let ended = lock(&self.ends).remove(&machine.uid);
-        // What was left of a try says nothing of a live guest any more.
+        // The failed attempt's files no longer describe a live guest.
         if let Err(error) = run.clear() {
             return error;
         }
@@ -144,7 +144,7 @@ impl Shared {
     }
 }
 
-/// What `--version` says, such as `10.0.2`.
+/// The version from `--version`, such as `10.0.2`.
 pub(super) async fn version(binary: &Path) -> Result<String> {
     let output = tokio::process::Command::new(binary).arg("--version").output().await;
     let output = output.map_err(|error| no_qemu(binary, &error))?;
@@ -152,8 +152,8 @@ pub(super) async fn version(binary: &Path) -> Result<String> {
     let mut words = text.split_whitespace().skip_while(|word| *word != "version");
     let version = words.nth(1).map(str::to_owned);
     version.ok_or_else(|| {
-        Error::unsupported(format!("{} does not tell its version", binary.display()))
-            .hint("see that it is QEMU")
+        Error::unsupported(format!("{} did not report a version", binary.display()))
+            .hint("check that it is a QEMU binary")
     })
 }
 

@@ -1,38 +1,38 @@
-//! QEMU's run states (`query-status`), read as phases. Pure.
+//! Pure functions that map QEMU's run states (`query-status`) to phases.
 
 use serde_json::Value;
 
 use super::super::Phase;
 
-/// The phase that a run state means, and a sentence where there is something to say. States that
-/// are not listed halt the guest for a moment (saving, loading): it is not crashed.
+/// Maps a run state to a phase and an optional explanation. Unlisted states (saving, loading) pause
+/// the guest briefly and do not count as a crash.
 pub(super) fn phase(run_state: &str) -> (Phase, Option<&'static str>) {
     match run_state {
         "running" => (Phase::Running, None),
-        "suspended" => (Phase::Running, Some("the guest sleeps")),
+        "suspended" => (Phase::Running, Some("the guest is suspended")),
         "io-error" => (Phase::PausedOnIoError, None),
         "shutdown" => (Phase::ShutDown, Some("the guest powered itself off")),
         "guest-panicked" => (Phase::Crashed, Some("the guest's kernel panicked")),
-        "internal-error" => (Phase::Crashed, Some("QEMU cannot go on")),
-        "watchdog" => (Phase::Crashed, Some("the guest's watchdog ran out")),
+        "internal-error" => (Phase::Crashed, Some("QEMU stopped on an internal error")),
+        "watchdog" => (Phase::Crashed, Some("the guest's watchdog expired")),
         "inmigrate" => (Phase::Arriving, None),
-        "postmigrate" => (Phase::Sent, Some("the guest was sent to another node")),
+        "postmigrate" => (Phase::Sent, Some("the guest was migrated to another node")),
         _ => (Phase::Paused, None),
     }
 }
 
-/// Why a guest was halted on an IO error, from `query-block`: each device's `io-status` says.
+/// Explains a pause on an I/O error from each device's `io-status` in `query-block`.
 pub(super) fn io_error(blocks: &Value) -> String {
     let devices = blocks.as_array().map_or(&[][..], Vec::as_slice);
     let full = devices.iter().any(|device| device["io-status"] == "nospace");
     if full {
-        "paused: the disk under a volume is full; make room, then resume".to_owned()
+        "paused: the disk under a volume is full; free space, then resume".to_owned()
     } else {
-        "paused: a volume could not be written; see to its disk, then resume".to_owned()
+        "paused: a volume could not be written; check its disk, then resume".to_owned()
     }
 }
 
-/// Events after which a guest is worth a look.
+/// Whether a QMP event may change the guest's observed state.
 pub(super) fn is_telling(event: &str) -> bool {
     matches!(
         event,

@@ -1,5 +1,5 @@
-//! A TPM for one guest: a swtpm process beside QEMU, which ends with it. The two speak over a socket
-//! pair; the daemon may die at any moment.
+//! A guest's TPM: a swtpm process that runs alongside QEMU and exits with it. The two communicate
+//! over a socket pair, so they do not depend on the daemon.
 
 use std::fs;
 use std::io;
@@ -19,18 +19,18 @@ use tokio::time::{Instant, sleep};
 use super::spawn;
 
 const PROGRAM: &str = "swtpm";
-/// For the process of the former run to see that its guest has gone.
+/// How long the previous run's swtpm may take to notice that its guest has exited.
 const PATIENCE: Duration = Duration::from_secs(1);
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Whether this machine can make TPMs.
+/// Whether swtpm is installed on this host.
 pub(super) fn is_installed() -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
     std::env::split_paths(&path).any(|directory| directory.join(PROGRAM).is_file())
 }
 
-/// Starts the TPM whose state lies in `state`, which no process may have; returns the socket for
-/// QEMU.
+/// Starts swtpm on the directory `state`, which no other process may be using. Returns the socket
+/// for QEMU.
 pub(super) fn start(state: &Path) -> Result<OwnedFd> {
     let pair = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None);
     let (ours, theirs) = pair.map_err(|error| failed(&error.into()))?;
@@ -46,8 +46,8 @@ pub(super) fn start(state: &Path) -> Result<OwnedFd> {
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null());
-    // SAFETY: system calls only, as between fork and exec there must be; the descriptor stays open
-    // until `spawn` returns.
+    // SAFETY: the closure only makes system calls, as required between fork and exec; the
+    // descriptor stays open until `spawn` returns.
     unsafe {
         command.pre_exec(move || {
             rustix::process::setsid()?;
@@ -57,7 +57,7 @@ pub(super) fn start(state: &Path) -> Result<OwnedFd> {
         });
     }
     let mut child = command.spawn().map_err(|error| failed(&error))?;
-    // Reaps it; after the daemon's death that is the init process's part.
+    // Reap the child. If the daemon dies first, init does.
     thread::Builder::new()
         .name("tpm".to_owned())
         .spawn(move || child.wait())
@@ -65,8 +65,8 @@ pub(super) fn start(state: &Path) -> Result<OwnedFd> {
     Ok(ours)
 }
 
-/// Sees to it that no process has this state: a TPM ends by itself a moment after its guest, but not
-/// when its guest never came to speak with it.
+/// Ensures that no process uses this state directory. swtpm exits shortly after its guest, but not
+/// if the guest never connected to it.
 pub(super) async fn end(state: &Path) -> Result<()> {
     let began = Instant::now();
     loop {
@@ -76,13 +76,13 @@ pub(super) async fn end(state: &Path) -> Result<()> {
         }
         if began.elapsed() > 2 * PATIENCE {
             return Err(Error::unavailable(format!(
-                "TPM process {} of an earlier start does not end",
+                "TPM process {} from an earlier start does not exit",
                 left[0]
             )));
         }
         if began.elapsed() > PATIENCE {
             left.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())).for_each(|pid| {
-                // It ended just now, most likely.
+                // If this fails, the process has most likely just exited.
                 let _ = kill_process(pid, Signal::KILL);
             });
         }
@@ -90,7 +90,7 @@ pub(super) async fn end(state: &Path) -> Result<()> {
     }
 }
 
-/// The processes that have this state; one, if any.
+/// The swtpm processes that use this state directory; at most one is expected.
 pub(super) fn processes(state: &Path) -> Vec<u32> {
     let wanted = format!("dir={},", state.display());
     let all = fs::read_dir("/proc").into_iter().flatten().flatten();
@@ -107,7 +107,7 @@ pub(super) fn processes(state: &Path) -> Vec<u32> {
 fn failed(error: &io::Error) -> Error {
     if error.kind() == io::ErrorKind::NotFound {
         return Error::unsupported("this node has no TPM emulator")
-            .hint("install it there (apt install swtpm), or take the TPM from the VM");
+            .hint("install it on the node (apt install swtpm), or remove the TPM from the VM");
     }
     Error::unavailable(format!("the TPM emulator cannot be started: {error}"))
 }

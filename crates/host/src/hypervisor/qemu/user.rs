@@ -1,8 +1,10 @@
-//! Under root, each guest runs as a user of its own, which owns nothing but its working directory.
+//! When the daemon is root, each guest runs as a dedicated user that owns only its working
+//! directory.
 //!
-//! QEMU opens what it is started with, and gives up root before the guest's first instruction. What it needs later
-//! comes another way: disks and media by `files`, memory through a socket in its directory, userfaultfd by a device
-//! of its own. Decision 22 says why.
+//! QEMU opens the files on its command line and drops root before the guest's first instruction.
+//! Later resources arrive by other means: disks and media through `files`, migration data through a
+//! socket in its directory, and userfaultfd through a private device node. Decision 22 gives the
+//! reasons.
 
 use std::ffi::CStr;
 use std::os::unix::fs::{MetadataExt, lchown};
@@ -13,36 +15,37 @@ use std::{fs, io};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 use uuid::Uuid;
 
-/// Ids that neither systemd nor `useradd` gives away, nor are lent to containers.
+/// The start of an id range that systemd and `useradd` do not allocate, nor map to containers.
 const FIRST: u32 = 0x7000_0000;
 const COUNT: u32 = 1 << 27;
 /// The first QEMU with `-run-with user=`.
 const SINCE: [u32; 2] = [9, 1];
 const DEVICE: &str = "/dev/userfaultfd";
-/// A guest's own, beside its working directory.
+/// The name of a guest's private userfaultfd device, next to its working directory.
 pub(super) const OWN_DEVICE: &str = "userfaultfd";
 
-/// The id of a guest's user, and of its group. Two guests with the same could send each other signals, no more.
+/// The uid and gid of a guest. If two guests get the same id, they can only signal each other.
 pub(super) fn of(vm: Uuid) -> u32 {
     let [.., a, b, c, d] = vm.into_bytes();
     FIRST + u32::from_be_bytes([a, b, c, d]) % COUNT
 }
 
-/// Why guests of a daemon that is root stay root, if they do.
+/// The reason why the guests of a root daemon cannot drop root, if there is one.
 pub(super) fn obstacle(wanted: bool, qemu_version: &str) -> Option<&'static str> {
     let maps = |file| fs::read_to_string(file).map_or(true, |map| has_ids(&map));
     if !wanted {
-        Some("the settings say so")
+        Some("dedicated users are disabled in the settings")
     } else if qemu_version.split('.').flat_map(str::parse::<u32>).lt(SINCE) {
         Some("QEMU is older than 9.1")
     } else if !maps("/proc/self/uid_map") || !maps("/proc/self/gid_map") {
-        Some("this container has no ids for them")
+        Some("this container does not map the guests' user ids")
     } else {
         None
     }
 }
 
-/// Lines of first id inside, first outside, and count.
+/// Whether an id map covers the guest id range. Each line holds: first id inside, first id outside,
+/// count.
 fn has_ids(map: &str) -> bool {
     map.lines().any(|line| {
         let numbers: Vec<u32> = line.split_whitespace().flat_map(str::parse).collect();
@@ -50,27 +53,28 @@ fn has_ids(map: &str) -> bool {
     })
 }
 
-/// Whether such a user can take a post-copy.
+/// Whether a dedicated guest user can use userfaultfd, which a post-copy target needs.
 pub(super) fn handles_faults() -> bool {
     let all = fs::read_to_string("/proc/sys/vm/unprivileged_userfaultfd");
     Path::new(DEVICE).exists() || all.is_ok_and(|all| all.trim() == "1")
 }
 
-/// Makes [`OWN_DEVICE`] in a guest's directory.
+/// Creates [`OWN_DEVICE`] in a guest's run directory.
 pub(super) fn make_device(run: &Path, user: u32) -> io::Result<()> {
     let (own, number) = (run.join(OWN_DEVICE), fs::metadata(DEVICE)?.rdev());
     mknodat(CWD, &own, FileType::CharacterDevice, Mode::RUSR | Mode::WUSR, number)?;
     lchown(own, Some(user), Some(user))
 }
 
-/// Puts it in the place of the host's, for this process alone. System calls only: it runs between fork and exec.
+/// Bind-mounts the private device over the host's, for this process only. Runs between fork and
+/// exec, so it only makes system calls.
 pub(super) fn use_device() -> io::Result<()> {
     let done = |result| if result == 0 { Ok(()) } else { Err(io::Error::last_os_error()) };
     let mount = |from: &CStr, to: &CStr, flags| {
-        // SAFETY: both paths end with a zero; none of these flags reads a type or data.
+        // SAFETY: both paths are NUL-terminated; none of these flags reads a type or data.
         done(unsafe { libc::mount(from.as_ptr(), to.as_ptr(), null(), flags, null()) })
     };
-    // SAFETY: the call takes flags alone, and this one leaves descriptors as they are.
+    // SAFETY: the call takes only flags, and this flag does not affect descriptors.
     done(unsafe { libc::unshare(libc::CLONE_NEWNS) })?;
     mount(c"", c"/", libc::MS_REC | libc::MS_SLAVE)?;
     mount(c"../userfaultfd", c"/dev/userfaultfd", libc::MS_BIND)?;

@@ -67,7 +67,7 @@ impl Agent for SimHypervisor {
         self.awake(handle)?;
         let mut content = Vec::new();
         let read = from.read_to_end(&mut content).await;
-        let length = read.map_err(|error| Error::unavailable(format!("upload broke: {error}")))?;
+        let length = read.map_err(|error| Error::unavailable(format!("upload failed: {error}")))?;
         self.world.with_files(handle.uid, |files| files.insert(path.to_owned(), content));
         Ok(length as u64)
     }
@@ -82,7 +82,7 @@ impl Agent for SimHypervisor {
         let content = self.world.with_files(handle.uid, |files| files.get(path).cloned());
         let content = content.ok_or_else(|| no_such_file(path))?;
         let written = to.write_all(&content).await;
-        written.map_err(|error| Error::unavailable(format!("download broke: {error}")))?;
+        written.map_err(|error| Error::unavailable(format!("download failed: {error}")))?;
         Ok(content.len() as u64)
     }
 }

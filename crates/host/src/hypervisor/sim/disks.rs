@@ -1,5 +1,5 @@
-//! What simulated disks hold: the number that a guest has written last, and the tags of snapshots. A disk
-//! that is mirrored is followed by one of another world.
+//! Simulated disks. A disk holds the last number that a guest wrote and its snapshot tags, and can
+//! be mirrored to a disk in another world.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,10 +18,10 @@ use super::SimWorld;
 use super::world::Guest;
 
 const PIPE: usize = 4 << 10;
-/// A disk goes in so many parts, each of which takes this long.
+/// A disk is copied in this many parts, each of which takes `PART`.
 const PARTS: u64 = 4;
 const PART: Duration = Duration::from_millis(20);
-/// The other side has what was written.
+/// The target's acknowledgement of a write.
 const ACK: u8 = 1;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,13 +32,13 @@ pub struct SimDisk {
 
 pub(super) type Disks = BTreeMap<PathBuf, SimDisk>;
 
-/// How far the other sides of mirrored disks are, and for which time that the guest is sent.
+/// The migration id and the state of each disk mirror.
 pub(super) type Mirrors = BTreeMap<PathBuf, (Uuid, Followed)>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Followed {
     Copying,
-    /// The other side has all, and this was written last.
+    /// The target has a full copy; holds the last number it received.
     Has(u64),
     Lost,
 }
@@ -46,7 +46,7 @@ pub(super) enum Followed {
 const LOST: &str = "a disk could not be copied: the stream broke";
 
 impl SimWorld {
-    /// A live guest writes a number to each of its disks; whether it could.
+    /// Makes a running guest write a number to each of its disks. Returns whether it did.
     pub fn write(&self, uid: Uuid, number: u64) -> bool {
         let mut state = self.lock();
         let Some(guest) = state.guest(uid).filter(|guest| guest.phase == Phase::Running) else {
@@ -69,7 +69,7 @@ impl SimWorld {
         change(self.lock().disks.entry(path.to_owned()).or_default())
     }
 
-    /// Lays a disk there, or takes it away.
+    /// Creates, replaces or removes the disk at `path`.
     pub fn put_disk(&self, path: &Path, disk: Option<SimDisk>) {
         let mut state = self.lock();
         match disk {
@@ -85,7 +85,7 @@ impl SimWorld {
     pub(super) fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
         self.change_quietly(handle, |guest| {
             if !matches!(guest.phase, Phase::Running | Phase::Paused) {
-                return Err(guest.halted("cannot be sent"));
+                return Err(guest.halted("cannot be migrated"));
             }
             if !guest.drives.contains_key(path) {
                 return Err(Error::conflict(format!("there is no disk {}", path.display())));
@@ -106,7 +106,7 @@ impl SimWorld {
         Ok(Mirror { line: Box::new(ours), begun: futures::future::ready(Ok(())).boxed() })
     }
 
-    /// Sends what is there, then what is written, until the mirror is ended.
+    /// Sends the existing content and then each write, until the mirror is removed.
     async fn copy(
         &self,
         handle: &Handle,
@@ -144,7 +144,7 @@ impl SimWorld {
         }
     }
 
-    /// Notes how far a mirror is; whether it is wanted still.
+    /// Records a mirror's state. Returns whether the mirror still exists.
     fn follow(&self, handle: &Handle, id: Uuid, path: &Path, how: Followed) -> bool {
         let wanted = self.change_quietly(handle, |guest| {
             let mirror = guest.mirrors.get_mut(path).filter(|(now, _)| *now == id);
@@ -154,7 +154,7 @@ impl SimWorld {
         wanted.unwrap_or(false)
     }
 
-    /// Brings the disks of a guest that halts to the same state on both sides.
+    /// Waits until the disks of a paused guest are in sync, then removes the mirrors.
     pub(super) async fn end_mirrors(&self, handle: &Handle) -> Result<()> {
         let mut followed = self.followed.subscribe();
         loop {
@@ -187,7 +187,7 @@ impl SimWorld {
     pub(super) fn lend(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
         self.change_quietly(handle, |guest| match guest.phase {
             Phase::Arriving if guest.drives.contains_key(path) => Ok(()),
-            _ => Err(guest.halted("lends no such disk")),
+            _ => Err(guest.halted("cannot export this disk")),
         })?;
         let (ours, mut theirs) = tokio::io::duplex(PIPE);
         let (world, handle, path) = (self.clone(), handle.clone(), path.to_owned());
@@ -210,7 +210,7 @@ impl SimWorld {
 }
 
 impl Guest {
-    /// How far it has been sent.
+    /// The progress of the guest's outgoing migration.
     pub fn transfer(&self) -> Option<Transfer> {
         let mut transfer = self.transfer.clone()?;
         transfer.mirrors = self.mirrors.len();

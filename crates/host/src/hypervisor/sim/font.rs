@@ -43,7 +43,7 @@ const LETTERS: [u16; 26] = [
     0b111_001_010_100_111,
 ];
 
-/// Writes one line of text into a picture of `width` dots a row; what does not fit is cut.
+/// Draws one line of text into a picture `width` pixels wide, clipping what does not fit.
 pub(super) fn write(
     picture: &mut [u32],
     width: usize,

@@ -1,4 +1,4 @@
-//! Power `freeze` of simulated guests.
+//! The `freeze` capability of simulated guests.
 
 use async_trait::async_trait;
 use novacron_model::{Error, Result};
@@ -29,7 +29,7 @@ impl Freeze for SimHypervisor {
         let (release, released) = oneshot::channel();
         let (world, handle) = (self.world.clone(), handle.clone());
         let keeper = async move {
-            // Released, dropped, or too late: all the same to the guest.
+            // The guest thaws whether the guard is released, dropped or timed out.
             let released = timeout(HOLD_MAX, released).await;
             let held = world.thaw(&handle);
             if let Ok(Ok(tell)) = released {
@@ -53,12 +53,12 @@ impl Frozen for Hold {
         if self.release.send(tell).is_err() {
             return Err(held_too_long());
         }
-        told.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is ending")))
+        told.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))
     }
 }
 
 impl SimWorld {
-    /// Whether the guest was frozen until now.
+    /// Thaws the guest and returns whether it was still frozen.
     fn thaw(&self, handle: &Handle) -> bool {
         let thawed = self.change_quietly(handle, |guest| Ok(std::mem::take(&mut guest.frozen)));
         thawed.unwrap_or(false)

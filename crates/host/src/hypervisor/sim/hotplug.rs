@@ -1,5 +1,5 @@
-//! Power `hotplug` of simulated guests, which give up at once what they do not cling to. Between the
-//! halves of a change time passes, in which a daemon can die.
+//! The `hotplug` capability of simulated guests. They release devices immediately unless `clings`
+//! is set. There is a delay between the steps of a change, during which a daemon can die.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ impl Hotplug for SimHypervisor {
     async fn attach(&self, handle: &Handle, drive: &Drive) -> Result<()> {
         self.latency().await;
         if drive.bus == DiskBus::Sata {
-            return Err(Error::unsupported("SATA takes no disks while the guest runs"));
+            return Err(Error::unsupported("SATA does not support hotplug"));
         }
         self.world.change_quietly(handle, |guest| {
             let (path, new) = SimDrive::of(drive);
@@ -30,7 +30,7 @@ impl Hotplug for SimHypervisor {
         self.latency().await;
         self.world.change_quietly(handle, |guest| {
             if guest.clings && guest.drives.contains_key(path) {
-                return Err(Error::new(Code::Timeout, "the guest does not let go of the disk"));
+                return Err(Error::new(Code::Timeout, "the guest did not release the disk"));
             }
             guest.drives.remove(path);
             Ok(())
@@ -53,7 +53,7 @@ impl Hotplug for SimHypervisor {
             let drive = guest.media.get_mut(&cdrom.name);
             let drive = drive.ok_or_else(|| no_such_device(handle.uid, &cdrom.name))?;
             if guest.clings && *drive != cdrom.medium {
-                return Err(Error::new(Code::Timeout, "the guest holds the medium"));
+                return Err(Error::new(Code::Timeout, "the guest has locked the medium"));
             }
             drive.clone_from(&cdrom.medium);
             Ok(())

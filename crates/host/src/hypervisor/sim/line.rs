@@ -20,7 +20,7 @@ pub(super) fn open(world: &SimWorld, handle: &Handle) -> Result<Box<dyn Duplex>>
     Ok(Box::new(ours))
 }
 
-/// Ends when the client goes or the guest does.
+/// Relays the serial console until the client disconnects or the guest exits.
 async fn carry(
     world: SimWorld,
     handle: Handle,
@@ -33,7 +33,7 @@ async fn carry(
     loop {
         tokio::select! {
             printed = output.recv() => match printed {
-                // What it typed before it went is still to be read.
+                // After a failed write, keep reading the input that the client already sent.
                 Ok(bytes) => reads = reads && to_client.write_all(&bytes).await.is_ok(),
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return,

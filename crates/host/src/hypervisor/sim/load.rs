@@ -1,5 +1,5 @@
-//! What simulated guests and hosts use: plausible curves, the same for the same guest and time of
-//! running. Counters are integrals, so they never fall.
+//! Simulated resource usage of guests and hosts: plausible curves, determined by the guest and its
+//! run time. Counters are integrals, so they never decrease.
 
 use std::f64::consts::TAU;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 /// Bytes of one simulated disk operation.
 const OPERATION: u64 = 16 << 10;
 
-/// How long a guest's CPUs have run.
+/// The accumulated run time of a guest's vCPUs.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Awake {
     before: Duration,
@@ -20,7 +20,7 @@ pub struct Awake {
 }
 
 impl Awake {
-    /// From now on they run, or they do not.
+    /// Records whether the vCPUs run from now on.
     pub fn set(&mut self, runs: bool) {
         *self = Self { before: self.time(), since: runs.then(Instant::now) };
     }
@@ -30,7 +30,7 @@ impl Awake {
     }
 }
 
-/// What a guest has used after its CPUs have run for `time`.
+/// The usage counters of a guest whose vCPUs have run for `time`.
 pub fn of_guest(uid: Uuid, cpus: u32, memory: Bytes, time: Duration) -> Totals {
     let [height, phase, disk, network] = shares(uid);
     let seconds = time.as_secs_f64();
@@ -60,7 +60,7 @@ pub fn of_guest(uid: Uuid, cpus: u32, memory: Bytes, time: Duration) -> Totals {
     }
 }
 
-/// What a host without guests uses.
+/// The usage counters of a host without guests.
 pub fn of_host(time: Duration) -> Totals {
     let seconds = time.as_secs_f64();
     let calls = whole(1.2 * seconds);
@@ -72,7 +72,7 @@ pub fn of_host(time: Duration) -> Totals {
     }
 }
 
-/// Of both; what one of them does not know is the other's.
+/// Adds two sets of counters. A value missing from one is taken from the other.
 pub fn sum(a: Totals, b: Totals) -> Totals {
     let disk = a.disk.zip(b.disk).map(|(a, b)| DiskTotals {
         read: a.read + b.read,
@@ -98,7 +98,7 @@ fn wave(seconds: f64, period: f64, phase: f64) -> f64 {
     (seconds - ((speed * seconds + phase).sin() - phase.sin()) / speed) / 2.0
 }
 
-/// Four numbers from 0 to 1 that belong to a guest.
+/// Four numbers between 0 and 1, derived from a guest's uid.
 fn shares(uid: Uuid) -> [f64; 4] {
     let bytes = uid.into_bytes();
     // The last bytes of a UUIDv7 are random.

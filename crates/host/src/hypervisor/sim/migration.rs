@@ -1,5 +1,6 @@
-//! Power `migration` of simulated guests: what they hold in memory goes over, in about the time that
-//! a fast network would take. The work is the world's, not the daemon's: that may die meanwhile.
+//! The `migration` capability of simulated guests. Their in-memory state is transferred in about
+//! the time that a fast network would take. The transfer belongs to the world, not to the daemon,
+//! which may die meanwhile.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -19,37 +20,37 @@ use super::super::{
 use super::{SimHypervisor, SimWorld};
 
 const PIPE: usize = 64 << 10;
-/// A guest's memory goes in so many parts, each of which takes this long for every GiB that the guest has.
+/// Memory is sent in this many parts, each of which takes `PART_MS` per GiB of guest memory.
 const PARTS: u64 = 16;
 const PART_MS: u64 = 20;
-/// One of so many bytes counts against a limit; the others are zeros.
+/// One in this many bytes counts against the bandwidth limit; the rest are zeros.
 const FILLED: u64 = 64;
-/// The target says with it that it has all.
+/// The target's acknowledgement that it has received everything.
 const ACK: u8 = 1;
 const STATE_BYTES_MAX: u32 = 64 << 20;
 
-/// What goes over the line.
+/// A message in the migration stream.
 #[derive(Serialize, Deserialize)]
 enum Piece {
-    /// Stands for some memory.
+    /// Represents a part of the memory.
     Part,
-    /// The guest can go on, and more parts follow.
+    /// Post-copy: the guest state, sent ahead so that the guest can run while more parts follow.
     Early(Luggage),
-    /// With the luggage, unless that has come early.
+    /// The final message, with the guest state unless it was sent ahead.
     Last(Option<Luggage>),
 }
 
-/// A guest that is being sent.
+/// An outgoing migration.
 struct Leaving {
     world: SimWorld,
     handle: Handle,
     id: Uuid,
-    /// As which it goes on, should it stay.
+    /// The phase to restore if the migration fails.
     was: Phase,
     bandwidth: Option<Bytes>,
 }
 
-/// What a guest takes along.
+/// The guest state that a migration transfers.
 #[derive(Serialize, Deserialize)]
 struct Luggage {
     booted: bool,
@@ -61,7 +62,7 @@ struct Luggage {
 impl Migration for SimHypervisor {
     async fn changes(&self, handle: &Handle, _little: Bytes) -> Result<Bytes> {
         self.latency().await;
-        // Simulated guests have nothing to do.
+        // Simulated guests are idle.
         self.world.change_quietly(handle, |_| Ok(Bytes(0)))
     }
 
@@ -80,7 +81,7 @@ impl Migration for SimHypervisor {
         let Sending { id, bandwidth, .. } = *sending;
         let was = self.world.change_quietly(handle, |guest| {
             if !matches!(guest.phase, Phase::Running | Phase::Paused) {
-                return Err(guest.halted("cannot be sent"));
+                return Err(guest.halted("cannot be migrated"));
             }
             let (state, left) = (TransferState::Active, guest.memory);
             let passage = Passage { passes: 1, ..Passage::default() };
@@ -95,7 +96,7 @@ impl Migration for SimHypervisor {
         self.latency().await;
         self.world.change_quietly(handle, |guest| {
             if guest.phase != Phase::Arriving {
-                return Err(guest.halted("waits for nobody"));
+                return Err(guest.halted("is not a migration target"));
             }
             guest.partial = method.post_copy;
             Ok(())
@@ -151,7 +152,7 @@ impl Migration for SimHypervisor {
                 && guest.phase != Phase::ShutDown
                 && !matches!(transfer.state, TransferState::Failed(_))
             {
-                transfer.state = TransferState::Failed("the guest was taken back".to_owned());
+                transfer.state = TransferState::Failed("the migration was rolled back".to_owned());
                 guest.phase = if paused { Phase::Paused } else { Phase::Running };
                 return Ok(true);
             }
@@ -193,7 +194,7 @@ impl Leaving {
         Box::pin(futures::stream::iter([Box::new(ours) as Box<dyn Duplex>]))
     }
 
-    /// Until the other side has all.
+    /// Sends memory until the target acknowledges all of it.
     async fn send(&self, mut to: DuplexStream) -> Result<()> {
         let memory = self.world.change_quietly(&self.handle, |guest| Ok(guest.memory.0))?;
         let part = memory.div_ceil(PARTS);
@@ -219,7 +220,7 @@ impl Leaving {
         to.read_u8().await.map(drop).map_err(broken)
     }
 
-    /// Halts the guest and takes what it has, unless that has gone ahead.
+    /// Pauses the guest and captures its state, unless the state was already sent.
     async fn pack(&self) -> Result<Option<Luggage>> {
         let is_here = self.change(|phase, transfer| {
             if *phase == Phase::Running {
@@ -239,8 +240,8 @@ impl Leaving {
         })
     }
 
-    /// The end of a stream: the guest is another's, goes on as it was, or waits for another stream. Like QEMU's, one
-    /// that breaks behind its last byte is not replaced.
+    /// Records how a stream ended: the guest has migrated, resumes its earlier phase, or waits for
+    /// a new stream. As in QEMU, a stream that breaks after its last byte is not recovered.
     fn settle(&self, error: Option<Error>) {
         let settled = self.change(|phase, transfer| {
             let serves = transfer.state != TransferState::Active && transfer.left > Bytes(0);
@@ -258,13 +259,14 @@ impl Leaving {
         }
     }
 
-    /// Refused once the guest is gone or was taken back; it may be on its way again by then.
+    /// Updates this transfer. Fails once the guest is gone or the migration was rolled back; a new
+    /// migration may be running by then.
     fn change<T>(&self, change: impl FnOnce(&mut Phase, &mut Transfer) -> T) -> Result<T> {
         self.world.change_quietly(&self.handle, |guest| match &mut guest.transfer {
             Some(it) if it.id == self.id && !matches!(it.state, TransferState::Failed(_)) => {
                 Ok(change(&mut guest.phase, it))
             }
-            _ => Err(Error::conflict("the guest was taken back")),
+            _ => Err(Error::conflict("the migration was rolled back")),
         })
     }
 }
@@ -273,7 +275,7 @@ impl SimWorld {
     fn check_lacks(&self, handle: &Handle) -> Result<()> {
         self.change_quietly(handle, |guest| {
             let lacks = guest.phase == Phase::Arriving || guest.partial;
-            if lacks { Ok(()) } else { Err(guest.halted("waits for nobody")) }
+            if lacks { Ok(()) } else { Err(guest.halted("is not a migration target")) }
         })
     }
 

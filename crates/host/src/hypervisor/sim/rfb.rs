@@ -22,7 +22,7 @@ const BARS: [u32; 8] = [
     0x0020_2020,
 ];
 
-/// The client's end of a new connection.
+/// Starts a session and returns the client's end of the connection.
 pub(super) fn serve(name: &str, uid: &str) -> Box<dyn Duplex> {
     let (client, server) = tokio::io::duplex(64 << 10);
     let mut session = Session {
@@ -34,7 +34,7 @@ pub(super) fn serve(name: &str, uid: &str) -> Box<dyn Duplex> {
         changed: true,
         waiting: false,
     };
-    // An error is the client's going away or talking nonsense; both end the connection.
+    // An error means a disconnect or a protocol violation; both end the connection.
     tokio::spawn(async move { session.run().await.is_ok() });
     Box::new(client)
 }

@@ -6,7 +6,7 @@ use super::world::Files;
 
 pub(super) const PROMPT: &str = "sim# ";
 
-/// How a command ended.
+/// The result of a command.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Outcome {
     pub exit_code: i32,
@@ -14,7 +14,7 @@ pub(super) struct Outcome {
     pub stderr: Vec<u8>,
 }
 
-/// What a command sees of its guest.
+/// The guest environment that a command runs in.
 pub(super) struct Context<'a> {
     pub hostname: &'a str,
     pub env: &'a [String],

@@ -1,5 +1,5 @@
-//! The simulated machine: its guests, their files and serial histories, and the faults that
-//! tests cause. Leaves the driver's trait to the parent and byte streams to `line` and `rfb`.
+//! The simulated host: its guests, their files and serial logs, and fault injection for tests. The
+//! parent module implements the driver trait; `line` and `rfb` implement the byte streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -27,26 +27,26 @@ use crate::load::Load;
 
 /// Serial history kept per guest, in bytes.
 const HISTORY: usize = 64 << 10;
-/// What simulated CPUs have, unless a test takes something away.
+/// The features of simulated CPUs, unless a test removes one.
 const FEATURES: [&str; 7] = ["aes", "avx", "popcnt", "rdrand", "sse4.1", "sse4.2", "ssse3"];
 
-/// A machine whose guests outlive any one driver object. Clones share it.
+/// A simulated host whose guests outlive any driver object. Clones share the same state.
 #[derive(Clone)]
 pub struct SimWorld {
     state: Arc<Mutex<State>>,
     events: broadcast::Sender<GuestEvent>,
-    /// Raised when bridges come or go.
+    /// Incremented when a bridge is added or removed.
     bridged: watch::Sender<u64>,
-    /// Raised when a guest writes to its disks,
+    /// Incremented when a guest writes to its disks.
     pub(super) written: watch::Sender<u64>,
-    /// and when the other side of one has followed.
+    /// Incremented when the state of a disk mirror changes.
     pub(super) followed: watch::Sender<u64>,
 }
 
 pub(super) struct State {
     boot: u64,
     booted: Instant,
-    /// What guests of this boot have used that are gone.
+    /// The accumulated usage of guests that have exited since this boot.
     spent: Totals,
     processes: u32,
     random: u64,
@@ -60,7 +60,7 @@ pub(super) struct State {
     pub(super) disks: Disks,
     bridges: BTreeSet<String>,
     no_bridges: bool,
-    /// A planted fault: guests run as soon as they have arrived.
+    /// An injected bug: guests resume as soon as their incoming migration completes.
     pub(super) hasty: bool,
 }
 
@@ -74,28 +74,28 @@ pub(super) struct Guest {
     pub booted: bool,
     /// Typed on the serial line since the last Enter.
     pub typed: Vec<u8>,
-    /// Its file systems hold still.
+    /// The guest's file systems are frozen.
     pub frozen: bool,
     pub agent_hangs: bool,
     cpus: u32,
     pub memory: Size,
-    /// On its way to another world.
+    /// The outgoing migration to another world.
     pub transfer: Option<Transfer>,
     pub mirrors: Mirrors,
-    /// Some of its memory is in another world still.
+    /// Post-copy: some of the guest's memory is still in another world.
     pub partial: bool,
     pub cells: Vec<GuestCell>,
     pub seats: Option<Seats>,
     awake: Awake,
-    /// By the paths of their files.
+    /// Drives, keyed by file path.
     pub drives: BTreeMap<PathBuf, SimDrive>,
-    /// What lies in its CD-ROM drives.
+    /// The medium in each CD-ROM drive.
     pub media: BTreeMap<String, Option<PathBuf>>,
     /// Forwards of each NIC.
     pub forwards: Vec<Vec<Forward>>,
-    /// It gives no device up.
+    /// The guest refuses to release devices.
     pub clings: bool,
-    /// The bridge of each NIC, and whether it has been pulled out.
+    /// The bridge of each NIC, and whether the NIC is detached from it.
     ports: Vec<(Option<String>, bool)>,
     started: Time,
     deaf: bool,
@@ -105,7 +105,7 @@ pub(super) struct Guest {
 
 #[derive(Default)]
 pub(super) struct SimDrive {
-    /// As far as it has grown.
+    /// The largest size that the drive was grown to.
     pub size: Size,
     pub limits: IoLimits,
 }
@@ -145,7 +145,7 @@ impl SimWorld {
         self
     }
 
-    /// The guest's process dies without a word.
+    /// Kills the guest's process without warning.
     pub fn crash(&self, uid: Uuid) {
         let mut state = self.lock();
         if state.bury(uid) {
@@ -154,7 +154,8 @@ impl SimWorld {
         }
     }
 
-    /// Somebody on the machine kills this very process; whether it was there.
+    /// Kills exactly this process, as another program on the host might. Returns whether it
+    /// existed.
     pub fn kill(&self, guest: &Handle) -> bool {
         let there = self.find(guest.uid).as_ref() == Some(guest);
         if there {
@@ -178,7 +179,7 @@ impl SimWorld {
         self.strike(uid, "SHUTDOWN", Phase::ShutDown, "the guest powered itself off");
     }
 
-    /// The guest calls itself otherwise, as its agent tells.
+    /// Changes the host name that the guest's agent reports.
     pub fn rename(&self, uid: Uuid, hostname: &str) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             hostname.clone_into(&mut guest.name);
@@ -186,21 +187,21 @@ impl SimWorld {
         self.tell(uid, "RENAMED");
     }
 
-    /// The guest no longer hears its power button.
+    /// Makes the guest ignore its power button.
     pub fn deafen(&self, uid: Uuid) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             guest.deaf = true;
         }
     }
 
-    /// The guest's agent takes commands and answers none, until `hangs` is false again.
+    /// While `hangs` is true, the guest's agent accepts commands but does not respond.
     pub fn hang_agent(&self, uid: Uuid, hangs: bool) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             guest.agent_hangs = hangs;
         }
     }
 
-    /// The guest gives none of its devices up, until `clings` is false again.
+    /// While `clings` is true, the guest refuses to release devices.
     pub fn cling(&self, uid: Uuid, clings: bool) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             guest.clings = clings;
@@ -214,24 +215,24 @@ impl SimWorld {
         guest.drives.keys().chain(guest.media.values().flatten()).cloned().collect()
     }
 
-    /// Ports of the host that lead into a live guest.
+    /// The host ports that are forwarded to a live guest.
     pub fn forwarded(&self, uid: Uuid) -> BTreeSet<u16> {
         let state = self.lock();
         let forwards = state.guests.get(&uid).map_or(&[][..], |guest| &guest.forwards);
         forwards.iter().flatten().map(|forward| forward.host).collect()
     }
 
-    /// What a live guest may ask of its drive.
+    /// The I/O limits of a live guest's drive.
     pub fn limits(&self, uid: Uuid, path: &Path) -> Option<IoLimits> {
         Some(self.lock().guests.get(&uid)?.drives.get(path)?.limits)
     }
 
-    /// Where memory and CPUs of a live guest lie.
+    /// The NUMA placement and CPU affinity of a live guest.
     pub fn seats(&self, uid: Uuid) -> Option<(Vec<GuestCell>, Option<Seats>)> {
         self.lock().guests.get(&uid).map(|guest| (guest.cells.clone(), guest.seats.clone()))
     }
 
-    /// Uids of the guests whose file systems hold still.
+    /// Uids of the guests whose file systems are frozen.
     pub fn frozen(&self) -> Vec<Uuid> {
         let state = self.lock();
         let frozen = state.guests.iter().filter(|(_, guest)| guest.frozen);
@@ -242,7 +243,7 @@ impl SimWorld {
         self.lock().guests.values_mut().for_each(|guest| guest.frozen = false);
     }
 
-    /// The machine's CPU has all but this, for drivers that are made from now on.
+    /// Gives the host CPU all features except this one, for drivers created from now on.
     pub fn lack(&self, feature: &str) {
         self.lock().cpu = Cpu::new(DRIVER, FEATURES.into_iter().filter(|each| *each != feature));
     }
@@ -261,7 +262,7 @@ impl SimWorld {
         self.bridged.send_modify(|changes| *changes += 1);
     }
 
-    /// Whatever is in the bridge falls out of it.
+    /// Removes a bridge, which detaches all NICs on it.
     pub fn remove_bridge(&self, name: &str) {
         let mut state = self.lock();
         state.bridges.remove(name);
@@ -273,12 +274,12 @@ impl SimWorld {
         self.bridged.send_modify(|changes| *changes += 1);
     }
 
-    /// Drivers that are made from now on have no rights to use bridges.
+    /// Denies bridge privileges to drivers created from now on.
     pub fn deny_bridges(&self) {
         self.lock().no_bridges = true;
     }
 
-    /// The guest's NICs that have fallen out of their bridges.
+    /// The indexes of the guest's NICs that are detached from their bridges.
     pub fn pulled(&self, uid: Uuid) -> Vec<usize> {
         let state = self.lock();
         let ports = state.guests.get(&uid).map_or(&[][..], |guest| &guest.ports);
@@ -323,7 +324,7 @@ impl SimWorld {
         })
     }
 
-    /// The machine is booted anew: no guest is left.
+    /// Reboots the host, which kills all guests.
     pub fn reboot(&self) {
         let mut state = self.lock();
         state.boot += 1;
@@ -342,7 +343,7 @@ impl SimWorld {
         self.lock().guests.keys().copied().collect()
     }
 
-    /// A planted fault: guests run here as soon as they have arrived, whoever they belong to.
+    /// Injects a bug: incoming guests resume immediately, regardless of which node owns the VM.
     pub fn let_arrivals_run(&self) {
         self.lock().hasty = true;
     }
@@ -462,7 +463,7 @@ impl SimWorld {
 
     pub(super) fn press_power_button(&self, handle: &Handle) -> Result<()> {
         self.change(handle, "SHUTDOWN", |guest| {
-            // A halted or deaf guest does not hear the button; that is no error.
+            // A halted guest, or one set to ignore the button, does nothing; that is not an error.
             if guest.phase != Phase::Running || guest.deaf {
                 return Ok(false);
             }
@@ -496,7 +497,7 @@ impl SimWorld {
         self.events.subscribe()
     }
 
-    /// Changes a live guest; tells of `event` when `change` says that something changed.
+    /// Modifies a live guest, and emits `event` if `change` returns true.
     pub(super) fn change(
         &self,
         handle: &Handle,
@@ -553,7 +554,7 @@ impl SimWorld {
     }
 
     pub(super) fn tell(&self, uid: Uuid, name: &str) {
-        // Nobody may be listening; events are hints.
+        // There may be no subscriber; events are only hints.
         let _ = self.events.send(GuestEvent { uid, name: name.to_owned() });
     }
 
@@ -567,7 +568,7 @@ fn newest(bytes: &[u8], limit: u64) -> Vec<u8> {
     bytes[bytes.len() - limit..].to_vec()
 }
 
-/// The machine as a whole: its guests and a little of its own.
+/// The usage of the whole host: its guests plus a small base load.
 impl Load for SimWorld {
     fn totals(&self) -> Totals {
         let state = self.lock();
@@ -622,7 +623,7 @@ impl State {
         self.guests.get(&uid)
     }
 
-    /// Takes a guest away; whether there was one.
+    /// Removes a guest and returns whether it existed.
     fn bury(&mut self, uid: Uuid) -> bool {
         let Some(guest) = self.guests.remove(&uid) else { return false };
         self.spent = load::sum(self.spent, Totals { memory: None, ..guest.totals() });
@@ -651,7 +652,7 @@ impl Guest {
         load::of_guest(self.handle.uid, self.cpus, self.memory, self.awake.time())
     }
 
-    /// Boots unless it has: the banner ends with the line that says so and a prompt.
+    /// Boots the guest if it has not booted yet. The banner ends with `guest is up` and a prompt.
     pub fn boot_once(&mut self) {
         if self.booted {
             return;
@@ -667,7 +668,7 @@ impl Guest {
         self.print(banner.as_bytes());
     }
 
-    /// On a bridge one of RFC 5737's, as if by DHCP.
+    /// The guest's IP address. On a bridge it is an RFC 5737 address, as if assigned by DHCP.
     pub fn address(&self) -> String {
         if self.ports.iter().any(|(bridge, _)| bridge.is_some()) {
             return format!("192.0.2.{}", 2 + self.handle.pid % 250);

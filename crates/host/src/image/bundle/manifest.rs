@@ -1,4 +1,4 @@
-//! `image.toml` and `vm.json`: what a bundle says of itself.
+//! The metadata files of a bundle: `image.toml` and `vm.json`.
 
 use novacron_model::image::ImageMachine;
 use novacron_model::{Error, Name, Result, strict};
@@ -8,9 +8,9 @@ use super::bad;
 
 pub const MANIFEST: &str = "image.toml";
 pub const VM: &str = "vm.json";
-/// Of bundles that hold a whole VM.
+/// The format version of bundles that hold a whole VM.
 pub const FORMAT: u32 = 2;
-/// Of bundles that hold what a VM boots.
+/// The format version of bundles that hold only a kernel and its boot files.
 const PLAIN_FORMAT: u32 = 1;
 
 /// Linux takes 2048 bytes with the final zero on x86 (`COMMAND_LINE_SIZE`).
@@ -31,7 +31,7 @@ pub struct Manifest {
     pub initrd: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cmdline: Option<String>,
-    /// The only one in a bundle without a VM.
+    /// The single disk of a bundle without a VM.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -41,16 +41,16 @@ pub struct Manifest {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DiskEntry {
-    /// As in the VM.
+    /// The disk's name in the VM.
     pub name: Name,
-    /// In the archive.
+    /// The file's name in the archive.
     pub file: String,
 }
 
 impl Manifest {
     pub fn read(text: &str) -> Result<Self> {
         let wrong = |error: toml::de::Error| bad(&format!("{MANIFEST}: {}", error.message()));
-        // First of all, so that a later format is told as such whatever else it holds.
+        // Check the format first, so that a newer one is reported as such whatever its fields.
         let table: toml::Table = toml::from_str(text).map_err(wrong)?;
         let known = [PLAIN_FORMAT, FORMAT].map(i64::from);
         if let Some(format) = table.get("format").and_then(toml::Value::as_integer)
@@ -85,7 +85,7 @@ impl Manifest {
             None => Ok(()),
             Some((field, _)) => {
                 let format = self.format;
-                Err(bad(&format!("{MANIFEST} of format {format} has no use for `{field}` here")))
+                Err(bad(&format!("{MANIFEST} of format {format} does not allow `{field}` here")))
             }
         }
     }
@@ -96,7 +96,7 @@ impl Manifest {
             return Err(bad("its kernel command line is too long or not one line"));
         }
         if self.os.len() > 256 || self.os.contains(char::is_control) {
-            return Err(bad("its os is no short text"));
+            return Err(bad("its os is too long or not one line"));
         }
         if self.disks.len() > DISKS_MAX {
             return Err(bad(&format!("it has more than {DISKS_MAX} disks")));
@@ -108,10 +108,10 @@ impl Manifest {
         }
     }
 
-    /// The machine that `vm.json` describes; its disks are those of the manifest.
+    /// Parses `vm.json` and checks that its disks match the manifest.
     pub fn machine(&self, json: &[u8]) -> Result<ImageMachine> {
         let value = serde_json::from_slice(json)
-            .map_err(|error| bad(&format!("{VM} is no JSON: {error}")).at(VM))?;
+            .map_err(|error| bad(&format!("{VM} is not valid JSON: {error}")).at(VM))?;
         let machine: ImageMachine = strict::decode(value).map_err(|error| {
             let at = error.field.map_or_else(|| VM.to_owned(), |field| format!("{VM}: {field}"));
             bad(&format!("{VM}: {}", error.message)).at(at)
@@ -121,11 +121,12 @@ impl Manifest {
         }
         let held = self.disks.iter().map(|disk| &disk.name);
         if !held.eq(machine.disks.iter().map(|disk| &disk.name)) {
-            let message = format!("the disks of {VM} are not those of {MANIFEST}, in their order");
+            let message =
+                format!("the disks of {VM} do not match those of {MANIFEST} in name and order");
             return Err(bad(&message).at(format!("{VM}: disks")));
         }
         if let Some(n) = machine.cdroms.iter().position(|cdrom| cdrom.image.is_some()) {
-            let message = format!("{VM} names an image of another place");
+            let message = format!("{VM} references an image outside the bundle");
             return Err(bad(&message).at(format!("{VM}: cdroms[{n}].image")));
         }
         Ok(machine)
@@ -133,6 +134,6 @@ impl Manifest {
 }
 
 fn secret() -> Error {
-    bad(&format!("{VM} holds a password, which nothing keeps secret there"))
+    bad(&format!("{VM} holds a password, which a bundle cannot keep secret"))
         .at(format!("{VM}: cloud_init.password"))
 }

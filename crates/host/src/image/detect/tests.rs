@@ -1,4 +1,4 @@
-//! Whatever a file holds, it is told or refused.
+//! Property tests: any file content is either detected or rejected.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::{Detected, detect};
 use crate::cloud_init::iso;
 
-/// An honest file of each kind.
+/// A valid file of each format.
 fn honest() -> &'static [PathBuf] {
     static FILES: OnceLock<(TempDir, Vec<PathBuf>)> = OnceLock::new();
     let (_, files) = FILES.get_or_init(|| {
@@ -42,7 +42,7 @@ fn honest() -> &'static [PathBuf] {
     files
 }
 
-/// Where the formats keep what is read here.
+/// Offsets of the fields that detection reads.
 fn place() -> impl Strategy<Value = u64> {
     let near = |at: u64| (0..256_u64).prop_map(move |n| at + n);
     prop_oneof![

@@ -1,4 +1,4 @@
-//! Copying a file that its owner writes into, cuts or leaves, with the moment in the hand of the test.
+//! Tests of copying a file that its owner modifies, truncates or abandons at a chosen moment.
 
 use std::fs;
 use std::io::Write;
@@ -41,7 +41,7 @@ impl Scene {
 #[test]
 fn the_sum_is_that_of_the_copy() {
     let scene = Scene::new();
-    // It changes where it was read already, and its owner hides that.
+    // The owner changes a part that was already read, and restores the mtime.
     let at = scene.file().metadata().unwrap().modified().unwrap();
     let swap = |_| {
         scene.file().write_all(b"other").unwrap();

@@ -1,4 +1,4 @@
-//! What copies of volumes must be, whatever keeps them.
+//! Contract tests for volume copies, for every kind of pool.
 
 use novacron_model::Code;
 use novacron_model::units::Bytes;

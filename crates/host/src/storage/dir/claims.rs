@@ -1,13 +1,14 @@
-//! The second line against running a VM twice: beside each volume of a shared pool stands under which epoch
-//! its VM has opened it last. Whoever comes with an older one has lost the VM to another node.
+//! The second line of defence against running a VM twice. For each volume, a shared pool records
+//! the latest epoch with which its VM opened it. A node with an older epoch has lost the VM to
+//! another node.
 //!
 //! ```text
 //!  PATH/epochs/VOLUME/VM.EPOCH    an empty file for each claim
 //! ```
 //!
-//! A claim is made *before* later ones are looked for. So of two nodes that come at the same moment the one
-//! with the older epoch sees the other's; and a network file system that has just made a file in a folder looks
-//! into it anew. There is no lock, which a node that is lost would never let go of.
+//! A node writes its claim *before* it checks for later ones. If two nodes race, the one with the
+//! older epoch therefore sees the other's claim; creating the file also makes a network file system
+//! reread the directory. There is no lock, because a failed node would never release it.
 
 use std::fs::{self, File};
 use std::io::ErrorKind;
@@ -22,12 +23,12 @@ use crate::storage::{Claim, fault};
 
 const FOLDER: &str = "epochs";
 
-/// Where the claims to a volume stand.
+/// The directory that holds a volume's claims.
 pub fn folder(pool: &Path, volume: Uuid) -> PathBuf {
     pool.join(FOLDER).join(volume.to_string())
 }
 
-/// Durable when this returns, with no older claim beside it.
+/// Records a claim durably and removes older claims.
 pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let folder = folder(pool, volume);
     let own = folder.join(name(claim));
@@ -37,7 +38,7 @@ pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
         return Err(error);
     }
     match written {
-        // A guest that is to clean up its disk must start.
+        // Succeed on a full disk: the guest must be able to start in order to free space.
         Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
         written => written.map_err(fault::at(&own, "write"))?,
     }
@@ -55,7 +56,7 @@ fn write(folder: &Path, own: &Path) -> std::io::Result<()> {
     File::open(folder)?.sync_all()
 }
 
-/// Refuses a claim to which there is a later one of the same VM.
+/// Fails if the same VM has a claim with a later epoch.
 pub fn check(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let folder = folder(pool, volume);
     let of_vm = entries(&folder)?.into_iter().filter_map(|path| parse(&path));
@@ -66,13 +67,13 @@ pub fn check(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     let message =
         "the VM has been started elsewhere since: its disk was opened under a later epoch";
     Err(Error::conflict(message).hint(format!(
-        "if that was in another cluster, or in a state that is gone, see that no machine runs the VM and \
-         remove {}",
+        "if that was in another cluster or in a discarded cluster state, make sure that no host \
+         runs the VM, then remove {}",
         folder.display()
     )))
 }
 
-/// Leaves nothing of the claims to a deleted volume.
+/// Removes the claims of a deleted volume.
 pub fn forget(pool: &Path, volume: Uuid) -> Result<()> {
     let folder = folder(pool, volume);
     if folder.exists() {
@@ -82,14 +83,14 @@ pub fn forget(pool: &Path, volume: Uuid) -> Result<()> {
     Ok(())
 }
 
-/// Of a pool that is given up.
+/// Removes all claims of a deleted pool.
 pub fn clear(pool: &Path) -> Result<()> {
     remove_any(&pool.join(FOLDER))
 }
 
 fn others(folder: &Path, claim: &Claim) -> Result<Vec<PathBuf>> {
     let mut others = entries(folder)?;
-    // One that has come since is later.
+    // Never remove a later claim that has appeared in the meantime.
     others.retain(|path| {
         parse(path).is_none_or(|other| other.vm != claim.vm || other.epoch < claim.epoch)
     });

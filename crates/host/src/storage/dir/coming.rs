@@ -1,5 +1,5 @@
-//! Which migration has brought a volume here. Whoever undoes that one removes what it has made, and never a file
-//! that was here before: it may be the only one.
+//! Records which migration created a volume here. Rolling back a migration removes only the files
+//! it created, never a file that existed before, which may be the only copy.
 //!
 //! ```text
 //!  PATH/coming/VOLUME    a file with the migration's uid
@@ -22,7 +22,7 @@ fn note_of(pool: &Path, volume: Uuid) -> PathBuf {
     pool.join(FOLDER).join(volume.to_string())
 }
 
-/// Whether a migration has brought what is here of a volume.
+/// Whether this migration created the local copy of a volume.
 pub fn is_by(pool: &Path, volume: Uuid, migration: Uuid) -> Result<bool> {
     let note = note_of(pool, volume);
     match fs::read_to_string(&note) {
@@ -32,7 +32,8 @@ pub fn is_by(pool: &Path, volume: Uuid, migration: Uuid) -> Result<bool> {
     }
 }
 
-/// Notes that a migration brings a volume, and removes what is there of `files` since it did so before.
+/// Records that a migration will create a volume. On a retry, removes the `files` that its earlier
+/// attempt created.
 pub fn expect(pool: &Path, volume: Uuid, files: &[PathBuf], migration: Uuid) -> Result<()> {
     if is_by(pool, volume, migration)? {
         return files.iter().try_for_each(|file| remove_any(file));
@@ -43,7 +44,7 @@ pub fn expect(pool: &Path, volume: Uuid, files: &[PathBuf], migration: Uuid) -> 
     write(pool, &note_of(pool, volume), migration)
 }
 
-/// Durable when this returns: after a crash the file must not be there without it.
+/// Writes the record durably: after a crash, the volume's file must not exist without it.
 fn write(pool: &Path, note: &Path, migration: Uuid) -> Result<()> {
     let folder = pool.join(FOLDER);
     let made = fs::DirBuilder::new().mode(0o711).recursive(true).create(&folder);
@@ -56,14 +57,14 @@ fn write(pool: &Path, note: &Path, migration: Uuid) -> Result<()> {
 }
 
 fn is_there(file: &Path) -> Error {
-    let message = format!("there is a file of it already, {}", file.display());
+    let message = format!("its file {} already exists", file.display());
     Error::conflict(message).hint(
-        "if both nodes have the same directory, its pool has to be created with --shared; else see which of \
-         the two files is the VM's, and remove this one if it is not",
+        "if both nodes use the same directory, create its pool with --shared; otherwise check \
+         which of the two files belongs to the VM, and remove this one if it does not",
     )
 }
 
-/// Leaves nothing of what was noted of a deleted volume.
+/// Removes the record of a deleted volume.
 pub fn forget(pool: &Path, volume: Uuid) -> Result<()> {
     remove_any(&note_of(pool, volume))
 }

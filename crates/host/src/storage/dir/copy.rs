@@ -1,8 +1,8 @@
-//! Copies of volumes. A copy is independent of its original at once: it shares the image below and
-//! has clusters of its own. Where the file system can share blocks (xfs, btrfs), the file is cloned
-//! in a moment; else the clusters that the original itself holds are copied.
+//! Volume copies. A copy is immediately independent of its original: it shares the backing image
+//! but has its own clusters. On file systems with reflinks (xfs, btrfs) the file is cloned
+//! instantly; elsewhere the original's own clusters are copied.
 //!
-//! What comes from another machine comes whole, with its snapshots.
+//! A volume from another host is received as a whole file, including its snapshots.
 
 use std::fs::{File, OpenOptions};
 use std::os::unix::fs::OpenOptionsExt;
@@ -34,7 +34,7 @@ impl DirPool {
         if original.snapshot.is_none() && share(&from, path).await? {
             return self.enlarge(&Base { path: path.to_owned(), format }, size).await;
         }
-        // A raw volume has its image's content within itself.
+        // A raw volume already contains its image's content.
         let image = wanted.base.clone().filter(|_| format == DiskFormat::Qcow2);
         let empty = VolumeWanted { size, base: image.clone(), ..wanted.clone() };
         self.make_volume(&empty, path).await?;
@@ -71,7 +71,7 @@ impl DirPool {
             blocking(move || qcow2::blank(&path)).await?;
         }
         if let Some(base) = self.beneath(wanted) {
-            // Its header names where the base lies on the other machine.
+            // The header still names the base's path on the other host.
             let name = relative(&self.inner.path.join("volumes"), &base.path)?;
             self.inner.qemu_img.rebase(&making.file(), (&name, base.format)).await?;
         }
@@ -83,7 +83,7 @@ impl DirPool {
         blocking(move || {
             let file = File::open(&path).map_err(fault::at(&path, "open"))?;
             file.sync_all().map_err(fault::at(&path, "write"))?;
-            // What is noted of the volume stays.
+            // Remove only the old files; the volume's claims and migration record stay.
             former.iter().try_for_each(|path| remove_any(path))
         })
         .await?;
@@ -91,13 +91,13 @@ impl DirPool {
     }
 }
 
-/// Makes `to` share all blocks of `from`; `false` where that cannot be done, and nothing is there.
+/// Creates `to` as a reflink of `from`. Returns `false`, leaving no file, if that is not possible.
 async fn share(from: &Base, to: &Path) -> Result<bool> {
     let (from, to) = (from.clone(), to.to_owned());
     blocking(move || {
         let source = File::open(&from.path).map_err(fault::at(&from.path, "read"))?;
         if from.format == DiskFormat::Qcow2 && qcow2::Header::read(&source)?.snapshots > 0 {
-            // The copy would hold what no snapshot of its VM names.
+            // The copy would contain internal snapshots that do not belong to its VM.
             return Ok(false);
         }
         let mut options = OpenOptions::new();

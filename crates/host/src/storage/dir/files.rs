@@ -9,16 +9,16 @@ use novacron_model::Result;
 
 use super::super::fault;
 
-/// How often a tree is removed into which somebody writes.
+/// Attempts to remove a tree that another process is still writing to.
 const REMOVALS: u32 = 5;
 
-/// Removes a file or a tree, also one that never was.
+/// Removes a file or a tree; succeeds if it does not exist.
 pub fn remove_any(path: &Path) -> Result<()> {
     let is_tree = fs::symlink_metadata(path).is_ok_and(|meta| meta.is_dir());
     let remove = || if is_tree { fs::remove_dir_all(path) } else { fs::remove_file(path) };
     let mut removed = remove();
     for _ in 1..REMOVALS {
-        // What a killed `qemu-img` did last came after the tree was read.
+        // A killed `qemu-img` may have created a file after the tree was listed.
         if removed.as_ref().is_err_and(|error| error.kind() == ErrorKind::DirectoryNotEmpty) {
             removed = remove();
         }
@@ -31,8 +31,8 @@ pub fn remove_any(path: &Path) -> Result<()> {
     }
 }
 
-/// Removes a flat folder at once. What its files take is given back later: for a large one that takes a
-/// tenth of a second, which nobody need wait for.
+/// Removes a flat directory immediately and frees its space in the background. Freeing a large file
+/// takes about 100 ms, which the caller need not wait for.
 pub fn remove_large(path: &Path) -> Result<()> {
     let files = fs::read_dir(path).into_iter().flatten().flatten();
     let open: Vec<File> = files.filter_map(|entry| File::open(entry.path()).ok()).collect();
@@ -41,12 +41,12 @@ pub fn remove_large(path: &Path) -> Result<()> {
     removed
 }
 
-/// Gives a whole file its final name, unless there is one: of two nodes that make the same volume the
-/// first counts, for a guest may write into it already.
+/// Gives a complete file its final name, unless that name exists. If two nodes create the same
+/// volume, the first wins, because a guest may already be writing to it.
 pub fn give_name(from: &Path, to: &Path) -> Result<()> {
     let named = match fs::hard_link(from, to) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
-        // The file system knows no second names.
+        // The file system does not support hard links.
         Err(_) if !to.exists() => fs::rename(from, to),
         linked => linked,
     };
@@ -67,7 +67,7 @@ pub fn sync_tree(path: &Path) -> Result<()> {
     sync_dir(path)
 }
 
-/// Takes away the right to write the files of a flat folder.
+/// Makes the files of a flat directory read-only.
 pub fn make_read_only(path: &Path) -> Result<()> {
     for entry in fs::read_dir(path).map_err(fault::at(path, "read"))? {
         let file = entry.map_err(fault::at(path, "read"))?.path();

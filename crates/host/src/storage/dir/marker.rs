@@ -1,6 +1,5 @@
-//! The marker in a pool's directory: it says that this is a pool and, of one that several nodes have
-//! open, which. So a node on which nothing is mounted at the path, or something else, finds out before
-//! it writes there.
+//! The marker file that identifies a directory as a pool and, for a shared pool, holds its uid. It
+//! lets a node detect a missing or wrong mount before it writes to the path.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{ErrorKind, Write};
@@ -17,19 +16,19 @@ use super::files::{give_name, remove_any, sync_dir};
 use crate::storage::fault;
 
 const MARKER: &str = "novacron-pool";
-/// Says whose alone a pool is that others might have mounted, too.
+/// The file that names the owner of a node-local pool that other nodes might mount too.
 const OWNER: &str = "novacron-pool-owner";
 const FORMAT: u32 = 1;
 const FOLDERS: [&str; 3] = ["images", "volumes", "incoming"];
-/// How often and after which pauses the pool's lock is tried before somebody is taken to hold it.
+/// Attempts to take the pool's lock, `LOCK_PAUSE` apart, before it counts as held.
 const LOCK_TRIES: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
-/// One node's part in a pool that several have open.
+/// One node's membership in a shared pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Share {
     pub pool: Uuid,
-    /// What this node has in the making lies under its name: others neither touch nor sweep it.
+    /// The node's name, which is also its staging subdirectory. Other nodes never touch that.
     pub node: String,
 }
 
@@ -42,13 +41,13 @@ impl Share {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Marker {
     format: u32,
-    /// Of a shared one.
+    /// The uid of a shared pool.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pool: Option<Uuid>,
 }
 
-/// Opens the marker of a pool that is this node's own, making it where there is nothing yet. `node`: its name,
-/// where another node may have the directory, too.
+/// Opens the marker of a node-local pool, creating the pool if needed. `node` is this node's name,
+/// given if another node might mount the directory too.
 pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
     if !path.is_absolute() {
         let message = format!("\"{}\" is not an absolute path", path.display());
@@ -58,7 +57,7 @@ pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
     match read(path)? {
         None => {
             refuse_foreign(path)?;
-            // Before the marker: whoever sees that sees this.
+            // Write the owner first, so that any node that sees the marker also sees the owner.
             node.map_or(Ok(()), |node| take(path, node))?;
         }
         Some(Marker { pool: Some(_), .. }) => return Err(belongs_to_another(path)),
@@ -70,7 +69,7 @@ pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
     let file = options.read(true).write(true).create(true).truncate(false).open(&marker);
     let mut file = file.map_err(fault::at(&marker, "open"))?;
     if file.metadata().is_ok_and(|meta| meta.len() == 0) {
-        // The write test. A disk that is full must still be usable for what lies there.
+        // This doubles as a write test. On a full disk, existing data must remain usable.
         let text = text(&Marker { format: FORMAT, pool: None })?;
         let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
         match written {
@@ -80,12 +79,12 @@ pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
             _ => (),
         }
     }
-    // After the marker, which tells a crash in between from somebody else's folders.
+    // Create these after the marker, so that a crash in between does not look like foreign files.
     make_folders(path)?;
     Ok(file)
 }
 
-/// Makes a new pool's directory this node's. Of two that do so at once the first counts.
+/// Records this node as the owner of a new pool. If two nodes race, the first wins.
 fn take(path: &Path, node: &str) -> Result<()> {
     let part = path.join(format!("{OWNER}.{node}"));
     fs::write(&part, node).map_err(fault::at(&part, "write"))?;
@@ -93,8 +92,8 @@ fn take(path: &Path, node: &str) -> Result<()> {
     remove_any(&part)
 }
 
-/// Refuses what another node has made its pool: each would take the other's files for its own. Pools of earlier
-/// versions do not say whose they are.
+/// Rejects a pool that another node owns, because each would treat the other's files as its own.
+/// Pools created by earlier versions have no owner.
 fn check_owner(path: &Path, node: &str) -> Result<()> {
     let owner = path.join(OWNER);
     let name = match fs::read_to_string(&owner) {
@@ -105,15 +104,16 @@ fn check_owner(path: &Path, node: &str) -> Result<()> {
         return Ok(());
     }
     let message = format!(
-        "{} is the pool of node \"{name}\": a directory that several nodes have needs a pool with --shared",
+        "{} is the pool of node \"{name}\": a directory that several nodes use needs a pool with \
+         --shared",
         path.display()
     );
     Err(Error::invalid("spec.path", message)
-        .hint(format!("where no such node is any more, remove {OWNER} in it")))
+        .hint(format!("if that node no longer exists, remove {OWNER} in it")))
 }
 
-/// Whether nobody else has the pool open. A daemon that was killed while it started `qemu-img`
-/// leaves a child that holds the lock until it has become `qemu-img`: a moment is waited for it.
+/// Whether no other process has the pool open. Retries briefly: a daemon killed while spawning
+/// `qemu-img` leaves a child that holds the lock until it calls exec.
 pub fn alone(marker: &File) -> bool {
     (0..LOCK_TRIES).any(|attempt| {
         if attempt > 0 {
@@ -123,8 +123,8 @@ pub fn alone(marker: &File) -> bool {
     })
 }
 
-/// Whether a directory can become a shared pool: it is there, takes files and holds nothing. That it
-/// carries this pool's marker already is as good.
+/// Checks that a directory can become a shared pool: it exists, is writable and is empty. A
+/// directory that already has this pool's marker also passes.
 pub fn check_vacant(path: &Path, share: &Share) -> Result<()> {
     check_there(path)?;
     match read(path)? {
@@ -140,12 +140,12 @@ pub fn check_vacant(path: &Path, share: &Share) -> Result<()> {
     }
 }
 
-/// A marker in the making.
+/// The temporary path of a marker that is being written.
 fn part(path: &Path, share: &Share) -> PathBuf {
     path.join(format!("{MARKER}.{}", share.node))
 }
 
-/// Makes a directory that is vacant the shared pool's. Doing so twice is doing it once.
+/// Marks an empty directory as the shared pool. Idempotent.
 pub fn mark(path: &Path, share: &Share) -> Result<()> {
     check_vacant(path, share)?;
     let (marker, part) = (path.join(MARKER), part(path, share));
@@ -156,8 +156,7 @@ pub fn mark(path: &Path, share: &Share) -> Result<()> {
     sync_dir(path)
 }
 
-/// Reads the shared pool's marker and writes a line of this node's own: only who can do both takes
-/// part.
+/// Verifies that this node can use the shared pool, by reading its marker and writing a probe file.
 pub fn prove(path: &Path, share: &Share) -> Result<()> {
     check_there(path)?;
     match read(path)? {
@@ -166,8 +165,10 @@ pub fn prove(path: &Path, share: &Share) -> Result<()> {
         None => {
             let message =
                 format!("{} is not the pool's directory: it has no marker of it", path.display());
-            return Err(Error::unavailable(message)
-                .hint("mount there what the other nodes have; it is looked at again by itself"));
+            return Err(Error::unavailable(message).hint(
+                "mount the same file system as on the other nodes; the check is retried \
+                 automatically",
+            ));
         }
     }
     make_folders(path)?;
@@ -181,7 +182,7 @@ pub fn prove(path: &Path, share: &Share) -> Result<()> {
     }
 }
 
-/// Gives the directory of a deleted pool up, so that another may have it; what is left in it keeps it.
+/// Releases the directory of a deleted pool for reuse, unless it still holds volumes or images.
 pub fn clear(path: &Path, share: &Share) -> Result<()> {
     if read(path)?.is_none_or(|marker| marker.pool != Some(share.pool)) {
         return Ok(());
@@ -209,11 +210,11 @@ fn check_there(path: &Path) -> Result<()> {
 fn belongs_to_another(path: &Path) -> Error {
     let message = format!("{} belongs to another pool", path.display());
     Error::invalid("spec.path", message).hint(format!(
-        "name another directory; where no pool uses this one any more, remove {MARKER} in it"
+        "choose another directory; if no pool uses this one any more, remove {MARKER} in it"
     ))
 }
 
-/// What cannot be read as a marker is none of a shared pool.
+/// Reads the marker. An unparsable marker is treated as that of a node-local pool.
 fn read(path: &Path) -> Result<Option<Marker>> {
     let marker = path.join(MARKER);
     match fs::read_to_string(&marker) {
@@ -242,11 +243,11 @@ fn refuse_foreign(path: &Path) -> Result<()> {
         let begun = name.to_string_lossy().starts_with(MARKER);
         if name != "lost+found" && !begun {
             let message = format!(
-                "{} is no pool and holds other things (\"{}\")",
+                "{} is not a pool and is not empty (\"{}\")",
                 path.display(),
                 name.to_string_lossy()
             );
-            return Err(Error::invalid("spec.path", message).hint("name an empty directory"));
+            return Err(Error::invalid("spec.path", message).hint("choose an empty directory"));
         }
     }
     Ok(())

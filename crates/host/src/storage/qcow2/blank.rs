@@ -1,7 +1,8 @@
-//! Makes a sound disk of a file that was copied while a guest wrote to it.
+//! Makes a qcow2 file consistent after it was copied while a guest wrote to it.
 //!
-//! Tables and clusters of snapshots never change, so these are right in such a copy. The present state is torn: it is
-//! all reached from one table, which is emptied here, as is that of the reference counts.
+//! The tables and clusters of snapshots never change, so they are valid in such a copy. The active
+//! state is torn. All of it is reached through the active L1 table, which is zeroed here along with
+//! the refcount table.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -19,10 +20,10 @@ const L1_ENTRIES: usize = 36;
 const L1_TABLE: usize = 40;
 const REFCOUNT_TABLE: usize = 48;
 const REFCOUNT_CLUSTERS: usize = 56;
-/// Without these features the file has no dirty bitmaps, which were of the present state.
+/// The offset of the autoclear features. Clearing them drops the active state's dirty bitmaps.
 const AUTOCLEAR: u64 = 88;
 
-/// Not yet durable; references have to be counted anew before anybody writes.
+/// Discards the active state, without syncing. Refcounts must be rebuilt before any write.
 pub fn blank(path: &Path) -> Result<()> {
     let file =
         File::options().read(true).write(true).open(path).map_err(fault::at(path, "open"))?;

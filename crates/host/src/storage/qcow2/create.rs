@@ -19,7 +19,7 @@ pub const SIZE_MAX: Bytes = Bytes(256 << 40);
 
 const CLUSTER_BITS: u32 = 16;
 const CLUSTER: u64 = 1 << CLUSTER_BITS;
-/// Bytes of the disk for which one L1 entry stands.
+/// The bytes of virtual disk that one L1 entry covers.
 const PER_L1_ENTRY: u64 = CLUSTER * (CLUSTER / 8);
 /// Clusters that one refcount block of 16-bit counts covers.
 const PER_REFCOUNT_BLOCK: u64 = CLUSTER / 2;

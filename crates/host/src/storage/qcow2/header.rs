@@ -1,4 +1,4 @@
-//! Reading a qcow2 header that nobody vouches for.
+//! Parses and validates an untrusted qcow2 header.
 
 use std::fs::File;
 use std::io;
@@ -29,7 +29,7 @@ const DATA_FILE: u64 = 1 << 2;
 const COMPRESSION: u64 = 1 << 3;
 const EXTENDED_L2: u64 = 1 << 4;
 
-/// What matters of a header whose numbers have been checked against each other and the file.
+/// The relevant fields of a header that was checked for consistency with itself and the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Header {
     pub version: u32,
@@ -39,15 +39,15 @@ pub struct Header {
     /// QEMU has found its tables damaged.
     pub corrupt: bool,
     pub snapshots: u32,
-    /// Parts that reach beyond an ordinary disk. An image may have none of them.
+    /// Features beyond an ordinary disk. An image may have none of them.
     pub extensions: Vec<Extension>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Extension {
-    /// Its content depends on another file, which it names.
+    /// The header names a backing file.
     BackingFile,
-    /// Its content lies in another file, which it names.
+    /// The header names an external data file.
     DataFile,
     Encryption,
     /// Dirty bitmaps; harmless.
@@ -55,7 +55,7 @@ pub enum Extension {
 }
 
 impl Header {
-    /// Refuses what QEMU would not read or what points outside the file.
+    /// Reads the header. Rejects one that QEMU would not accept or that points outside the file.
     pub fn read(file: &File) -> Result<Self> {
         let length = file.metadata().map_err(|error| fault::unreadable(&error))?.len();
         let mut bytes = [0; VERSION_3 as usize];
@@ -92,14 +92,15 @@ impl Header {
 }
 
 impl Header {
-    /// Whether it is an ordinary disk and nothing more, that can be used as it is.
+    /// Whether this is an ordinary disk that can be used without conversion.
     pub fn is_plain(&self) -> bool {
         !self.dirty && !self.corrupt && self.snapshots == 0 && self.extensions.is_empty()
     }
 }
 
-/// Refuses a volume whose header would have root open another file: one for its data, or an image unless it
-/// `may_name_image`. Who has broken into a guest's QEMU can write that. What cannot be read is left to its reader.
+/// Rejects a volume whose header would make root open another file: an external data file, or a
+/// backing file unless `may_name_image`. An attacker who controls a guest's QEMU can write such a
+/// header. An unreadable file passes; the program that opens it reports the error.
 pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) -> Result<()> {
     let mut bytes = [0; VERSION_3 as usize];
     let mut read = || File::open(path).and_then(|file| read_up_to(&file, &mut bytes, 0));
@@ -111,10 +112,9 @@ pub fn check_names((path, format): (&Path, DiskFormat), may_name_image: bool) ->
     if named.contains(&Extension::DataFile)
         || (named.contains(&Extension::BackingFile) && !may_name_image)
     {
-        let message = format!("{} names another file, which it was not made with", path.display());
-        return Err(
-            Error::conflict(message).hint("its guest may have broken out; do not use the volume")
-        );
+        let message = format!("{} names another file that it was not created with", path.display());
+        return Err(Error::conflict(message)
+            .hint("its guest may have compromised QEMU; do not use the volume"));
     }
     Ok(())
 }
@@ -143,7 +143,7 @@ impl Fields<'_> {
         let cluster = 1_u64 << cluster_bits;
         let header_length = if version == 3 { self.u32(100) } else { VERSION_3 };
         if !(VERSION_3..=4096).contains(&header_length) || u64::from(header_length) > cluster {
-            return Err(lie(&format!("its length is said to be {header_length}")));
+            return Err(lie(&format!("its length of {header_length} is invalid")));
         }
         if version == 3 && self.u32(96) > 6 {
             return Err(lie("its reference counts are too wide"));

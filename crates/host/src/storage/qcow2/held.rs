@@ -1,7 +1,7 @@
-//! How much a snapshot inside a qcow2 file holds, told by the snapshot's own L1 and L2 tables.
+//! Measures the data in an internal qcow2 snapshot from the snapshot's own L1 and L2 tables.
 //!
-//! QEMU changes these tables no more once the snapshot is taken, so they may be read while a guest
-//! writes the disk.
+//! QEMU does not change these tables after the snapshot is taken, so they can be read while a guest
+//! writes to the disk.
 
 use std::fs::File;
 use std::io::{self, ErrorKind};
@@ -9,13 +9,14 @@ use std::os::unix::fs::FileExt;
 
 use novacron_model::units::Bytes;
 
-/// Bits of an L1 or L2 entry that say where the table or cluster lies.
+/// The bits of an L1 or L2 entry that hold the offset of the table or cluster.
 const OFFSET: u64 = 0x00ff_ffff_ffff_fe00;
 const COMPRESSED: u64 = 1 << 62;
 /// Fixed part of an entry of the snapshot table.
 const ENTRY: usize = 40;
 
-/// Bytes of clusters in this file, not in one beneath it; none if there is no such snapshot.
+/// Returns the bytes that a snapshot has allocated in this file, excluding backing files; `None` if
+/// there is no such snapshot.
 pub fn held(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     let mut header = [0; 72];
     file.read_exact_at(&mut header, 0)?;

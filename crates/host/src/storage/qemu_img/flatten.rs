@@ -1,5 +1,4 @@
-//! Writing what a guest sees of a disk, now or in one of its snapshots, into one new file that
-//! names no other.
+//! Flattens a disk or one of its snapshots into a new standalone file.
 
 use std::ffi::{OsStr, OsString};
 use std::path::Path;
@@ -11,24 +10,24 @@ use uuid::Uuid;
 use super::{Format, Limits, QemuImg, room_for, time_for};
 use crate::storage::{Base, fault, layers, qcow2};
 
-/// A disk with the image beneath it.
+/// A disk and its backing image.
 #[derive(Debug, Clone, Copy)]
 pub struct Layers<'a> {
     pub top: &'a Base,
     pub backing: Option<&'a Base>,
-    /// The tag of a snapshot in `top` that is read in place of what the disk shows now.
+    /// The tag of a snapshot in `top` to read instead of the current content.
     pub snapshot: Option<Uuid>,
 }
 
 impl QemuImg {
-    /// Makes `to`, not yet durable. `size` is the one that a guest sees of the disk. Nobody may
-    /// write the disk meanwhile; a snapshot's clusters stay as they are while it exists, so that
-    /// one can be read beneath a running guest.
+    /// Creates `to`, without syncing. `size` is the disk's virtual size. The disk must not be
+    /// written meanwhile, unless a snapshot is read: its clusters do not change, so a guest may be
+    /// running.
     pub async fn flatten(&self, from: Layers<'_>, to: (&Path, Format), size: Bytes) -> Result<()> {
         qcow2::check_names((&from.top.path, from.top.format), from.backing.is_some())?;
         let limits = Limits { output: room_for(size), time: time_for(size.0) };
-        // Without locks (`-U`): a guest has the file beneath a snapshot, and the lock of a killed
-        // `qemu-img` would outlive its caller for a moment and keep a guest from its start.
+        // Skip locking (`-U`): a guest may hold the file while its snapshot is read, and a killed
+        // `qemu-img` would briefly keep its lock and prevent a guest from starting.
         let mut args: Vec<OsString> =
             ["convert", "-U", "--image-opts", "-O", to.1.as_str()].map(OsString::from).into();
         if let Some(tag) = from.snapshot {
@@ -46,7 +45,7 @@ impl QemuImg {
         }
         if from.snapshot.is_some() && ended.stderr.contains("Can't find snapshot") {
             return Err(Error::conflict("the snapshot is not in this disk")
-                .hint("`novacron snapshot list` shows what there is"));
+                .hint("`novacron snapshot list` lists the snapshots"));
         }
         ended.succeeded("convert")
     }

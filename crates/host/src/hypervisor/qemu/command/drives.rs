@@ -12,9 +12,9 @@ use super::{Line, SPARE_PORTS, SPARE_SLOT, root_port, text};
 
 /// Disks beyond this share one SCSI controller: each virtio-blk disk takes a PCI slot.
 const BLK_DISKS: usize = 12;
-/// Of one PCI slot.
+/// The number of functions of one PCI slot.
 const FUNCTIONS: usize = 8;
-/// Ports of one AHCI controller; q35 has one from the start.
+/// Ports per AHCI controller; q35 has one controller built in.
 const SATA_PORTS: usize = 6;
 
 impl Line {
@@ -46,8 +46,8 @@ impl Line {
         self.json("-device", device);
     }
 
-    /// A slot of its own, out of which a disk can be taken while the guest runs. The first disk
-    /// sits in the machine itself, as guests mostly boot from it.
+    /// Adds a dedicated root port, so that the disk can be hot-unplugged. The first disk is on the
+    /// root bus instead, because guests usually boot from it.
     fn disk_port(&mut self, number: usize) -> String {
         let (slot, function) = (number / FUNCTIONS, number % FUNCTIONS);
         let id = format!("port{number}");
@@ -57,8 +57,9 @@ impl Line {
         id
     }
 
-    /// Guests find what sits in the machine itself first, then what sits in ports, in their order: it
-    /// comes after their own disks in a port behind all of theirs.
+    /// Adds the cloud-init disk so that the guest enumerates it last. Guests enumerate the root bus
+    /// first and then the root ports in order, so the disk gets a port after those of all other
+    /// disks.
     pub(super) fn cidata(&mut self, path: &Path, disks: usize) -> Result<()> {
         self.json(
             "-blockdev",
@@ -79,7 +80,7 @@ impl Line {
         Ok(())
     }
 
-    /// An empty drive takes a medium later.
+    /// Adds a CD-ROM drive. An empty drive can receive a medium later.
     pub(super) fn cdrom(&mut self, cdrom: &CdromDrive) -> Result<()> {
         let [node, _] = medium_nodes(&cdrom.name);
         if let Some(medium) = &cdrom.medium {
@@ -98,7 +99,7 @@ impl Line {
         Ok(())
     }
 
-    /// The next free port, on a further controller if need be.
+    /// Returns the next free SATA port, adding a controller if needed.
     fn sata_port(&mut self) -> String {
         let (controller, port) = (self.sata / SATA_PORTS, self.sata % SATA_PORTS);
         self.sata += 1;
@@ -112,7 +113,7 @@ impl Line {
     }
 }
 
-/// A disk's block node, `node`, and that of its file, `node-file`.
+/// The block node `node` of a disk, with its file node `node-file`.
 pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
     let mut block = json!({
         "node-name": node,
@@ -130,7 +131,7 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
         (Some((path, format)), DiskFormat::Qcow2) => {
             block["backing"] = backing(path, *format)?;
         }
-        // Whatever the file's header may name is not opened.
+        // Never open a backing file that the file's header names.
         (None, DiskFormat::Qcow2) => block["backing"] = Value::Null,
         (Some(_), DiskFormat::Raw) => {
             return Err(Error::internal(format!(
@@ -143,8 +144,8 @@ pub(in super::super) fn disk_block(node: &str, drive: &Drive) -> Result<Value> {
     Ok(block)
 }
 
-/// A disk's device but for where it sits. `werror=stop`: a guest whose disk cannot grow is halted,
-/// not told of a broken disk.
+/// The device options of a disk, without its bus address. With `werror=stop`, a guest whose disk
+/// cannot grow is paused instead of receiving an I/O error.
 pub(in super::super) fn disk_device(node: &str, drive: &Drive) -> Value {
     json!({
         "drive": node,
@@ -154,13 +155,13 @@ pub(in super::super) fn disk_device(node: &str, drive: &Drive) -> Value {
     })
 }
 
-/// The device of a CD-ROM drive.
+/// The device id of a CD-ROM drive.
 pub(in super::super) fn cdrom_id(name: &str) -> String {
     format!("cdrom-{name}")
 }
 
-/// The block nodes of a CD-ROM drive's media: of the one that it is started with, and of another,
-/// so that one can be opened while the other lies in the drive.
+/// The two block node names for a CD-ROM drive's media. The first is used at startup; the second
+/// lets a new medium be opened while the old one is still inserted.
 pub(in super::super) fn medium_nodes(drive: &str) -> [String; 2] {
     [format!("medium-{drive}"), format!("medium2-{drive}")]
 }

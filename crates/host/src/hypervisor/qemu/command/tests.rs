@@ -1,4 +1,4 @@
-//! What must and must not stand on QEMU's command line.
+//! Tests of required and forbidden arguments on QEMU's command line.
 
 use novacron_model::units::Bytes;
 use novacron_model::vm::{DiskBus, Firmware};

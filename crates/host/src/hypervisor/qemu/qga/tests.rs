@@ -1,10 +1,10 @@
-//! The client against agents that are half asleep, noisy or hostile.
+//! Tests of the client against slow, noisy and hostile agents.
 
 use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::*;
 
-/// An agent that answers syncs rightly and other commands by `script`.
+/// A fake agent that answers syncs correctly and other commands with `script`.
 fn agent(script: impl Fn(&Value) -> Vec<u8> + Send + 'static) -> Qga {
     let (ours, theirs) = UnixStream::pair().unwrap();
     tokio::spawn(async move {
@@ -37,7 +37,7 @@ async fn an_answer_is_read_after_a_sync() {
 
 #[tokio::test]
 async fn leftovers_of_an_earlier_talk_are_skipped() {
-    // Half an answer, a whole one, and the answer to another sync lie in the port.
+    // The port holds a partial response, a complete one, and the response to another sync.
     let mut qga = agent(|_| b"{\"return\": \"mine\"}\n".to_vec());
     qga.buffer.extend_from_slice(b": 1}\n{\"return\": \"old\"}\n\xff{\"return\": 1}\n{\"ret");
     qga.sync().await.unwrap();
@@ -53,7 +53,7 @@ async fn refusals_keep_their_words() {
     });
     qga.sync().await.unwrap();
     let unknown = qga.call("guest-new", Value::Null).await.unwrap_err();
-    assert_eq!(unknown.to_string(), "the guest agent does not know guest-new");
+    assert_eq!(unknown.to_string(), "the guest agent does not support guest-new");
     let refused = qga.call("guest-exec", Value::Null).await.unwrap_err();
     assert_eq!(refused.to_string(), "it is so");
 }

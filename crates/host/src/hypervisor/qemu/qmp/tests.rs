@@ -1,4 +1,4 @@
-//! The client against a peer that says anything at any time.
+//! Tests of the client against a peer that sends arbitrary data at any time.
 
 use proptest::prelude::*;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
@@ -7,7 +7,7 @@ use super::*;
 
 const GREETING: &[u8] = b"{\"QMP\": {\"version\": {}, \"capabilities\": [\"oob\"]}}\n";
 
-/// A peer that greets, then answers each command with what `script` makes of its id.
+/// A fake peer that sends the greeting, then responds to each command with `script`'s output.
 async fn peer(stream: UnixStream, script: impl Fn(&str, u64) -> Vec<u8>) {
     let (read, mut write) = stream.into_split();
     write.write_all(GREETING).await.unwrap();

@@ -1,4 +1,4 @@
-//! QMP's lines: one JSON object each. Anything else is noise, never an error.
+//! The QMP wire format: one JSON object per line. Any other line is ignored and is never an error.
 
 use bytes::{Buf, BytesMut};
 use serde_json::Value;
@@ -22,7 +22,7 @@ pub(super) enum Message {
     Noise,
 }
 
-/// Takes the first whole line out of the buffer, without its end.
+/// Removes the first complete line from the buffer and returns it without the newline.
 pub(in super::super) fn take_line(buffer: &mut BytesMut) -> Option<BytesMut> {
     let end = buffer.iter().position(|byte| *byte == b'\n')?;
     let line = buffer.split_to(end);
