@@ -1,7 +1,8 @@
-//! Who works now: one seat for each object that has an actor. An object at rest has none.
+//! Registry of running actors: one slot (`Seat`) per object that has an actor. An idle object has
+//! none.
 //!
-//! A wake-up is a hint and never lost: whoever is woken while it works is asked to look once more
-//! before it may leave its seat.
+//! A wake-up is only a hint, but it is never lost: an actor that is woken while it works must
+//! reconcile once more before it can release its slot.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,11 +11,11 @@ use novacron_store::Key;
 use tokio::sync::Notify;
 use uuid::Uuid;
 
-/// All seats of an agent.
+/// All actor slots of an agent.
 #[derive(Debug, Default)]
 pub(crate) struct Actors {
     seats: Mutex<Seats>,
-    /// Which family a guest's events belong to.
+    /// Maps a guest's uid to the key of the object whose actor receives its events.
     guests: Mutex<HashMap<Uuid, Key>>,
 }
 
@@ -27,7 +28,7 @@ struct Place {
 }
 
 impl Actors {
-    /// Wakes the family's actor; `true` if there is one.
+    /// Wakes the object's actor; returns `true` if it has one.
     pub fn wake(&self, family: &Key) -> bool {
         let mut seats = lock(&self.seats);
         let Some(place) = seats.get_mut(family) else { return false };
@@ -36,7 +37,7 @@ impl Actors {
         true
     }
 
-    /// Takes the family's seat for a new actor, unless it is taken.
+    /// Acquires the object's slot for a new actor; `None` if the slot is taken.
     pub fn sit(self: &Arc<Self>, family: &Key) -> Option<Seat> {
         let mut seats = lock(&self.seats);
         if seats.contains_key(family) {
@@ -55,12 +56,12 @@ impl Actors {
         }
     }
 
-    /// Families of the guests that have an actor.
+    /// Object keys of the guests that have an actor.
     pub fn guests(&self) -> Vec<Key> {
         lock(&self.guests).values().cloned().collect()
     }
 
-    /// Families that have an actor now.
+    /// Keys of all objects that currently have an actor.
     pub fn seated(&self) -> Vec<Key> {
         lock(&self.seats).keys().cloned().collect()
     }
@@ -70,7 +71,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The right to act for one object. Dropping it, also in a panic, frees the seat.
+/// An actor slot: the exclusive right to act on one object. Dropping it, even in a panic, releases
+/// the slot.
 #[derive(Debug)]
 pub(crate) struct Seat {
     actors: Arc<Actors>,
@@ -94,19 +96,19 @@ impl Seat {
         guests.insert(uid, self.family.clone());
     }
 
-    /// To be called before looking at the world: hints up to here are taken care of.
+    /// Marks all wake-ups so far as handled. Call it before reading the state.
     pub fn look(&self) {
         if let Some(place) = lock(&self.actors.seats).get_mut(&self.family) {
             place.woken = false;
         }
     }
 
-    /// Waits for a hint.
+    /// Waits for a wake-up.
     pub async fn woken(&self) {
         self.wake.notified().await;
     }
 
-    /// Leaves the seat; `false` if a hint has come since the last look.
+    /// Releases the slot; returns `false` and keeps it if a wake-up arrived since the last `look`.
     pub fn leave(&mut self) -> bool {
         let mut seats = lock(&self.actors.seats);
         if seats.get(&self.family).is_some_and(|place| place.woken) {
@@ -118,7 +120,7 @@ impl Seat {
         true
     }
 
-    /// With the seats held, so that a successor's guest is not forgotten.
+    /// Runs with the slots locked, so that it cannot remove the guest entry of a successor actor.
     fn free(&self, seats: &mut Seats) {
         if let Some(guest) = self.guest {
             lock(&self.actors.guests).remove(&guest);

@@ -1,5 +1,5 @@
-//! The board: how far running work has come, and what was done so far, by the uid of the object
-//! worked on. Never stored as it is; a report takes the log along when the work ends.
+//! The progress tracker (`Board`): the current progress and step log of running work, by object
+//! uid. It lives in memory; when the work ends, the final status report stores the log.
 
 pub(crate) mod others;
 
@@ -13,7 +13,7 @@ use uuid::Uuid;
 
 use crate::config::Clock;
 
-/// A cheap handle on the one board of an agent.
+/// A cheaply cloneable handle to the agent's progress tracker.
 #[derive(Clone)]
 pub struct Board {
     entries: Arc<Mutex<HashMap<Uuid, Entry>>>,
@@ -23,7 +23,7 @@ pub struct Board {
 
 #[derive(Default)]
 struct Entry {
-    /// None while nothing is being done.
+    /// `None` while no work is running.
     live: Option<Live>,
     log: Vec<LogLine>,
 }
@@ -46,17 +46,17 @@ impl Board {
         Self { entries: Arc::default(), changes: watch::Sender::new(0), clock }
     }
 
-    /// What happens now, with the log up to here.
+    /// The current progress, with the log so far.
     pub fn get(&self, target: Uuid) -> Option<Live> {
         self.lock().get(&target)?.shown()
     }
 
-    /// Raised with every change.
+    /// A counter that is incremented on every change.
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
     }
 
-    /// A step that begins is written into the log.
+    /// Sets the progress. The start of a new step is also written to the log.
     pub(crate) fn set(&self, target: Uuid, live: Live) {
         let now = self.clock.now();
         let mut entries = self.lock();
@@ -72,12 +72,12 @@ impl Board {
         }
     }
 
-    /// A step whose length is not known.
+    /// Sets a step whose total is unknown.
     pub(crate) fn step(&self, target: Uuid, step: &str) {
         self.set(target, Live::at(step, 0, 0));
     }
 
-    /// Writes into the log of what is going on; of what rests there is none.
+    /// Appends to the log of ongoing work. Does nothing for an idle object, which has no log.
     pub(crate) fn write(&self, target: Uuid, text: String) {
         let now = self.clock.now();
         let mut entries = self.lock();
@@ -90,7 +90,7 @@ impl Board {
         }
     }
 
-    /// Nothing is being done just now; the log goes on.
+    /// Clears the current progress but keeps the log.
     pub(crate) fn pause(&self, target: Uuid) {
         let paused = self.lock().get_mut(&target).and_then(|entry| entry.live.take());
         if paused.is_some() {
@@ -98,12 +98,12 @@ impl Board {
         }
     }
 
-    /// What was done since the work began, oldest first.
+    /// The log since the work began, oldest first.
     pub(crate) fn log(&self, target: Uuid) -> Vec<LogLine> {
         self.lock().get(&target).map(|entry| entry.log.clone()).unwrap_or_default()
     }
 
-    /// The work has ended and was reported.
+    /// Removes the entry once the work has ended and was reported.
     pub(crate) fn clear(&self, target: Uuid) {
         if self.lock().remove(&target).is_some() {
             self.announce();

@@ -1,4 +1,4 @@
-//! What one node's agent asks of another's: the first frame on each line says it.
+//! Agent-to-agent RPC: the first frame on each connection is the request.
 
 pub(crate) mod frame;
 
@@ -15,23 +15,23 @@ use crate::board::others;
 use crate::carrier::{self, Order};
 use crate::node::Node;
 
-/// For a caller to say what it wants.
+/// Timeout for the caller to send its request.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Call {
-    /// Something of a VM comes.
+    /// A migration stream for a VM.
     Carry(Order),
-    /// How far the node's work is.
+    /// A subscription to the node's task progress.
     Board,
 }
 
 pub(crate) async fn hear(node: Arc<Node>, from: Name, line: Box<dyn Duplex>) {
-    // What takes long begins anew with the next daemon.
+    // A long transfer is cancelled on shutdown and restarts with the next daemon.
     let served = Box::pin(serve(&node, &from, line));
     if let Some(Err(error)) = node.ending.run_until_cancelled(served).await {
-        tracing::warn!(%from, %error, "what another node has sent did not come whole");
+        tracing::warn!(%from, %error, "transfer from another node was incomplete");
     }
 }
 

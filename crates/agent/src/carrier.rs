@@ -1,16 +1,17 @@
-//! Brings a VM's bytes from one node to another, beside its actor.
+//! Migration transport: moves a VM's disks and memory between nodes, concurrently with its actor.
 //!
 //! ```text
-//!  source                                                 target
-//!  Way::ask ── order: which VM, which task, what cargo ─▶ take: is that so?
-//!           ◀── yes, or why not ────────────────────────
-//!           ◀─▶ the cargo: its `disks` first, then its `memory`
+//!  source                                        target
+//!  Way::ask ── request: VM, task, stream type ─▶ take: is it expected?
+//!           ◀── accepted, or the error ─────────
+//!           ◀─▶ the data: `disks` first, then `memory`
 //! ```
 //!
-//! Before that the source tries the line: it sends bytes that mean nothing, and hears when all have come.
+//! Before the migration, the source measures the link's throughput: it sends filler bytes and waits
+//! until the target confirms them.
 //!
-//! A waiting process takes bytes from the node alone that the stored migration names, and only for
-//! that migration.
+//! An incoming process accepts data only from the node that the stored migration names, and only
+//! for that migration.
 
 mod disks;
 mod memory;
@@ -39,16 +40,16 @@ use crate::node::Node;
 pub(crate) use self::disks::copy_out;
 pub(crate) use self::memory::{carry_out, serve};
 
-/// Read from a hypervisor at once.
+/// Size of one read from a hypervisor, in bytes.
 const PIECE: usize = 256 << 10;
-/// Sent to see how fast a line is: so much, or for so long.
+/// The throughput probe ends after this many bytes or after `TRIAL_TIME`.
 const TRIAL: u64 = 8 << 20;
 const TRIAL_TIME: Duration = Duration::from_millis(500);
-/// For the other node to answer, and to hear of what this one knows already.
+/// Timeout for the other node to respond, including the time its store needs to catch up.
 const ANSWER: Duration = Duration::from_secs(20);
 const LOOK_AGAIN: Duration = Duration::from_millis(5);
 
-/// Guests on their way from or to this node, by their VMs' uids.
+/// Migration transfers from or to this node, by VM uid.
 #[derive(Debug, Default)]
 pub(crate) struct Carriers {
     known: Mutex<HashMap<Uuid, Carried>>,
@@ -56,26 +57,26 @@ pub(crate) struct Carriers {
 
 #[derive(Debug, Clone, Default)]
 struct Carried {
-    /// Raised each time: an earlier one that still ends changes nothing.
+    /// Incremented for each transfer, so that an earlier one that is still ending changes nothing.
     number: u64,
     stop: CancellationToken,
     under_way: bool,
     heard: Option<Heard>,
     ended: Option<Ended>,
-    /// Bytes of files that have gone, and of how many.
+    /// File bytes sent so far, and in total.
     gone: (u64, u64),
-    /// When the guest was halted for a post-copy.
+    /// When the guest was halted for post-copy.
     halted: Option<Instant>,
 }
 
-/// How the source has brought what it was to bring.
+/// The result of a transfer on the source node.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ended {
     pub task: Uuid,
     pub how: Result<Passage>,
 }
 
-/// The source cannot go on by itself, and what that has taken so far.
+/// The source's notice that its guest has halted, with the migration statistics so far.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Heard {
     pub task: Uuid,
@@ -84,7 +85,7 @@ pub struct Heard {
 }
 
 impl Heard {
-    /// With the time that the guest has stood still since.
+    /// The statistics, with the time since the notice added to the total time and the downtime.
     pub fn until_now(self) -> Passage {
         let since = u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let Passage { total_ms, downtime_ms, .. } = self.passage;
@@ -110,14 +111,14 @@ impl Carriers {
         self.lock().get(&vm).map(|carried| carried.gone).unwrap_or_default()
     }
 
-    /// The guest stands still from now on, before its hypervisor counts it so.
+    /// Starts counting downtime now, which is earlier than the hypervisor starts counting it.
     pub fn note_halt(&self, vm: Uuid) {
         if let Some(carried) = self.lock().get_mut(&vm) {
             carried.halted = Some(Instant::now());
         }
     }
 
-    /// Ends what this node carries of a VM, and returns once nothing of it goes on.
+    /// Cancels this node's transfer for a VM and waits until it has stopped.
     pub async fn stop(&self, vm: Uuid) {
         if let Some(carried) = self.lock().get(&vm) {
             carried.stop.cancel();
@@ -127,7 +128,7 @@ impl Carriers {
         }
     }
 
-    /// Of a VM that has gone elsewhere.
+    /// Removes the entry of a VM that has left this node.
     pub fn forget(&self, vm: Uuid) {
         self.lock().remove(&vm);
     }
@@ -137,7 +138,7 @@ impl Carriers {
     }
 }
 
-/// Under way until dropped.
+/// A running transfer; it counts as in progress until dropped.
 struct Carriage {
     carriers: Arc<Carriers>,
     actors: Arc<Actors>,
@@ -145,7 +146,7 @@ struct Carriage {
     family: Key,
     number: u64,
     stop: CancellationToken,
-    /// The agent ends.
+    /// Cancelled when the agent shuts down.
     ending: CancellationToken,
 }
 
@@ -179,17 +180,17 @@ impl Carriage {
         self.change(|carried| carried.gone = (gone, all));
     }
 
-    /// Does the source's part, unless it is stopped.
+    /// Runs the source's part of the transfer unless it is cancelled, and records the result.
     async fn bring(&self, task: Uuid, work: impl Future<Output = Result<Passage>>) {
-        let stopped = || Err(Error::conflict("the migration was undone"));
+        let stopped = || Err(Error::conflict("the migration was rolled back"));
         let how = self.stop.run_until_cancelled(work).await;
         if how.is_none() && self.ending.is_cancelled() {
-            // The next daemon begins anew, or finds that it cannot.
+            // The next daemon restarts the transfer, or finds that it cannot.
             return;
         }
         let how = how.unwrap_or_else(stopped);
         if let Err(error) = &how {
-            tracing::warn!(vm = %self.family, %error, "the VM was not brought over");
+            tracing::warn!(vm = %self.family, %error, "VM transfer failed");
         }
         self.change(|carried| carried.ended = Some(Ended { task, how }));
     }
@@ -203,7 +204,7 @@ impl Drop for Carriage {
     }
 }
 
-/// What the source asks of the target.
+/// The source's request to the target.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Order {
     vm: Key,
@@ -214,17 +215,17 @@ pub(crate) struct Order {
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum Cargo {
-    /// Nothing comes yet: the line is tried.
+    /// A throughput probe, without VM data.
     Trial,
-    /// The file of the volume with this uid,
+    /// The whole file of the volume with this uid.
     File(Uuid),
-    /// or what its guest sees of it.
+    /// A mirror of the guest-visible content of the volume with this uid.
     Disk(Uuid),
-    /// News of the guest, for whose memory the target is to listen,
+    /// The control connection for a guest; the target starts listening for its memory.
     Guest,
-    /// or to listen again.
+    /// A new control connection for an interrupted post-copy; the target listens again.
     Rest,
-    /// One of the streams that its hypervisor sends.
+    /// One of the hypervisor's memory streams.
     Memory,
 }
 
@@ -233,7 +234,7 @@ struct Answer {
     refused: Option<Error>,
 }
 
-/// What a line to the target takes within a second.
+/// Measures the throughput to the target, in bytes per second.
 pub(crate) async fn try_line(node: &Node, family: &Key, migration: &Migration) -> Result<Bytes> {
     let way = Way::of(node, family, migration);
     let mut line = way.ask(Cargo::Trial).await?;
@@ -245,7 +246,7 @@ pub(crate) async fn try_line(node: &Node, family: &Key, migration: &Migration) -
             sent += size;
         }
         write_frame(&mut line, &[]).await?;
-        // When all has come.
+        // The target responds once it has received everything.
         read_frame(&mut line).await?;
         let took = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
         Ok::<_, io::Error>(Bytes(sent * 1_000_000 / took))
@@ -253,11 +254,11 @@ pub(crate) async fn try_line(node: &Node, family: &Key, migration: &Migration) -
     let late = |_| io::Error::from(io::ErrorKind::TimedOut);
     let tried = timeout(ANSWER, tried).await.map_err(late).flatten();
     tried.map_err(|error| {
-        Error::unavailable(format!("the line to node \"{}\" broke: {error}", migration.to))
+        Error::unavailable(format!("the connection to node \"{}\" broke: {error}", migration.to))
     })
 }
 
-/// From here to the target of a migration.
+/// Opens connections to the target of a migration.
 struct Way {
     neighbours: Arc<dyn Neighbours>,
     family: Key,
@@ -271,10 +272,10 @@ impl Way {
         Self { neighbours, family, task: migration.task, to: migration.to.clone() }
     }
 
-    /// A line to the target, which is ready to take what is ordered.
+    /// Opens a connection to the target and waits until it accepts the request.
     async fn ask(&self, cargo: Cargo) -> Result<Box<dyn Duplex>> {
         let silent = |why: &dyn std::fmt::Display| {
-            Error::unavailable(format!("node \"{}\" does not take the guest: {why}", self.to))
+            Error::unavailable(format!("node \"{}\" did not accept the guest: {why}", self.to))
         };
         let asked = async {
             let mut line = match cargo {
@@ -286,11 +287,11 @@ impl Way {
             let answer: Answer = read_json(&mut line).await.map_err(|error| silent(&error))?;
             answer.refused.map_or(Ok(line), Err)
         };
-        timeout(ANSWER, asked).await.map_err(|_| silent(&"it does not answer"))?
+        timeout(ANSWER, asked).await.map_err(|_| silent(&"the request timed out"))?
     }
 }
 
-/// Takes what node `from` brings, if it is awaited.
+/// Handles a migration stream from node `from`, if it is expected.
 pub(crate) async fn take(
     node: &Node,
     from: &Name,
@@ -310,7 +311,7 @@ pub(crate) async fn take(
     }
 }
 
-/// Tells the source whether its cargo is taken.
+/// Tells the source whether its request is accepted.
 async fn answer<T>(
     line: &mut Box<dyn Duplex>,
     admit: impl Future<Output = Result<T>>,
@@ -321,12 +322,12 @@ async fn answer<T>(
 }
 
 fn unheard() -> Error {
-    Error::unavailable("this node has not heard of the migration")
+    Error::unavailable("this node has not seen the migration yet")
 }
 
-/// The VM that node `from` brings, if it is one that is awaited.
+/// The VM that node `from` is sending; an error unless this node expects it.
 async fn awaited(node: &Node, from: &Name, order: &Order) -> Result<Object<Vm>> {
-    let refused = || Error::conflict(format!("node \"{}\" awaits no such guest", node.name()));
+    let refused = || Error::conflict(format!("node \"{}\" expects no such guest", node.name()));
     loop {
         let vm = object::by_key::<Vm>(&node.store.snapshot(), order.vm.as_str())?;
         let vm = vm.ok_or_else(refused)?;
@@ -339,18 +340,18 @@ async fn awaited(node: &Node, from: &Name, order: &Order) -> Result<Object<Vm>> 
                 Some(MigrationStep::PostCopy | MigrationStep::Resume),
                 Cargo::Rest | Cargo::Memory,
             ) => return Ok(vm),
-            // What the source has read is on its way here.
+            // The local store is behind the source's; wait for it to catch up.
             (Some(MigrationStep::Prepare | MigrationStep::Snapshots), _) => sleep(LOOK_AGAIN).await,
             _ => return Err(refused()),
         }
     }
 }
 
-/// The process that waits for a VM's guest.
+/// The incoming process that waits for a VM's guest.
 async fn waiting(node: &Node, vm: &Object<Vm>) -> Result<Handle> {
     let handle = node.config.hypervisor.find(vm.meta.uid).await?;
     let ahead = u64::from(!vm.status.is_handed_over());
     let epoch = vm.status.placement.as_ref().map(|placement| placement.epoch + ahead);
-    let absent = || Error::conflict(format!("no process on \"{}\" waits for it", node.name()));
+    let absent = || Error::conflict(format!("no incoming process on node \"{}\"", node.name()));
     handle.filter(|it| Some(it.epoch) == epoch).ok_or_else(absent)
 }

@@ -1,4 +1,4 @@
-//! What an agent is given when it starts.
+//! The configuration and dependencies that an agent starts with.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -28,14 +28,14 @@ pub struct AgentConfig {
     pub secrets: Arc<dyn Secrets>,
     pub clock: Arc<dyn Clock>,
     pub host: HostFacts,
-    /// What the machine uses.
+    /// Source of the host's resource usage.
     pub load: Arc<dyn Load>,
-    /// Of a node that may belong to a cluster.
+    /// Lease handling; set for a node that may belong to a cluster.
     pub leasing: Option<Leasing>,
     pub timing: Timing,
 }
 
-/// What the machine is; reported as it stands.
+/// Facts about the host, reported unchanged.
 #[derive(Debug, Clone, Default)]
 pub struct HostFacts {
     pub hostname: String,
@@ -47,26 +47,28 @@ pub struct HostFacts {
     /// NUMA cells.
     pub cells: Vec<Cell>,
     pub remarks: Vec<String>,
-    /// Guests are simulated; ports of the host are not looked at.
+    /// Guests are simulated, so host ports are not checked.
     pub simulated: bool,
 }
 
-/// The way to the agents of other nodes.
+/// Connections to the agents of other nodes.
 #[async_trait]
 pub trait Neighbours: Send + Sync + 'static {
-    /// The files of an image in a pool of `node`: what [`crate::AgentHandle::ship`] gives there.
+    /// Fetches the files of an image from a pool of `node`, which serves them with
+    /// [`crate::AgentHandle::ship`].
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream>;
 
-    /// A line to another node, whose agent [hears](crate::AgentHandle::hear) it and knows who calls.
+    /// Opens a connection to another node. Its agent [handles](crate::AgentHandle::hear) it and
+    /// knows the caller's identity.
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>>;
 
-    /// The same for many bytes. It may never notice that the other side has gone silent.
+    /// Like `call`, for bulk data. The connection may never detect an unresponsive peer.
     async fn pipe(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         self.call(node).await
     }
 }
 
-/// Opens what lies sealed in the store.
+/// Decrypts secrets that are sealed in the store.
 #[async_trait]
 pub trait Secrets: Send + Sync + 'static {
     /// The plain text of a secret that VM `vm` needs.
@@ -85,7 +87,7 @@ pub trait Clock: Send + Sync + 'static {
     fn now(&self) -> Time;
 }
 
-/// A clock that stands still.
+/// A clock with a fixed time.
 #[cfg(test)]
 pub(crate) struct Noon;
 
@@ -99,33 +101,33 @@ impl Clock for Noon {
 /// Builds the `cidata` disk of a guest.
 #[async_trait]
 pub trait Cidata: Send + Sync + 'static {
-    /// Secrets are plain here and nowhere else.
+    /// Builds the disk. This is the only place where secrets are in plain text.
     async fn build(&self, guest: &CidataOrder) -> Result<PathBuf>;
     async fn remove(&self, uid: uuid::Uuid) -> Result<()>;
 }
 
-/// What a guest is to be told.
+/// The cloud-init input for a guest.
 #[derive(Clone)]
 pub struct CidataOrder {
     pub uid: uuid::Uuid,
     pub name: String,
     pub cloud_init: CloudInit,
-    /// The opened password.
+    /// The decrypted password.
     pub password: Option<String>,
 }
 
-/// How often things are looked at that do not announce themselves.
+/// Polling intervals for things that send no events.
 #[derive(Debug, Clone, Copy)]
 pub struct Timing {
-    /// A running guest, beside its events.
+    /// For observing a running guest, in addition to its events.
     pub observe: Duration,
-    /// The guest agent of a running guest.
+    /// For querying the guest agent of a running guest.
     pub guest_agent: Duration,
-    /// Pools and what volumes take in them.
+    /// For pool and volume usage.
     pub usage: Duration,
-    /// What guests and the node use.
+    /// For guest and node metrics.
     pub sample: Duration,
-    /// Everything, in case a hint was lost.
+    /// For a full resync, in case a wake-up was lost.
     pub relist: Duration,
 }
 

@@ -1,8 +1,8 @@
-//! Copies of volumes: when one may be made, and what waits for it.
+//! Volume cloning: when a copy may be made, and what waits for it.
 //!
-//! The present content is copied while nobody writes into it: the source's turn is held, and its VM
-//! is not started before the last copy of its disks is ready. A snapshot stays as it is while its
-//! VM runs, so that nobody waits.
+//! The current content is copied only while nothing writes to it: the source's volume lock is held,
+//! and its VM does not start until the last copy of its disks is ready. A snapshot does not change
+//! while its VM runs, so copying one blocks nothing.
 
 use novacron_model::key::COPIES_INDEX;
 use novacron_model::task::{Live, step};
@@ -19,13 +19,13 @@ use crate::pool::{Original, Pool, VolumeOrder};
 
 pub(crate) enum Copied {
     Whole,
-    /// A guest still has what is to be copied.
+    /// A guest still has the source open.
     InUse,
-    /// The copy is no longer wanted, or the agent ends.
+    /// The copy was deleted, or the agent is shutting down.
     GivenUp,
 }
 
-/// Makes the volume's file.
+/// Creates the volume's file as a copy of its source.
 pub(crate) async fn make(
     node: &Node,
     seat: &Seat,
@@ -56,7 +56,7 @@ pub(crate) async fn make(
     copied
 }
 
-/// Returns once the copy is to go.
+/// Returns once the copy is being deleted.
 async fn deleted(node: &Node, seat: &Seat, uid: Uuid) {
     loop {
         let volume = object::by_key::<Volume>(&node.store.snapshot(), seat.family().as_str());
@@ -71,12 +71,12 @@ async fn deleted(node: &Node, seat: &Seat, uid: Uuid) {
 fn parts(volume: &Object<Volume>) -> Result<(&VolumeSource, &Copying)> {
     let parts = volume.spec.source.as_ref().zip(volume.status.copying.as_ref());
     parts.ok_or_else(|| {
-        // An empty disk in its place would look like lost data.
-        Error::conflict(format!("it is not known what volume \"{}\" is copied from", volume.name()))
+        // Creating an empty disk instead would look like data loss.
+        Error::conflict(format!("the source of volume \"{}\" is unknown", volume.name()))
     })
 }
 
-/// The volume that is copied.
+/// The source volume of the copy.
 fn source_of(
     node: &Node,
     family: &Key,
@@ -88,12 +88,12 @@ fn source_of(
     if found.meta.uid == copying.volume_uid {
         return Ok(found);
     }
-    let message = format!("volume \"{}\" is another one than was to be copied", source.volume);
+    let message = format!("source volume \"{}\" was replaced by another volume", source.volume);
     Err(Error::conflict(message))
 }
 
-/// Whether a guest has the source, though its VM was stopped when the copy was asked for: it is
-/// still on its way down, or was just being started.
+/// Whether a guest has the source open although its VM was stopped when the copy was requested: the
+/// guest is still shutting down, or was just starting.
 async fn is_in_use(node: &Node, source: &Object<Volume>) -> Result<bool> {
     match &source.status.attachment {
         Some(attachment) => Ok(node.config.hypervisor.find(attachment.vm_uid).await?.is_some()),
@@ -101,8 +101,8 @@ async fn is_in_use(node: &Node, source: &Object<Volume>) -> Result<bool> {
     }
 }
 
-/// A disk that is cloned with its VM takes along what belongs to it: the source's VM stays until the
-/// copy is ready.
+/// When a disk is cloned with its VM, also copies the VM's driver state. The source VM exists until
+/// the copy is ready.
 async fn inherit(
     node: &Node,
     family: &Key,
@@ -117,7 +117,7 @@ async fn inherit(
     node.config.hypervisor.inherit(from.vm_uid, to.vm_uid).await
 }
 
-/// Whether the copy was made with its VM; one that was attached since brings nothing else along.
+/// Whether the copy was created with its VM. A copy that was attached later inherits nothing.
 fn is_owned(
     node: &Node,
     family: &Key,
@@ -133,7 +133,7 @@ fn is_owned(
     Ok(disks.iter().any(made_with))
 }
 
-/// The name of the volume that this one's present content is being copied into.
+/// The name of a volume that this volume's current content is being copied into.
 pub(crate) fn under_way(at: &Snapshot, volume: &Object<Volume>) -> Option<String> {
     let uid = volume.meta.uid.to_string();
     let copies = object::indexed::<Volume>(at, COPIES_INDEX, &uid);

@@ -1,7 +1,8 @@
-//! Exports: the content of a volume, of a whole VM, or of a snapshot, on its way to a client.
+//! Exports: streams the content of a volume, a whole VM or a snapshot to a client.
 //!
-//! It is read while the volume's turn is held, so that no guest starts on it and no snapshot goes
-//! beneath it. What is sent then lies in the pool under no name and goes with the client.
+//! The content is read under the volume lock, so that no guest starts on it and no snapshot is
+//! deleted meanwhile. It is staged in an unnamed file in the pool, which disappears when the client
+//! disconnects.
 
 pub(crate) mod vm;
 
@@ -24,7 +25,7 @@ use crate::volume::backing;
 /// How long an export may wait for others.
 const QUEUE_MAX: Duration = Duration::from_mins(5);
 
-/// Waits for other exports of this node and for its turn.
+/// Exports a volume, after waiting for an export slot on this node and for the volume lock.
 pub(crate) async fn volume(
     node: &Arc<Node>,
     volume: &Object<Volume>,
@@ -33,7 +34,7 @@ pub(crate) async fn volume(
 ) -> Result<Content> {
     let family = family_of(&node.store.snapshot(), volume)?;
     let staged = async {
-        // Before the turn, which keeps guests from starting.
+        // Wait for the slot first, because the volume lock keeps guests from starting.
         let permit = permit(node).await?;
         let _turn = node.turns.take(vec![volume.meta.uid]).await;
         // It may have been started or deleted meanwhile.
@@ -52,17 +53,17 @@ pub(crate) async fn volume(
     }
 }
 
-/// One of the exports that may be under way.
+/// Acquires one of the node's export slots.
 async fn permit(node: &Node) -> Result<OwnedSemaphorePermit> {
     let permit = timeout(QUEUE_MAX, node.exports.clone().acquire_owned()).await;
     let busy = || {
-        let message = format!("{EXPORTS} exports of node \"{}\" are under way", node.name());
+        let message = format!("{EXPORTS} exports are running on node \"{}\"", node.name());
         Error::unavailable(message).hint("try again when one of them is done")
     };
     permit.map_err(|_| busy())?.map_err(|_| ending())
 }
 
-/// Keeps the permit until the content has been read or nobody wants it any more.
+/// Holds the permit until the content has been read or dropped.
 fn with(permit: OwnedSemaphorePermit, content: Content) -> Content {
     let bytes = content.bytes.inspect(move |_| {
         let _held = &permit;
@@ -85,7 +86,7 @@ async fn stage(
     pool.export_volume(&order).await
 }
 
-/// The volume as it is now, if there is anything to read.
+/// Re-reads the volume; an error if it is deleted or not ready.
 fn now(at: &Snapshot, family: &Key, asked: &Object<Volume>) -> Result<Object<Volume>> {
     let name = asked.name();
     let volume = object::by_key::<Volume>(at, family.as_str())?;
@@ -105,7 +106,7 @@ fn check_ready(volume: &Object<Volume>) -> Result<()> {
         .hint(format!("`novacron volume show {name}` says why")))
 }
 
-/// No guest writes the volume.
+/// Checks that no guest can write to the volume.
 async fn idle(node: &Node, volume: &Object<Volume>) -> Result<()> {
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     match node.config.hypervisor.find(attachment.vm_uid).await? {
@@ -119,13 +120,13 @@ fn running(vm: &str) -> Error {
         .hint("stop it first, or name a snapshot with --snapshot")
 }
 
-/// The snapshot of the volume's VM with this name, or of any VM as `VM.SNAPSHOT`.
+/// Resolves a snapshot name: `SNAPSHOT` of the volume's VM, or `VM.SNAPSHOT` of any VM.
 fn tag(at: &Snapshot, family: &Key, volume: &Object<Volume>, name: &str) -> Result<Uuid> {
     let full = match (&volume.status.attachment, name.contains('.')) {
         (_, true) => name.to_owned(),
         (Some(attachment), false) => format!("{}.{name}", attachment.vm),
         (None, false) => {
-            let message = format!("volume \"{}\" is no VM's", volume.name());
+            let message = format!("volume \"{}\" is not attached to a VM", volume.name());
             return Err(Error::invalid("snapshot", message)
                 .hint("name the snapshot with its VM: VM.SNAPSHOT"));
         }
@@ -135,11 +136,11 @@ fn tag(at: &Snapshot, family: &Key, volume: &Object<Volume>, name: &str) -> Resu
     if volumes.iter().any(|covered| covered.as_str() == volume.name()) {
         return Ok(snapshot.meta.uid);
     }
-    let message = format!("snapshot \"{full}\" does not hold volume \"{}\"", volume.name());
+    let message = format!("snapshot \"{full}\" does not include volume \"{}\"", volume.name());
     Err(Error::conflict(message).at("snapshot"))
 }
 
-/// A snapshot that can be read, of the project that a family belongs to.
+/// Finds a ready snapshot in the project of the object key `family`.
 fn taken(at: &Snapshot, family: &Key, name: &str) -> Result<Object<VmSnapshot>> {
     let key = key::object::<VmSnapshot>(Some(project_of(family)?), name);
     let snapshot = object::by_key::<VmSnapshot>(at, &key)?;
@@ -155,5 +156,5 @@ fn taken(at: &Snapshot, family: &Key, name: &str) -> Result<Object<VmSnapshot>> 
 }
 
 fn ending() -> Error {
-    Error::unavailable("the server is ending").hint("export it again")
+    Error::unavailable("the server is shutting down").hint("export it again")
 }

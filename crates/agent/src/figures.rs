@@ -1,9 +1,9 @@
-//! Measures what guests and the node use, and keeps an hour of it in memory. Nothing of it is
-//! stored: after a restart of the agent the hour begins anew, and charts show the gap.
+//! Collects guest and node metrics and keeps one hour of them in memory. They are not persisted: an
+//! agent restart resets the history, and charts show a gap.
 //!
 //! ```text
-//!  actors ── who runs ──▶ Meter ◀── every few seconds ── run ── totals ──▶ hypervisor, host
-//!                           │ differences become rates, rates become means of a step
+//!  actors ── processes ─▶ Meter ◀── every few seconds ── run ── totals ──▶ hypervisor, host
+//!                           │ counter deltas become rates, averaged per time step
 //!                           └──▶ AgentHandle: Hour, Reading
 //! ```
 
@@ -23,12 +23,12 @@ use uuid::Uuid;
 use crate::node::Node;
 use history::{History, Values};
 
-/// Guests that are asked at the same time; one whose disks hang holds up no other.
+/// Number of guests sampled concurrently, so that one with hung disks blocks no other.
 const AT_ONCE: usize = 16;
-/// The node itself among the guests: no VM has this uid.
+/// The key of the node's own metrics; no VM has this uid.
 const HOST: Uuid = Uuid::nil();
 
-/// What is known of all guests of this agent, and of its node.
+/// The metrics of all guests of this agent, and of its node.
 #[derive(Default)]
 pub(crate) struct Meter {
     subjects: Mutex<HashMap<Uuid, Subject>>,
@@ -37,13 +37,13 @@ pub(crate) struct Meter {
 /// A guest, or the node.
 #[derive(Default)]
 struct Subject {
-    /// The process that is measured now.
+    /// The process that is currently sampled.
     handle: Option<Handle>,
     last: Option<Last>,
     history: History,
 }
 
-/// The newest measurement of what runs now.
+/// The latest sample of the current process.
 struct Last {
     at: Instant,
     totals: Totals,
@@ -51,7 +51,7 @@ struct Last {
 }
 
 impl Meter {
-    /// From now on this process is measured; none: nothing runs.
+    /// Sets the process to sample from now on; `None` if the VM is not running.
     pub fn follow(&self, uid: Uuid, handle: Option<&Handle>) {
         let mut subjects = self.lock();
         match (subjects.get_mut(&uid), handle) {
@@ -68,7 +68,7 @@ impl Meter {
         }
     }
 
-    /// The VM is gone.
+    /// Removes the metrics of a VM that is gone.
     pub fn forget(&self, uid: Uuid) {
         self.lock().remove(&uid);
     }
@@ -94,7 +94,7 @@ impl Meter {
         self.lock().values().filter_map(|subject| subject.handle.clone()).collect()
     }
 
-    /// Takes a measurement of a guest, unless another process has its place by now.
+    /// Records a guest's sample, unless another process has replaced that guest.
     fn take_guest(&self, handle: &Handle, totals: Option<Totals>, at: Instant, now: Time) {
         let mut subjects = self.lock();
         let subject = subjects.get_mut(&handle.uid);
@@ -102,7 +102,7 @@ impl Meter {
             return;
         };
         let Some(totals) = totals else {
-            // Whoever runs it will say what comes next.
+            // The process is gone. The VM's actor registers the next one.
             (subject.handle, subject.last) = (None, None);
             return;
         };
@@ -113,7 +113,7 @@ impl Meter {
         self.lock().entry(HOST).or_default().take(totals, at, now);
     }
 
-    /// Those of which nothing is left to tell go.
+    /// Drops expired history, and subjects that have neither history nor a process.
     fn forget_before(&self, now: Time) {
         self.lock()
             .retain(|_, subject| subject.history.forget_before(now) || subject.handle.is_some());
@@ -137,7 +137,7 @@ impl Subject {
     }
 }
 
-/// Rates since the measurement before. A counter that fell has begun anew: its rate is not known.
+/// Rates since the previous sample. A counter that decreased was reset, so its rate is unknown.
 fn values(totals: &Totals, before: Option<(Totals, Duration)>) -> Values {
     let rate = |count: &dyn Fn(&Totals) -> Option<u64>| {
         let (before, took) = before.as_ref().filter(|(_, took)| !took.is_zero())?;
@@ -163,7 +163,7 @@ fn float(count: u64) -> f64 {
     count as f64
 }
 
-/// Measures until the agent ends.
+/// Samples metrics until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let mut ticks = interval(node.config.timing.sample);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -185,7 +185,7 @@ async fn measure(node: &Node) {
     if let Some(power) = node.config.hypervisor.figures() {
         let ask = async |handle: Handle| match power.totals(&handle).await {
             Ok(totals) => meter.take_guest(&handle, totals, Instant::now(), node.now()),
-            Err(error) => tracing::debug!(uid = %handle.uid, %error, "a guest is not measured"),
+            Err(error) => tracing::debug!(uid = %handle.uid, %error, "cannot sample guest metrics"),
         };
         futures::stream::iter(meter.guests()).for_each_concurrent(AT_ONCE, ask).await;
     }
@@ -193,23 +193,22 @@ async fn measure(node: &Node) {
 }
 
 impl crate::AgentHandle {
-    /// What a VM of this node has used since `from`, within the last hour; nothing is known of
-    /// one that did not run here.
+    /// A VM's metrics since `from`, within the last hour; empty if it did not run on this node.
     pub fn hour(&self, uid: Uuid, from: Time) -> Hour {
         self.node.meter.hour(uid, from)
     }
 
-    /// What a VM of this node uses.
+    /// The current metrics of a VM on this node.
     pub fn reading(&self, uid: Uuid) -> Reading {
         self.node.meter.reading(uid, self.node.now())
     }
 
-    /// What the node has used since `from`, within the last hour.
+    /// The node's metrics since `from`, within the last hour.
     pub fn node_hour(&self, from: Time) -> Hour {
         self.node.meter.hour(HOST, from)
     }
 
-    /// What the node uses.
+    /// The node's current metrics.
     pub fn node_reading(&self) -> Reading {
         self.node.meter.reading(HOST, self.node.now())
     }
@@ -242,7 +241,7 @@ mod tests {
         }
     }
 
-    /// What is shown now after two measurements, five seconds apart.
+    /// The current metrics after two samples taken five seconds apart.
     fn after(first: Totals, second: Totals) -> Figure {
         let meter = Meter::default();
         meter.follow(handle(1).uid, Some(&handle(1)));
@@ -286,12 +285,12 @@ mod tests {
         assert_eq!(meter.reading(old.uid, noon).now, None);
         meter.take_guest(&new, Some(totals(50)), begin + Duration::from_secs(5), noon);
         assert_eq!(meter.reading(old.uid, noon).now.unwrap().cpu, None);
-        // An answer about the old one that comes late.
+        // A late sample of the old process.
         meter.take_guest(&old, Some(totals(9)), begin + Duration::from_secs(6), noon);
         assert_eq!(meter.reading(old.uid, noon).totals, totals(50));
         meter.follow(old.uid, None);
         assert_eq!(meter.reading(old.uid, noon).now, None);
-        assert_eq!(meter.hour(old.uid, noon).points.len(), 1, "what was, was");
+        assert_eq!(meter.hour(old.uid, noon).points.len(), 1, "history is kept");
         meter.forget_before(Time(noon.0 + 3_700_000));
         assert!(meter.lock().is_empty(), "nothing piles up");
     }

@@ -1,5 +1,5 @@
-//! The node's hold: while it is in force, guests are to be down. Each VM's actor decides for its
-//! own guest; here they are woken when that changes.
+//! The node's hold: an order that all its guests be shut down. Each VM's actor acts on it for its
+//! own guest; this module wakes the actors when the hold changes.
 
 use std::sync::Arc;
 
@@ -10,10 +10,10 @@ use novacron_store::{Precondition, Selection, Snapshot};
 use crate::node::Node;
 use crate::{report, selection};
 
-/// Of the node, written by admission.
+/// The node's status section, written by admission.
 const SECTION: &str = "hold";
 
-/// The hold that is in force on this node in this boot of its host.
+/// The hold that applies to this node in the host's current boot.
 pub(crate) fn of(node: &Node, at: &Snapshot) -> Option<Hold> {
     let family = key::object::<NodeKind>(None, node.name());
     let record = at.get(&key::section(&family, SECTION))?;
@@ -24,7 +24,7 @@ pub(crate) fn of(node: &Node, at: &Snapshot) -> Option<Hold> {
     hold.ok().filter(|hold| hold.holds(&node.config.host.boot_id))
 }
 
-/// That the hold is still as `at` has it.
+/// A precondition that the hold has not changed since `at`.
 pub(crate) fn unchanged(node: &Node, at: &Snapshot) -> Precondition {
     report::unchanged(at, &key::section(&key::object::<NodeKind>(None, node.name()), SECTION))
 }
@@ -44,7 +44,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
             };
             match changes {
                 None => return,
-                // Fallen behind: look again, and hear from now on.
+                // The watch fell behind: read the state again and start a new watch.
                 Some(Err(_)) => break,
                 Some(Ok(_)) => {}
             }
@@ -58,7 +58,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
     }
 }
 
-/// Has the actor of each VM of the node look again.
+/// Wakes the actor of every VM on the node.
 pub(crate) fn wake_all(node: &Arc<Node>, at: &Snapshot) {
     let prefix = format!("{}/", Vm::KIND);
     let families = at.indexed(key::NODE_INDEX, node.name(), "");

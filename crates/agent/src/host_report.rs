@@ -1,4 +1,4 @@
-//! Reports of the node itself and of its pools.
+//! Status reports for the node and its pools.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,16 +16,16 @@ use uuid::Uuid;
 use crate::node::Node;
 use crate::{report, volume_usage};
 
-/// A sample that differs by less than a hundredth is not worth a commit.
+/// Free space that changed by less than 1 % of the total is not worth a commit.
 const WORTH: u64 = 100;
-/// How long a pool may take to answer. One on a mount whose server is gone never does.
+/// How long a pool may take to respond. A pool on a mount whose server is gone never does.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Looks at pools that have not come to an end, by uid: whoever looks at a mount that hangs does not
-/// come back, and one is enough.
+/// Unfinished usage queries, by pool uid. A query on a hung mount never returns, so each pool gets
+/// at most one.
 type Looks = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
 
-/// Reports the node once its object is there, and its pools from time to time.
+/// Reports the node once its object exists, and its pools periodically.
 pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
     let mut pause = Duration::from_millis(100);
@@ -50,14 +50,14 @@ pub(crate) async fn run(node: Arc<Node>) {
         match heard {
             // The store has shut down.
             None => return,
-            // Everything is looked at anyway; only the place to hear from next is lost.
+            // Each round reads everything anyway, so only the watch position is lost.
             Some(Err(_)) => kinds = watches(&node),
             Some(Ok(_)) => {}
         }
     }
 }
 
-/// Changes of nodes and pools from now on.
+/// Watches nodes and pools from the current revision.
 fn watches(node: &Node) -> [Watch; 2] {
     [NodeKind::KIND, PoolKind::KIND].map(|kind| {
         let prefix = format!("{kind}/");
@@ -149,12 +149,12 @@ async fn usage(node: &Arc<Node>, pool: &Object<PoolKind>, looks: &mut Looks) -> 
         AbortOnDropHandle::new(tokio::spawn(look.instrument(span)))
     });
     if let Ok(ended) = timeout(PATIENCE, &mut look).await {
-        let lost = |error| Error::internal(format!("a look at the pool was lost: {error}"));
+        let lost = |error| Error::internal(format!("the pool usage query was aborted: {error}"));
         return ended.map_err(lost)?;
     }
     looks.insert(uid, look);
     let place = pool.spec.path.as_deref().unwrap_or("its disk");
-    Err(Error::unavailable(format!("{place} does not answer")))
+    Err(Error::unavailable(format!("{place} is not responding")))
 }
 
 fn worth_telling(old: &PoolUsage, new: &PoolUsage) -> bool {

@@ -1,8 +1,8 @@
-//! The actor of an image: brings it in, from a URL or from a client that sends it, and removes it.
+//! The image actor: imports an image from a URL or a client upload, and deletes it.
 //!
-//! An import is whole or not at all. One from a URL that the daemon's end cut short begins again.
-//! How a client's bytes get here is [`crate::upload`]'s. The checksum of what a client handed over as an
-//! open file may follow after the image is ready, unless it was to be verified.
+//! An import is atomic. An import from a URL restarts if a daemon shutdown interrupted it.
+//! [`crate::upload`] receives the bytes from clients. For a file passed as an open descriptor, the
+//! checksum may be computed after the image is ready, unless it had to be verified.
 
 pub(crate) mod elsewhere;
 
@@ -33,7 +33,7 @@ pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
             Ok(()) if seat.leave() => return,
             Ok(()) => pause = Duration::from_secs(1),
             Err(error) => {
-                tracing::warn!(family = %seat.family(), %error, "image not done; trying again");
+                tracing::warn!(family = %seat.family(), %error, "cannot reconcile image; retrying");
                 tokio::select! {
                     () = node.ending.cancelled() => return,
                     () = sleep(pause) => {}
@@ -45,7 +45,7 @@ pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
     }
 }
 
-/// One look; an error means that another is worth it.
+/// Reconciles the image once; the caller retries on error.
 async fn look(node: &Arc<Node>, seat: &Seat) -> Result<()> {
     let at = node.store.snapshot();
     let Some(image) = object::by_key::<Image>(&at, seat.family().as_str())? else { return Ok(()) };
@@ -63,7 +63,7 @@ async fn look(node: &Arc<Node>, seat: &Seat) -> Result<()> {
         return Ok(());
     }
     if node.uploads.is_coming(image.meta.uid) {
-        // Still coming in; its end wakes us.
+        // The upload is still running; it wakes this actor when it ends.
         return Ok(());
     }
     let pool = node.pool(&at, image.spec.pool.as_str()).await?;
@@ -96,7 +96,7 @@ async fn delete(node: &Node, seat: &Seat, at: &Snapshot, image: &Object<Image>) 
     Ok(())
 }
 
-/// Imports and reports; without a source, what has arrived already.
+/// Imports the image and reports the result. Without a source, it uses the bytes already received.
 async fn import(
     node: &Arc<Node>,
     seat: &Seat,
@@ -130,7 +130,7 @@ async fn import(
     Ok(())
 }
 
-/// Works out the checksum of an image that is ready without one.
+/// Computes the checksum of an image that became ready without one.
 async fn add_sum(
     node: &Arc<Node>,
     seat: &Seat,
@@ -173,7 +173,7 @@ pub(crate) fn progress(node: &Node, uid: Uuid) -> Progress {
     Arc::new(move |live: Live| board.set(uid, live))
 }
 
-/// Whether nothing is to be done here for an image until something changes.
+/// Whether this node has no work for an image until the image changes.
 pub(crate) fn at_rest(node: &str, image: &Object<Image>) -> bool {
     let status = &image.status;
     if status.location.as_ref().is_none_or(|location| location.node.as_str() != node) {
@@ -186,7 +186,7 @@ pub(crate) fn at_rest(node: &str, image: &Object<Image>) -> bool {
     image.meta.deleting.is_none() && status.content.as_ref().is_some_and(settled)
 }
 
-/// Returns once the image is to go.
+/// Returns once the image is being deleted.
 async fn deleted(node: &Node, seat: &Seat, uid: Uuid) {
     while !is_deleted(node, seat.family(), uid) {
         seat.woken().await;

@@ -1,15 +1,15 @@
-//! The node's lease: its right to run guests that are started elsewhere once the node is lost.
+//! The node's lease: its permission to run guests that are restarted elsewhere if the node is lost.
 //!
 //! ```text
-//!  leader ◀── asks ── this ── tells ──▶ keepers, who end guests with the lease
-//!                      │
-//!                      └── standing ──▶ actors: no such guest begins to run without one
+//!  leader ◀── renew ── agent ── set ──▶ fencing watchdogs: kill guests when the lease expires
+//!                        │
+//!                        └── lease state ──▶ actors: start no such guest without a lease
 //! ```
 //!
-//! An actor looks at the lease *before* it reads the store, and its guest's CPUs run only while that
-//! same lease holds. In between it has committed something that requires the VM's placement to be as
-//! it was read. So no guest begins to run here that has been started elsewhere meanwhile, however
-//! long the actor was held up.
+//! An actor reads the lease *before* it reads the store, and its guest's vCPUs run only while that
+//! same lease is valid. In between, it commits a transaction that requires the VM's placement to be
+//! unchanged. So a guest that was started elsewhere in the meantime never starts running here,
+//! however long the actor was delayed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,20 +27,20 @@ use tokio::time::{sleep, timeout};
 use crate::node::Node;
 use crate::{hold, report};
 
-/// How long an answer may take.
+/// Timeout for a renewal request.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Pause before the leader, or its successor, is asked again.
+/// Delay before a refused renewal is retried, with the leader or its successor.
 const AGAIN: Duration = Duration::from_millis(150);
-/// How long an agent that ends tries to keep its guests' rights over its absence.
+/// How long an agent that is shutting down tries to extend the lease over its absence.
 const FAREWELL_PATIENCE: Duration = Duration::from_secs(3);
 
 /// Status section of the node.
 const ABSENT: &str = "absence";
 
-/// The way to whoever leads the cluster.
+/// The client that requests leases from the cluster's leader.
 #[async_trait]
 pub trait Lessor: Send + Sync + 'static {
-    /// Asks for a further lease.
+    /// Requests a lease renewal.
     async fn renew(&self) -> Answer;
 }
 
@@ -48,30 +48,30 @@ pub trait Lessor: Send + Sync + 'static {
 pub enum Answer {
     /// There is no other node that could start this one's guests.
     Alone,
-    /// For [`novacron_model::lease::LEASE`] from when it was asked for, under this number: rights
-    /// under another one are void.
+    /// Valid for [`novacron_model::lease::LEASE`] from the time of the request. The value is the
+    /// lease number; permissions under any other number are void.
     Granted(u64),
-    /// Nobody leads, or it cannot be reached, or takes this node for lost still.
+    /// There is no leader, it is unreachable, or it still considers this node lost.
     Refused,
 }
 
-/// What a node that may belong to a cluster holds its lease with.
+/// The lease client and fencing watchdog of a node that may belong to a cluster.
 #[derive(Clone)]
 pub struct Leasing {
     pub lessor: Arc<dyn Lessor>,
     pub keeper: Arc<dyn Keeper>,
 }
 
-/// How the node stands.
+/// The node's lease state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Standing {
-    /// Nobody else could start its guests.
+    /// No other node could start this node's guests.
     Alone,
     Leased(Lease),
     Lacking,
 }
 
-/// What actors see of the node's lease.
+/// The node's lease state, as actors read it.
 pub(crate) struct Standings {
     leasing: Option<Leasing>,
     now: watch::Sender<Standing>,
@@ -92,15 +92,15 @@ impl Standings {
         }
     }
 
-    /// Lets a guest begin to run, if the lease still holds under which that was decided.
+    /// Checks that the lease under which a start was decided is still valid.
     pub fn check(&self, number: u64) -> Result<()> {
         match self.now() {
             Standing::Leased(lease) if lease.number == number => Ok(()),
-            _ => Err(Error::unavailable("the node has lost touch with the cluster")),
+            _ => Err(Error::unavailable("the node has lost contact with the cluster")),
         }
     }
 
-    /// From here on the guest ends with the lease.
+    /// Registers the guest with the fencing watchdog, which kills it when the lease expires.
     pub async fn guard(&self, guest: &Handle) -> Result<()> {
         match &self.leasing {
             Some(leasing) => leasing.keeper.guard(guest).await,
@@ -119,24 +119,24 @@ impl Standings {
         self.leasing.as_ref().is_some_and(|leasing| leasing.keeper.guards(guest))
     }
 
-    /// Whether the guest was ended with a lease.
+    /// Whether the watchdog killed the guest because a lease expired.
     pub fn has_ended(&self, guest: &Handle) -> bool {
         self.leasing.as_ref().is_some_and(|leasing| leasing.keeper.has_ended(guest))
     }
 }
 
-/// Asks for further leases until the agent ends.
+/// Renews the lease until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(leasing) = node.config.leasing.clone() else { return };
     while !node.ending.is_cancelled() {
         let asked = leasing.keeper.now();
         let answer = timeout(PATIENCE, leasing.lessor.renew()).await.unwrap_or(Answer::Refused);
         let standing = follow(&node, &leasing, answer, asked).await;
-        // One that has lapsed is none, also if nobody has said so yet.
+        // An expired lease counts as lacking, even if that has not been published yet.
         let before = node.standings.now();
         node.standings.now.send_replace(standing);
         if std::mem::discriminant(&before) != std::mem::discriminant(&standing) {
-            tracing::info!(?standing, "the node's lease");
+            tracing::info!(?standing, "node lease state changed");
             hold::wake_all(&node, &node.store.snapshot());
         }
         let pause = if answer == Answer::Refused { AGAIN } else { RENEWAL };
@@ -149,11 +149,11 @@ pub(crate) async fn run(node: Arc<Node>) {
         return;
     }
     if let Err(error) = leave(&node, &leasing).await {
-        tracing::warn!(%error, "guests end with the lease unless the daemon is back by then");
+        tracing::warn!(%error, "guests die with the lease unless the daemon returns in time");
     }
 }
 
-/// What follows from an answer to what was asked at this time.
+/// Applies the response to a renewal requested at time `asked` and returns the new state.
 async fn follow(node: &Node, leasing: &Leasing, answer: Answer, asked: Duration) -> Standing {
     let (standing, lease) = match answer {
         Answer::Refused => return node.standings.now(),
@@ -161,20 +161,20 @@ async fn follow(node: &Node, leasing: &Leasing, answer: Answer, asked: Duration)
             let lease = Lease::asked_for(number, asked);
             (Standing::Leased(lease), lease)
         }
-        // Guests that are still to be released must not end.
+        // Guests that have not been released from the watchdog yet must not be killed.
         Answer::Alone => (Standing::Alone, Lease::asked_for(0, asked)),
     };
     if (standing != Standing::Alone || leasing.keeper.is_needed())
         && let Err(error) = leasing.keeper.set(lease).await
     {
-        tracing::warn!(%error, "the lease is lost on its keepers");
+        tracing::warn!(%error, "cannot pass the lease to the fencing watchdogs");
         return node.standings.now();
     }
     return_home(node).await;
     standing
 }
 
-/// The agent is back, and the keepers know of a lease that does not count on its absence any more.
+/// Clears the node's planned absence. The watchdogs now have a lease that no longer relies on it.
 async fn return_home(node: &Node) {
     let (at, family) = (node.store.snapshot(), key::object::<NodeKind>(None, node.name()));
     let absence = Key::from(key::section(&family, ABSENT));
@@ -182,11 +182,11 @@ async fn return_home(node: &Node) {
         return;
     }
     if let Err(error) = node.commit(Txn::new().delete(absence)).await {
-        tracing::debug!(%error, "the node counts as absent still");
+        tracing::debug!(%error, "cannot clear the node's planned absence");
     }
 }
 
-/// Keeps the rights of guests for the next daemon, if they have any now.
+/// Extends a valid lease, so that guests keep running until the next daemon starts.
 async fn leave(node: &Node, leasing: &Leasing) -> Result<()> {
     let Standing::Leased(lease) = node.standings.now() else { return Ok(()) };
     if !leasing.keeper.is_needed() {
@@ -196,17 +196,17 @@ async fn leave(node: &Node, leasing: &Leasing) -> Result<()> {
     let family = Key::from(key::object::<NodeKind>(None, node.name()));
     let own = object::expect::<NodeKind>(&at, None, node.name())?;
     if own.status.is_lost() {
-        return Err(Error::unavailable("the node counts as lost"));
+        return Err(Error::unavailable("the node is marked as lost"));
     }
     let mut txn = report::section(&at, &family, ABSENT, &Absence { seconds: ABSENCE })?;
-    // Whoever calls the node lost in this moment is the first, or does not.
+    // If the leader is marking the node lost right now, only one of the two commits succeeds.
     txn.preconditions.push(report::unchanged(&at, &key::section(family.as_str(), "health")));
     let committed = timeout(FAREWELL_PATIENCE, node.commit(txn)).await;
-    let late = |_| CommitError::Unknown("it takes too long".to_owned());
+    let late = |_| CommitError::Unknown("the commit timed out".to_owned());
     let committed = committed.map_err(late).flatten();
     committed.map_err(|error| Error::unavailable(error.to_string()))?;
     let until = asked + Duration::from_secs(ABSENCE.0);
-    // One that has lapsed meanwhile does not come back: its guests have been ended.
+    // A lease that expired meanwhile must not be revived: its guests have been killed.
     node.standings.check(lease.number)?;
     leasing.keeper.set(Lease { until, ..lease }).await
 }

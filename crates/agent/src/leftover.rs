@@ -1,5 +1,5 @@
-//! Guests of VMs that were started elsewhere while this node was away. They end before anything else
-//! is done here.
+//! Kills stale guests, whose VMs were started elsewhere while this node was away. This runs before
+//! any other work on the node.
 
 use novacron_host::Handle;
 use novacron_model::{Result, Vm, key};
@@ -10,19 +10,19 @@ use crate::node::Node;
 pub(crate) async fn end(node: &Node) {
     let at = node.store.snapshot();
     match strangers(node, &at).await {
-        Err(error) => tracing::warn!(%error, "guests of other nodes' VMs were not looked for"),
+        Err(error) => tracing::warn!(%error, "cannot check for guests of other nodes' VMs"),
         Ok(strangers) => {
             for guest in strangers {
-                tracing::warn!(uid = %guest.uid, epoch = guest.epoch, "ending a guest that was moved");
+                tracing::warn!(uid = %guest.uid, epoch = guest.epoch, "killing a stale guest");
                 if let Err(error) = node.config.hypervisor.destroy(&guest).await {
-                    tracing::error!(uid = %guest.uid, %error, "it does not end");
+                    tracing::error!(uid = %guest.uid, %error, "cannot kill the guest");
                 }
             }
         }
     }
 }
 
-/// Live guests whose VMs have another node by now.
+/// Live guests whose VMs are now placed on another node.
 async fn strangers(node: &Node, at: &Snapshot) -> Result<Vec<Handle>> {
     let mut guests = node.config.hypervisor.guests().await?;
     let own = object::indexed::<Vm>(at, key::NODE_INDEX, node.name());

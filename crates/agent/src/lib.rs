@@ -1,16 +1,16 @@
-//! The agent: makes one node's share of the world true and reports what it observes.
+//! The node agent: reconciles the objects assigned to one node and reports what it observes.
 //!
 //! ```text
-//!  store ──watch──▶ selection ──hints──▶ actors (one per VM, volume, image that needs work)
-//!    ▲                                      │ look, decide, report, act once, again
-//!    └──────────── own sections ◀───────────┤
+//!  store ──watch──▶ selection ──wake───▶ actors (one per VM, volume, image that needs work)
+//!    ▲                                      │ observe, decide, report, act once, repeat
+//!    └───────── status sections ◀───────────┤
 //!                                           ▼
 //!                               host: hypervisor, pools, cidata
 //! ```
 //!
-//! It decides nothing about what should be: that is `control`'s, through the store. Guests outlive
-//! it; whoever starts an agent on the same data adopts them. What reaches into guests (serial
-//! lines, files, commands) goes through [`AgentHandle`] and past the store.
+//! The agent never decides the desired state; `control` does, through the store. Guests outlive the
+//! agent, and a new agent on the same data directory adopts them. Guest access (serial consoles,
+//! files, commands) goes through [`AgentHandle`] and bypasses the store.
 
 mod access;
 mod actors;
@@ -63,7 +63,7 @@ use node::Node;
 pub struct Agent;
 
 impl Agent {
-    /// Begins to work for the node at once; must be called within a tokio runtime.
+    /// Starts the node's agent immediately; must be called within a tokio runtime.
     pub fn start(config: AgentConfig, store: Arc<dyn Store>) -> AgentHandle {
         let node = Node::new(config, store);
         node.span().in_scope(|| tracing::info!("the agent has started"));
@@ -79,19 +79,19 @@ impl Agent {
     }
 }
 
-/// A running agent. Dropping the handle does not end it.
+/// A running agent. Dropping the handle does not stop it.
 #[derive(Clone)]
 pub struct AgentHandle {
     node: Arc<Node>,
 }
 
 impl AgentHandle {
-    /// Ends the agent after what it is doing now. Guests go on.
+    /// Stops the agent after its current work. Guests keep running.
     pub async fn shutdown(&self) {
         self.node.end().await;
     }
 
-    /// Ends the agent wherever it stands, as a crash would. Guests go on.
+    /// Stops the agent immediately, as a crash would. Guests keep running.
     pub async fn kill(&self) {
         self.node.kill().await;
     }
@@ -101,28 +101,29 @@ impl AgentHandle {
         self.node.name()
     }
 
-    /// Takes what another node sends on a line of [`Neighbours`]; `from` must be who it is.
+    /// Handles a connection that another node opened through [`Neighbours`]. `from` must be that
+    /// node's authenticated name.
     pub fn hear(&self, from: Name, line: Box<dyn Duplex>) {
         self.node.spawn(call::hear(self.node.clone(), from, line));
     }
 
-    /// Progress of what runs now, by the uid of the object worked on.
+    /// The progress of running work, by object uid.
     pub fn live(&self, target: Uuid) -> Option<Live> {
         self.node.board.get(target)
     }
 
-    /// The same of another node, a moment after it was first asked for.
+    /// The progress of work on another node; available shortly after the first call.
     pub fn live_on(&self, node: &Name, target: Uuid) -> Option<Live> {
         board::others::look(&self.node, node, target)
     }
 
-    /// Raised with every change of any progress.
+    /// A counter that is incremented whenever any progress changes.
     pub fn live_changes(&self) -> watch::Receiver<u64> {
         self.node.board.changes()
     }
 
-    /// Takes the content of an image whose source is `upload`; returns once all bytes have
-    /// arrived, or the import has failed before.
+    /// Receives the content of an image whose source is `upload`. Returns once all bytes have
+    /// arrived, or earlier if the import fails.
     pub async fn upload(
         &self,
         image: &Object<Image>,
@@ -132,14 +133,14 @@ impl AgentHandle {
         upload::whole(&self.node, image, length, content).await
     }
 
-    /// Takes what a client on this machine has opened as an image's content; returns once the import
-    /// has ended, well or not.
+    /// Imports a file that a local client has opened as an image's content. Returns once the import
+    /// has succeeded or failed.
     pub async fn upload_file(&self, image: &Object<Image>, file: File) -> Result<()> {
         upload::file(&self.node, image, file).await
     }
 
-    /// Takes a part of an image's content, which begins at `offset` of `total` bytes; what has
-    /// come stays when the connection breaks. The import goes on once all is here.
+    /// Receives a part of an image's content, starting at `offset` of `total` bytes. Received bytes
+    /// are kept if the connection breaks. The import continues once all bytes have arrived.
     pub async fn upload_part(
         &self,
         image: &Object<Image>,
@@ -149,12 +150,13 @@ impl AgentHandle {
         upload::part(&self.node, image, pool::Part { offset, total, content }).await
     }
 
-    /// How far an image's upload has come.
+    /// The progress of an image's upload.
     pub async fn uploaded(&self, image: &Object<Image>) -> Result<Uploaded> {
         upload::uploaded(&self.node, image).await
     }
 
-    /// One file with what a volume holds, or one of its snapshots; it lies ready when this returns.
+    /// Exports a volume, or one of its snapshots, as one file. The file is fully staged when this
+    /// returns.
     pub async fn export_volume(
         &self,
         volume: &Object<Volume>,
@@ -164,7 +166,7 @@ impl AgentHandle {
         export::volume(&self.node, volume, snapshot, into).await
     }
 
-    /// A whole VM, or what one of its snapshots holds, as a bundle that can be imported.
+    /// Exports a whole VM, or one of its snapshots, as a bundle that can be imported.
     pub async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content> {
         export::vm::export(&self.node, vm, snapshot).await
     }
@@ -175,7 +177,7 @@ impl AgentHandle {
         self.node.pool(&at, pool).await?.ship(image).await
     }
 
-    /// How many objects are being worked on: none for VMs at rest.
+    /// The number of objects that have an actor. Idle VMs have none.
     pub fn busy(&self) -> usize {
         self.node.actors.seated().len()
     }

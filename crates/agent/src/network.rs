@@ -1,5 +1,5 @@
-//! Which networks NICs can be plugged into on this node: looked at when a network or a bridge comes
-//! or goes, and now and then besides. Guests whose bridges have gone or come are woken.
+//! Reports which networks are usable on this node. It checks when a network or bridge is added or
+//! removed, and periodically. A bridge change also wakes the guests' actors.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -58,7 +58,7 @@ fn wake_guests(node: &Node) {
     }
 }
 
-/// Reports what has changed; `false`: something could not be reported.
+/// Reports changes; returns `false` if a report failed.
 async fn look(node: &Node) -> bool {
     let at = node.store.snapshot();
     let mut told = true;

@@ -1,4 +1,4 @@
-//! What all actors of one agent share.
+//! State shared by all actors of one agent.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -26,17 +26,17 @@ use crate::turns::Turns;
 use crate::upload::Uploads;
 use crate::vm_log::VmLogs;
 
-/// Exports that may be under way, from their preparation to the last byte that is read: each takes
-/// the room of a copy.
+/// Maximum concurrent exports, counted from staging to the last byte read. Each needs the disk
+/// space of a full copy.
 pub(crate) const EXPORTS: usize = 2;
 
-/// Guests that may be started at the same moment: after a host's boot there may be hundreds.
+/// Maximum concurrent guest starts: after a host boot there may be hundreds to start.
 const STARTS: usize = 8;
 
-/// The span around all that an agent does; its field `name` is the node's.
+/// The tracing span around all work of an agent; its `name` field is the node's name.
 pub const NODE_SPAN: &str = "node";
 
-/// Each pool is opened on its own: one on a mount that hangs holds up only those who want it.
+/// Each pool is opened separately, so that a hung mount blocks only the users of that pool.
 type OpenedOnce = Arc<OnceCell<Arc<dyn Pool>>>;
 
 pub(crate) struct Node {
@@ -56,9 +56,9 @@ pub(crate) struct Node {
     /// By uid.
     pools: Mutex<HashMap<Uuid, OpenedOnce>>,
     tasks: TaskTracker,
-    /// Set when the agent is to end: actors finish what they do, then leave.
+    /// Cancelled on graceful shutdown: actors finish their current step, then exit.
     pub ending: CancellationToken,
-    /// Set when the agent is to end at once, wherever it stands.
+    /// Cancelled when the agent must stop immediately.
     killed: CancellationToken,
     span: Span,
 }
@@ -67,7 +67,7 @@ impl Node {
     pub fn new(config: AgentConfig, store: Arc<dyn Store>) -> Arc<Self> {
         let board = Board::new(config.clock.clone());
         let vm_logs = VmLogs::new(config.clock.clone());
-        // Of the worst level: whatever the filter lets through says whose it is.
+        // The span has error level, so that every log line that passes the filter names its node.
         let span = tracing::error_span!(parent: None, NODE_SPAN, name = config.node.as_str());
         let standings = Standings::new(config.leasing.clone());
         Arc::new(Self {
@@ -108,7 +108,7 @@ impl Node {
         self.store.commit(txn).await.map(drop)
     }
 
-    /// Runs beside everything else, until the agent is killed.
+    /// Spawns a background task that is cancelled when the agent is killed.
     pub fn spawn(&self, work: impl Future<Output = ()> + Send + 'static) {
         let killed = self.killed.clone();
         let work = async move {
@@ -117,20 +117,20 @@ impl Node {
         self.tasks.spawn(work.instrument(self.span.clone()));
     }
 
-    /// Asks everyone to end, and waits until they have.
+    /// Signals all tasks to shut down and waits for them.
     pub async fn end(&self) {
         self.ending.cancel();
         self.tasks.close();
         self.tasks.wait().await;
     }
 
-    /// Ends everyone where they stand.
+    /// Cancels all tasks immediately.
     pub async fn kill(&self) {
         self.killed.cancel();
         self.end().await;
     }
 
-    /// Nobody takes leave of anybody any more.
+    /// Whether the agent was killed, in which case no shutdown work runs.
     pub fn is_killed(&self) -> bool {
         self.killed.is_cancelled()
     }
@@ -142,7 +142,7 @@ impl Node {
         slot.get_or_try_init(|| opening::open(self, &wanted)).await.cloned()
     }
 
-    /// Lets go of pools that are no more.
+    /// Closes pools that were deleted.
     pub async fn close_pools(&self, there: &[Object<PoolKind>]) {
         let is_there = |uid: &Uuid| there.iter().any(|pool| pool.meta.uid == *uid);
         let gone: Vec<OpenedOnce> = {
@@ -151,20 +151,20 @@ impl Node {
         };
         for pool in gone.iter().filter_map(|slot| slot.get()) {
             if let Err(error) = pool.give_up().await {
-                tracing::warn!(%error, "the place of a deleted pool stays as it is");
+                tracing::warn!(%error, "cannot release the directory of a deleted pool");
             }
         }
     }
 }
 
-/// The family of an object as the API shows it.
+/// The store key of an object given in its API form.
 pub(crate) fn family_of<K: Kind>(at: &Snapshot, object: &Object<K>) -> Result<Key> {
     let project = object.meta.project.as_ref().map(ProjectName::as_str).unwrap_or_default();
     let project = object::expect::<Project>(at, None, project)?;
     Ok(Key::from(key::object::<K>(Some(project.meta.uid), object.name())))
 }
 
-/// The uid of the project that a family belongs to.
+/// The project uid in an object key.
 pub(crate) fn project_of(family: &Key) -> Result<uuid::Uuid> {
     let project = family.as_str().split('/').nth(1).unwrap_or_default();
     uuid::Uuid::parse_str(project)

@@ -1,4 +1,5 @@
-//! What the agent needs of a node's pools. `host::storage` does it with files, `sim` in memory.
+//! The agent's interface to a node's storage pools. `host::storage` implements it with files, `sim`
+//! in memory.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -23,10 +24,10 @@ pub(crate) mod opening;
 pub use host::HostPools;
 pub use novacron_host::image::Part;
 
-/// Bytes on their way in or out.
+/// A stream of bytes into or out of a pool.
 pub type ByteStream = BoxStream<'static, Result<bytes::Bytes>>;
 
-/// Told how far a long piece of work has come.
+/// A progress callback for long-running work.
 pub type Progress = Arc<dyn Fn(Live) + Send + Sync>;
 
 /// A pool that a node wants to open.
@@ -39,16 +40,16 @@ pub struct Opening<'a> {
     pub node: &'a str,
 }
 
-/// Opens pools by their spec; the node keeps what was opened.
+/// Opens pools by their spec; the node caches the opened pools.
 #[async_trait]
 pub trait Pools: Send + Sync + 'static {
-    /// A shared pool is opened where [`Pools::mark`] has been, on this node or another.
+    /// Opens a pool. A shared pool requires an earlier [`Pools::mark`], on this node or another.
     async fn open(&self, pool: &Opening<'_>) -> Result<Arc<dyn Pool>>;
 
-    /// Whether the place of a new shared pool is there on this node, and empty.
+    /// Checks that the directory of a new shared pool exists on this node and is empty.
     async fn check_vacant(&self, pool: &Opening<'_>) -> Result<()>;
 
-    /// Makes an empty place a shared pool's, for all nodes to see.
+    /// Marks an empty directory as a shared pool's, visibly to all nodes.
     async fn mark(&self, pool: &Opening<'_>) -> Result<()>;
 }
 
@@ -57,68 +58,69 @@ pub trait Pools: Send + Sync + 'static {
 pub trait Pool: Send + Sync + 'static {
     async fn usage(&self) -> Result<PoolUsage>;
 
-    /// Makes the volume's file; one that exists is left as it is.
+    /// Creates the volume's file; an existing file is left unchanged.
     async fn ensure_volume(&self, volume: &VolumeOrder) -> Result<()>;
-    /// Makes the volume's file as an independent copy of another volume's; one that exists is left
-    /// as it is. Dropped before, it leaves nothing behind.
+    /// Creates the volume's file as an independent copy of another volume; an existing file is left
+    /// unchanged. Cancellation leaves nothing behind.
     async fn ensure_copy(
         &self,
         volume: &VolumeOrder,
         original: &Original,
         progress: Progress,
     ) -> Result<()>;
-    /// Where the volume's file lies; an error if it is gone.
+    /// The path of the volume's file; an error if the file is missing.
     async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf>;
-    /// Makes a volume that no guest uses at least `size` large; returns its size then.
+    /// Grows a volume that no guest uses to at least `size`; returns the new size.
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes>;
-    /// Notes who is about to open a volume that other nodes could open, too. Refused if that VM has done so
-    /// under a later epoch.
+    /// Records the VM and epoch that are about to open a volume that other nodes can also open.
+    /// Fails if that VM has claimed the volume under a later epoch.
     async fn claim(&self, uid: Uuid, claim: &Claim) -> Result<()>;
-    /// Refuses what [`Pool::claim`] would refuse, and notes nothing.
+    /// Fails if [`Pool::claim`] would fail, but records nothing.
     async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()>;
-    /// One file with a volume's content, or a snapshot's. Dropped, it leaves nothing behind.
+    /// Exports a volume or snapshot as one file. Dropping it leaves nothing behind.
     async fn export_volume(&self, export: &ExportOrder) -> Result<Content>;
-    /// Bytes that it takes.
+    /// The bytes that the volume occupies in the pool.
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes>;
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
-    /// A volume's whole file, with its snapshots, for another node. No snapshot may come or go meanwhile.
+    /// Streams a volume's whole file, with its snapshots, for another node. No snapshot may be
+    /// created or deleted meanwhile.
     async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream>;
-    /// Makes a volume of what [`Pool::ship_volume`] gives on another node, also in place of one that exists.
-    /// Dropped before, it leaves that.
+    /// Creates or replaces a volume from another node's [`Pool::ship_volume`] stream. Cancellation
+    /// leaves an existing volume unchanged.
     async fn adopt_volume(&self, volume: &VolumeOrder, file: ByteStream, keep: Adopt)
     -> Result<()>;
-    /// Makes way for a volume that a migration brings here. Refused where there is a file of it that has not come
-    /// so; one that this migration has brought before is removed.
+    /// Prepares for a volume that a migration brings here. Removes a file from an earlier attempt
+    /// of this migration; fails if any other file of the volume exists.
     async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
-    /// Removes a volume if this migration has brought it.
+    /// Removes a volume if this migration created it here.
     async fn forgo_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
 
-    /// Takes an image's bytes and returns once they are durable; those of an open file are with the
-    /// image. Dropped before, it leaves nothing behind.
+    /// Receives an image's bytes and returns once they are durable; the bytes of an open file
+    /// become durable only with the finished image. Cancellation leaves nothing behind.
     async fn receive(&self, image: &ImageOrder, source: Source, progress: Progress) -> Result<()>;
-    /// Takes a part of an upload; what has come stays when it is dropped or its client goes.
+    /// Receives a part of an upload. Received bytes are kept on cancellation or disconnect.
     async fn receive_part(
         &self,
         image: &ImageOrder,
         part: Part,
         progress: Progress,
     ) -> Result<Uploaded>;
-    /// How far an upload has come.
+    /// The progress of an upload.
     async fn uploaded(&self, uid: Uuid) -> Result<Uploaded>;
-    /// Removes an upload that nobody has gone on with for a day.
+    /// Removes an upload that has been inactive for a day.
     async fn drop_stale(&self, uid: Uuid) -> Result<()>;
-    /// Whether an image's bytes have come that [`Pool::finish`] can go on from.
+    /// Whether an image's bytes have arrived, so that [`Pool::finish`] can run.
     async fn arrived(&self, uid: Uuid) -> Result<bool>;
-    /// Makes the image of what has arrived. Dropped, it can be called again; after an error
-    /// nothing is left.
+    /// Builds the image from the received bytes. It can be called again after cancellation; an
+    /// error leaves nothing behind.
     async fn finish(&self, uid: Uuid, progress: Progress) -> Result<ImageContent>;
-    /// SHA-256 of the source of a ready image. Dropped, the work ends.
+    /// SHA-256 of the source of a ready image. Dropping the future stops the work.
     async fn sum(&self, uid: Uuid) -> Result<String>;
     async fn delete_image(&self, uid: Uuid) -> Result<()>;
     /// The files of a ready image, for another node.
     async fn ship(&self, uid: Uuid) -> Result<ByteStream>;
-    /// Takes an image's files from another node; `stored`: room that they take. Dropped or after an
-    /// error, nothing is left.
+    /// Receives an image's files from another node; `stored` is the space they need. Cancellation
+    /// or an error leaves nothing behind.
     async fn adopt(
         &self,
         image: &ImageOrder,
@@ -126,44 +128,44 @@ pub trait Pool: Send + Sync + 'static {
         files: ByteStream,
         progress: Progress,
     ) -> Result<()>;
-    /// Where a ready image lies and what it is made of.
+    /// The files that make up a ready image.
     async fn image(&self, uid: Uuid) -> Result<ImageFiles>;
-    /// The content of one of these files.
+    /// Reads one of an image's files.
     async fn read(&self, file: &Path) -> Result<Content>;
 
-    /// The pool was deleted: leaves its place to others, unless something lies there still.
+    /// Releases the directory of a deleted pool for reuse, unless it still contains files.
     async fn give_up(&self) -> Result<()>;
 }
 
-/// A volume as it is to be.
+/// The desired state of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct VolumeOrder {
     pub uid: Uuid,
     pub size: Bytes,
     pub format: DiskFormat,
-    /// The image whose content it starts with, with its pool's file.
+    /// The base image's file, which provides the initial content.
     pub image: Option<Base>,
 }
 
-/// An export as it is to be.
+/// An export request.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ExportOrder {
-    /// Of the volume.
+    /// The volume's uid.
     pub uid: Uuid,
-    /// Of the volume.
+    /// The volume's format.
     pub format: DiskFormat,
-    /// The image beneath a qcow2 volume.
+    /// The backing image of a qcow2 volume.
     pub backing: Option<Base>,
     /// The tag of a snapshot; without one no guest may use the volume meanwhile.
     pub snapshot: Option<Uuid>,
-    /// Of the file that is made.
+    /// The format of the exported file.
     pub into: DiskFormat,
 }
 
-/// A file on its way out.
+/// A file that is streamed out of a pool.
 pub struct Content {
     pub size: Bytes,
-    /// So many bytes, or an error at the end of fewer.
+    /// Yields exactly `size` bytes, or fewer followed by an error.
     pub bytes: ByteStream,
 }
 
@@ -177,24 +179,24 @@ pub struct ImageOrder {
 /// Where an image's bytes come from.
 pub enum Source {
     Url(String),
-    /// Name of a catalogue's entry.
+    /// The name of a catalogue entry.
     Catalogue(String),
     Upload {
         length: Option<u64>,
         content: ByteStream,
     },
-    /// What a client on this machine has opened.
+    /// A file that a local client has opened.
     File(File),
 }
 
-/// A ready image as machines and volumes need it.
+/// The files of a ready image, as machines and volumes use them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageFiles {
-    /// Of several the first.
+    /// The image's disk; the first one if it has several.
     pub disk: Option<Base>,
     /// All disks of a whole VM.
     pub disks: BTreeMap<Name, Base>,
-    /// The file of an ISO: raw, read-only, and no base for a volume.
+    /// The file of an ISO: raw, read-only, and not usable as a volume's base.
     pub iso: Option<PathBuf>,
     pub boot: Boot,
 }

@@ -1,9 +1,9 @@
-//! A node that comes back after others have gone on without it first ends what is not its own any more,
-//! and then says that it is back.
+//! Rejoining: a node that returns after the cluster continued without it first kills the guests it
+//! no longer owns, then reports that it is back.
 //!
-//! After a recovery of the cluster no VM starts before each of the other members has done so, or was fenced
-//! or removed. A node that was fenced, whose VMs may have been started elsewhere, gets no others before, and starts
-//! none of its own: as long as the others do not know that it is back, they may still give these away.
+//! After a cluster recovery, no VM starts until every other member has rejoined, been fenced or
+//! been removed. A fenced node's VMs may have been started elsewhere. Until it has rejoined, it
+//! gets no new VMs and starts none of its own, because the cluster may still reassign them.
 
 use novacron_host::Handle;
 use novacron_model::event::Level;
@@ -13,23 +13,23 @@ use novacron_store::{Precondition, Snapshot, Txn, object};
 use crate::node::Node;
 use crate::report;
 
-/// Why no VM starts on this node now, as a sentence.
+/// The reason why no VM may start on this node now, as a sentence.
 pub(crate) fn barred(node: &str, at: &Snapshot) -> Option<String> {
     if at.get(&fence_of(node)).is_some() {
         return Some(format!(
-            "node \"{node}\" was fenced: first it has to hear what is its own still"
+            "node \"{node}\" was fenced and must first confirm which VMs it still owns"
         ));
     }
     let members = object::list::<Member>(at, None);
     let away = members.iter().find(|member| member.status.awaited.is_some())?;
     let name = away.name();
     Some(format!(
-        "the cluster was recovered, and node \"{name}\" has not come back: start it, or say with \
-         `novacron node fence {name}` that its machine is off"
+        "the cluster was recovered, and node \"{name}\" has not come back: start it, or confirm \
+         that it is powered off with `novacron node fence {name}`"
     ))
 }
 
-/// That nobody has fenced this node since `at`.
+/// A precondition that this node has not been fenced since `at`.
 pub(crate) fn unfenced(node: &str, at: &Snapshot) -> Precondition {
     report::unchanged(at, &fence_of(node))
 }
@@ -38,7 +38,7 @@ fn fence_of(node: &str) -> String {
     key::section(&key::object::<NodeKind>(None, node), "fence")
 }
 
-/// Says that this node is back, once no guest runs here whose VM is another's by now.
+/// Kills guests whose VMs now belong to other nodes, then reports that this node is back.
 pub(crate) async fn come_back(node: &Node, at: &Snapshot) -> Result<()> {
     if is_fenced(node, at) {
         leave_fence(node, at).await?;
@@ -55,7 +55,7 @@ pub(crate) async fn come_back(node: &Node, at: &Snapshot) -> Result<()> {
         if let Some(guest) = node.config.hypervisor.find(vm.meta.uid).await? {
             tracing::warn!(
                 vm = vm.name(),
-                "ending a guest that is another node's since the recovery"
+                "killing a guest whose VM moved to another node in the recovery"
             );
             node.config.hypervisor.destroy(&guest).await?;
         }
@@ -66,14 +66,14 @@ pub(crate) async fn come_back(node: &Node, at: &Snapshot) -> Result<()> {
     told.map_err(|error| novacron_model::Error::unavailable(error.to_string()))
 }
 
-/// Whether the others took this node's machine for off, and know by now that it is not.
+/// Whether this node is marked as fenced and the cluster has since seen it alive.
 pub(crate) fn is_fenced(node: &Node, at: &Snapshot) -> bool {
     let own = object::get::<NodeKind>(at, None, node.name()).ok().flatten();
     own.is_some_and(|own| own.status.fence.is_some() && !own.status.is_lost())
 }
 
-/// Since this node answers, nothing is decided without it any more: whatever runs here and is not its own
-/// in this state ends, and there will be nothing of the kind again.
+/// Kills the guests that this node does not own in `at`, then clears the fence. The node is
+/// reachable again, so no further VM is reassigned without it.
 async fn leave_fence(node: &Node, at: &Snapshot) -> Result<()> {
     let vms = object::indexed::<Vm>(at, key::NODE_INDEX, node.name());
     let is_own = |guest: &Handle| {
@@ -84,7 +84,7 @@ async fn leave_fence(node: &Node, at: &Snapshot) -> Result<()> {
     };
     let config = &node.config;
     for guest in config.hypervisor.guests().await?.iter().filter(|guest| !is_own(guest)) {
-        tracing::warn!(uid = %guest.uid, "ending a guest: its VM was given away while this node was fenced");
+        tracing::warn!(uid = %guest.uid, "killing a guest reassigned during fencing");
         config.hypervisor.destroy(guest).await?;
         config.hypervisor.forget(guest.uid).await?;
         config.cidata.remove(guest.uid).await?;
@@ -92,9 +92,9 @@ async fn leave_fence(node: &Node, at: &Snapshot) -> Result<()> {
     let own = object::expect::<NodeKind>(at, None, node.name())?;
     let family = key::object::<NodeKind>(None, node.name());
     let mut txn = Txn::new().delete(fence_of(node.name()));
-    // Lost again in this moment, it may have lost others of its VMs.
+    // If the node was marked lost again just now, more of its VMs may have been reassigned.
     txn.preconditions.push(report::unchanged(at, &key::section(&family, "health")));
-    let text = format!("node \"{}\" is back and runs what is its own", node.name());
+    let text = format!("node \"{}\" is back and runs only its own VMs", node.name());
     report::add_event(&mut txn, node, &own, Level::Info, "node.unfenced", text)?;
     let told = node.commit(txn).await;
     told.map_err(|error| novacron_model::Error::unavailable(error.to_string()))

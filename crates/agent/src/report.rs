@@ -1,7 +1,7 @@
-//! How the agent writes into the store: its own sections, with events beside them.
+//! Helpers for the agent's writes to the store: its own status sections and their events.
 //!
 //! Every write requires that the object's spec record still exists, so that a late report cannot
-//! bring back a piece of what was removed.
+//! recreate part of a deleted object.
 
 use novacron_model::event::{Event, Level};
 use novacron_model::task::LOG_LINES;
@@ -25,7 +25,7 @@ pub(crate) fn section<T: Serialize + DeserializeOwned>(
     Ok(txn)
 }
 
-/// That a record is still as `at` has it.
+/// A precondition that a record has not changed since `at`.
 pub(crate) fn unchanged(at: &Snapshot, key: &str) -> Precondition {
     match at.get(key) {
         Some(record) => Precondition::At(record.key.clone(), record.revision),
@@ -33,7 +33,7 @@ pub(crate) fn unchanged(at: &Snapshot, key: &str) -> Precondition {
     }
 }
 
-/// A transaction that says that nothing of a deleted object is left here.
+/// A transaction that reports a deleted object as cleaned up on this node.
 pub(crate) fn cleaned(
     node: &Node,
     at: &Snapshot,
@@ -51,7 +51,7 @@ pub(crate) fn cleaned(
     Ok(txn)
 }
 
-/// Whether [`cleaned`] has been said already.
+/// Whether [`cleaned`] has already been committed.
 pub(crate) fn is_cleaned(at: &Snapshot, family: &Key) -> bool {
     at.get(&key::section(family.as_str(), key::CLEANED)).is_some()
 }
@@ -77,8 +77,8 @@ pub(crate) fn add_event<K: Kind>(
     events::append(txn, &event)
 }
 
-/// Adds to the open tasks about an object the log of the work that ends with this report. The caller
-/// clears the board once the report is stored.
+/// Adds the log of the work that ends with this report to the object's open tasks. The caller
+/// clears the progress tracker once the report is stored.
 pub(crate) fn add_log(
     txn: &mut Txn,
     node: &Node,
@@ -95,7 +95,7 @@ pub(crate) fn add_log(
         let Some(open) = object::by_key::<Task>(at, task.as_str()).ok().flatten() else { continue };
         if open.spec.target.uid == target {
             let mut lines = open.status.log;
-            // What went on before it was asked for belongs to another task.
+            // Lines from before the task was created belong to another task.
             lines.extend(log.iter().filter(|line| line.time >= open.meta.created).cloned());
             lines.drain(..lines.len().saturating_sub(LOG_LINES));
             txn.preconditions.push(Precondition::Present(task.clone()));
@@ -105,10 +105,10 @@ pub(crate) fn add_log(
     Ok(())
 }
 
-/// Says in the log why a report was not taken; a failed precondition is everyday life.
+/// Logs why a report was rejected. A failed precondition is routine and logged at debug level.
 pub(crate) fn warn(family: &Key, error: &CommitError) {
     if matches!(error, CommitError::Precondition { .. }) {
-        tracing::debug!(%family, %error, "report came late");
+        tracing::debug!(%family, %error, "report was stale");
     } else {
         tracing::warn!(%family, %error, "report not stored; trying again");
     }

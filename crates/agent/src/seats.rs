@@ -1,9 +1,8 @@
-//! Where guests' memory and threads lie on this host: in the NUMA cells that their VMs were given,
-//! off the CPUs that belong to others.
+//! CPU affinity and NUMA placement: keeps each guest's memory and threads in the NUMA cells
+//! assigned to its VM, and off CPUs that are pinned to other VMs.
 //!
-//! A guest starts where it belongs. Its threads move when CPUs are given to one VM, or come back from
-//! it: one loop keeps the threads of all guests where they should be, also of those that an earlier
-//! daemon has started.
+//! A guest starts with the right affinity. Its threads move when a VM pins or releases CPUs. One
+//! loop maintains the affinity of all guests, including those that an earlier daemon started.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -22,7 +21,7 @@ use crate::node::Node;
 use crate::selection::placed_here;
 use crate::vm::look;
 
-/// Between two looks at all guests.
+/// Minimum delay between two passes over all guests.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// Follows the placements of this node's VMs.
@@ -61,7 +60,7 @@ async fn seat_all(
         if known.get(&vm.meta.uid) != Some(&seat)
             && let Err(error) = affinity.seat(&seat.0, &seat.1).await
         {
-            tracing::debug!(vm = vm.name(), %error, "its threads are not where they should be");
+            tracing::debug!(vm = vm.name(), %error, "cannot set the guest's CPU affinity");
             continue;
         }
         seated.insert(vm.meta.uid, seat);
@@ -69,7 +68,7 @@ async fn seat_all(
     *known = seated;
 }
 
-/// Where the threads of a guest that starts now belong; `None`: anywhere.
+/// The CPU affinity of a guest that starts now; `None` if it is unrestricted.
 pub(crate) fn of(node: &Node, at: &Snapshot, vm: &Object<Vm>) -> Option<Seats> {
     let cells = &node.config.host.cells;
     let (all, seats) = (all(cells), seats(cells, vm, &pinned(node, &here(node, at))));
@@ -77,12 +76,12 @@ pub(crate) fn of(node: &Node, at: &Snapshot, vm: &Object<Vm>) -> Option<Seats> {
     (!anywhere).then_some(seats)
 }
 
-/// All that concern this node.
+/// All VMs indexed under this node.
 fn here(node: &Node, at: &Snapshot) -> Vec<Object<Vm>> {
     object::indexed::<Vm>(at, key::NODE_INDEX, node.name())
 }
 
-/// CPUs of this node that belong to one VM each, also to one that is on its way here.
+/// The host CPUs that are pinned to a VM, including VMs that are migrating here.
 fn pinned(node: &Node, vms: &[Object<Vm>]) -> CpuSet {
     let coming = |vm: &Object<Vm>| {
         let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
@@ -93,7 +92,7 @@ fn pinned(node: &Node, vms: &[Object<Vm>]) -> CpuSet {
     shares.fold(CpuSet::new(), |all, share| all.or(&share.pinned))
 }
 
-/// The VM is placed on this node.
+/// Whether the VM is placed on this node.
 fn has(node: &Node, vm: &Object<Vm>) -> bool {
     let placement = vm.status.placement.as_ref();
     placement.is_some_and(|placement| placement.node.as_ref() == Some(&node.config.node))
@@ -129,8 +128,8 @@ fn or_else(cpus: CpuSet, others: &CpuSet) -> CpuSet {
     if cpus.is_empty() { others.clone() } else { cpus }
 }
 
-/// Virtual CPUs and memory that a guest has of each share. The shares may be larger for a moment:
-/// what a VM gives up is given back after its guest.
+/// The vCPUs and memory that a guest uses in each cell share. Shares may briefly be larger: when a
+/// VM shrinks, the excess is released only after its old guest exits.
 fn parts(spec: &VmSpec, shares: &[CellShare]) -> Vec<(u32, Bytes)> {
     let told = |share: &CellShare| (share.cpus, share.memory);
     let cpus: u32 = shares.iter().map(|share| share.cpus).sum();
@@ -147,14 +146,14 @@ fn parts(spec: &VmSpec, shares: &[CellShare]) -> Vec<(u32, Bytes)> {
     (0..count).take(shares.len()).map(part).collect()
 }
 
-/// The NUMA nodes of a guest, with the cells of the host that their memory comes from.
+/// The guest's NUMA nodes, each with the host cells that provide its memory.
 pub(crate) fn cells(host: &[Cell], vm: &Object<Vm>) -> Vec<GuestCell> {
     let (shares, policy) = (shares(vm), vm.spec.numa);
     let from: Vec<u32> = shares.iter().map(|share| share.cell).collect();
     let whole = GuestCell { cpus: vm.spec.cpus, memory: vm.spec.memory, from, policy };
     match (policy, shares.len()) {
         _ if host.len() < 2 || shares.is_empty() => Vec::new(),
-        // The kernel takes it from where the CPU is that asks first.
+        // The kernel allocates from the cell of the CPU that first touches the memory.
         (NumaPolicy::Preferred, 2..) => Vec::new(),
         (NumaPolicy::Strict, 2..) => {
             let parts = parts(&vm.spec, shares).into_iter().zip(&whole.from);
@@ -237,7 +236,7 @@ mod tests {
         assert_eq!(shown("interleave", &split), [(3, 12, vec![0, 1])]);
         assert_eq!(shown("preferred", &split), []);
         assert_eq!(shown("preferred", &[(1, 3, 12, "")]), [(3, 12, vec![1])]);
-        // It still holds what a former guest had.
+        // The placement still has the larger shares of a previous guest.
         let larger = [(0, 4, 8, ""), (1, 4, 8, "")];
         assert_eq!(shown("strict", &larger), [(2, 6, vec![0]), (1, 6, vec![1])]);
     }

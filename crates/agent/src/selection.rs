@@ -1,7 +1,7 @@
-//! What lies on this node: lists it, watches it, and wakes whoever is concerned.
+//! Lists and watches the objects assigned to this node, and wakes their actors.
 //!
-//! Everything here is a hint. Actors read the world themselves; a hint too many costs one look, and
-//! a lost one is made good by listing again from time to time.
+//! Every wake-up is only a hint, because actors read the state themselves. A spurious one costs one
+//! reconcile pass, and a periodic relist makes up for a lost one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::actors::Seat;
 use crate::node::{Node, project_of};
 use crate::{image, leftover, rejoin, vm, volume};
 
-/// Before something that failed is tried again.
+/// Delay before a retry.
 const PAUSE: Duration = Duration::from_secs(1);
 
 pub(crate) async fn run(node: Arc<Node>) {
@@ -27,13 +27,13 @@ pub(crate) async fn run(node: Arc<Node>) {
         let at = node.store.snapshot();
         let mut placed = node.store.watch(placed_here(&node), at.revision());
         let mut snapshots = node.store.watch(all::<VmSnapshot>(), at.revision());
-        // Also those of other nodes: there may be a copy here.
+        // Includes other nodes' images, because this node may have a copy.
         let mut images = node.store.watch(all::<Image>(), at.revision());
         let mut members = node.store.watch(all::<Member>(), at.revision());
         let own = Selection::Prefix(key::object::<NodeKind>(None, node.name()));
         let mut own = node.store.watch(own, at.revision());
         if let Err(error) = rejoin::come_back(&node, &at).await {
-            tracing::warn!(%error, "the other nodes do not know yet that this one is back");
+            tracing::warn!(%error, "cannot report that this node is back");
             sleep(PAUSE).await;
             continue;
         }
@@ -45,7 +45,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     }
 }
 
-/// What lies on this node.
+/// Selects the objects assigned to this node.
 pub(crate) fn placed_here(node: &Node) -> Selection {
     let (name, value) = (key::NODE_INDEX.to_owned(), node.name().to_owned());
     Selection::Index { prefix: String::new(), name, value }
@@ -55,7 +55,8 @@ fn all<K: Kind>() -> Selection {
     Selection::Prefix(key::prefix::<K>(None))
 }
 
-/// Hands on hints until everything is to be listed again; `None`: the agent or the store ends.
+/// Turns changes into wake-ups until a relist is due. Returns `None` when the agent or the store
+/// shuts down.
 async fn follow(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
     let [placed, snapshots, images, members, own] = watches;
     let relist = sleep(node.config.timing.relist);
@@ -67,10 +68,10 @@ async fn follow(node: &Arc<Node>, watches: [&mut Watch; 5]) -> Option<()> {
             changes = placed.next() => changes?,
             changes = snapshots.next() => changes?,
             changes = images.next() => changes?,
-            // Who has come back or gone may be what everybody waits for.
+            // VMs may be waiting for a member to rejoin or be removed.
             changed = members.next() => return changed.map(drop),
             changed = own.next() => {
-                // Others may have gone on without this node.
+                // The cluster may have fenced this node and continued without it.
                 if changed?.is_err() || rejoin::is_fenced(node, &node.store.snapshot()) {
                     return Some(());
                 }
@@ -108,7 +109,7 @@ fn list(node: &Arc<Node>, at: &Snapshot) {
     for record in at.scan(&images, &images).filter(|record| record.key.section().is_none()) {
         hint(node, &record.key, &at.family(record.key.as_str()));
     }
-    // Whoever works on what has left the selection meanwhile.
+    // Also wake actors whose objects have left the selection meanwhile.
     for family in node.actors.seated() {
         node.actors.wake(&family);
     }
@@ -138,18 +139,18 @@ fn hint(node: &Arc<Node>, family: &Key, records: &[&Record]) {
         _ => Ok(()),
     };
     if let Err(error) = hinted {
-        tracing::warn!(%family, %error, "left alone");
+        tracing::warn!(%family, %error, "cannot read object; skipping it");
     }
 }
 
-/// A volume concerns its own actor and the VM that waits for it.
+/// Wakes a volume's own actor and the actor of the VM that waits for it.
 fn hint_volume(node: &Arc<Node>, family: &Key, volume: &Object<Volume>) {
     if !volume::at_rest(volume) {
         wake(node, family);
     }
     let Ok(project) = project_of(family) else { return };
     let at = node.store.snapshot();
-    // Also the one that waits until its disk has been copied.
+    // The source volume's VM may be waiting for the copy to finish.
     let source = volume.spec.source.as_ref().and_then(|source| {
         object::get::<Volume>(&at, Some(project), source.volume.as_str()).ok().flatten()
     });
@@ -165,13 +166,13 @@ fn hint_volume(node: &Arc<Node>, family: &Key, volume: &Object<Volume>) {
 fn hint_vm(node: &Arc<Node>, family: &Key) {
     let at = node.store.snapshot();
     let Ok(Some(vm)) = object::by_key::<Vm>(&at, family.as_str()) else { return };
-    // One that failed for want of a disk is at rest until the disk is there.
+    // A VM that failed because a disk was missing stays idle until the disk is ready.
     if vm.status.state == VmState::Failed || !vm::at_rest(&vm) {
         wake(node, family);
     }
 }
 
-/// A snapshot is work for its VM's actor.
+/// Wakes the actor of a snapshot's VM, which does the snapshot work.
 fn hint_snapshot(node: &Arc<Node>, family: &Key) -> Result<()> {
     let at = node.store.snapshot();
     let Some(snapshot) = object::by_key::<VmSnapshot>(&at, family.as_str())? else {
@@ -191,7 +192,7 @@ fn family_of_snapshot(at: &Snapshot, snapshot: &Object<VmSnapshot>) -> String {
     key::object::<Vm>(project.map(|project| project.meta.uid), snapshot.spec.vm.as_str())
 }
 
-/// Wakes the family's actor, or gives it one.
+/// Wakes the object's actor, or starts one.
 pub(crate) fn wake(node: &Arc<Node>, family: &Key) {
     if node.actors.wake(family) || node.ending.is_cancelled() {
         return;
@@ -213,7 +214,7 @@ fn act(node: &Node, actor: impl Future<Output = ()> + Send + 'static) {
     node.spawn(actor);
 }
 
-/// Hands the driver's events to the actors of the guests concerned.
+/// Forwards the driver's events to the actors of the affected guests.
 pub(crate) async fn forward_guest_events(node: Arc<Node>) {
     use futures::StreamExt;
     let mut events = node.config.hypervisor.events();

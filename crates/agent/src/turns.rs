@@ -1,5 +1,5 @@
-//! Who reaches into a volume's file: starts of guests, work on snapshots and growth take turns, so
-//! that no file is changed behind the back of a guest that is just being started.
+//! Per-volume locks (`Turns`). They serialise guest starts, snapshot work and resizes, so that no
+//! file changes while a guest is starting on it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,7 +10,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// Growth and starts are over by then.
+/// Long enough for a resize or a guest start to finish.
 const SOON: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
@@ -18,11 +18,11 @@ pub(crate) struct Turns {
     gates: Mutex<HashMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-/// Ends when dropped.
+/// Held volume locks; released on drop.
 pub(crate) type Turn = Vec<OwnedMutexGuard<()>>;
 
 impl Turns {
-    /// Waits for all of these volumes, in one order for everybody.
+    /// Locks all these volumes, in a global order that prevents deadlocks.
     pub async fn take(&self, mut volumes: Vec<Uuid>) -> Turn {
         volumes.sort_unstable();
         volumes.dedup();
@@ -34,15 +34,15 @@ impl Turns {
         turn
     }
 
-    /// As [`Turns::take`], for who has other things to do meanwhile: fails when others take long, as
-    /// for a copy or an export.
+    /// Like [`Turns::take`], for callers that must stay responsive: fails if a lock is held for
+    /// long, as by a copy or an export.
     pub async fn take_soon(&self, volumes: Vec<Uuid>) -> Result<Turn> {
         timeout(SOON, self.take(volumes)).await.map_err(|_| {
             Error::unavailable("a disk is being copied or exported").hint("wait until that is done")
         })
     }
 
-    /// Of a volume that is gone.
+    /// Removes the lock of a deleted volume.
     pub fn forget(&self, volume: Uuid) {
         self.gates.lock().unwrap_or_else(PoisonError::into_inner).remove(&volume);
     }

@@ -1,7 +1,8 @@
-//! Uploads: the content of an image on its way from a client into a pool.
+//! Uploads: receives an image's content from a client into a pool.
 //!
-//! Handed over as an open file, on this machine, it is read here. Sent whole it is taken or not. Sent in parts, what has come stays for a client that comes back;
-//! it takes the place of its own former connection, which may be dead and not know it.
+//! A local client can pass an open file, which is read directly. A single-request upload is atomic.
+//! A multi-part upload is resumable: the client's new connection replaces its previous one, which
+//! may be dead without the server knowing.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry as Place;
@@ -23,10 +24,10 @@ use crate::node::{Node, family_of};
 use crate::pool::{ByteStream, Part, Source};
 use crate::selection;
 
-/// How long a connection may take to notice that another took its place.
+/// How long a replaced connection may take to stop.
 const PLACE_WITHIN: Duration = Duration::from_secs(10);
 
-/// Uploads that are coming in.
+/// Uploads in progress.
 #[derive(Default)]
 pub(crate) struct Uploads {
     coming: Mutex<HashMap<Uuid, Entry>>,
@@ -36,7 +37,8 @@ pub(crate) struct Uploads {
 #[derive(Default, Clone)]
 struct Entry {
     cancel: CancellationToken,
-    /// The image's actor may go on, while somebody waits for what becomes of it.
+    /// All bytes have arrived: the image's actor may continue while the client waits for the
+    /// result.
     arrived: bool,
     made: Arc<Notify>,
 }
@@ -56,7 +58,7 @@ impl Uploads {
         }
     }
 
-    /// The import has ended, well or not.
+    /// Notifies the waiting client that the import has succeeded or failed.
     pub fn tell_made(&self, image: Uuid) {
         if let Some(entry) = self.lock().get(&image) {
             entry.made.notify_one();
@@ -64,7 +66,8 @@ impl Uploads {
     }
 }
 
-/// Takes the content of an image; returns once all bytes are here and durable. The import goes on.
+/// Receives an image's content and returns once all bytes are durable. The import continues in the
+/// background.
 pub(crate) async fn whole(
     node: &Arc<Node>,
     image: &Object<Image>,
@@ -84,20 +87,20 @@ pub(crate) async fn whole(
     Ok(())
 }
 
-/// Takes what a client on this machine has opened. Returns once the import has ended, well or not: not
-/// before that its bytes are durable.
+/// Imports a file that a local client has opened. Returns only once the import has succeeded or
+/// failed, because the bytes are not durable before that.
 pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) -> Result<()> {
     let at = node.store.snapshot();
     let family = family_of(&at, image)?;
     if finished(&at, &family, image)?.is_some() {
-        // Handed over again by a client that has not heard of its end.
+        // A retry by a client that missed the result.
         return Ok(());
     }
     let mut coming = Coming::take_over(node, image).await?;
     let at = node.store.snapshot();
     check(&at, &family, image)?;
     let pool = node.pool(&at, image.spec.pool.as_str()).await?;
-    // It may have come before the daemon died, and be worked on already.
+    // The file may have arrived before a daemon crash, and its import may be running.
     if !pool.arrived(image.meta.uid).await? {
         let (order, source) = (order(image), Source::File(file));
         let receiving = pool.receive(&order, source, progress(node, image.meta.uid));
@@ -109,14 +112,14 @@ pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) ->
     coming.unless_ended(&family, image, made).await
 }
 
-/// Takes a part of the content. The import goes on once all is here.
+/// Receives a part of the content. The import continues once all bytes have arrived.
 pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) -> Result<Uploaded> {
     let at = node.store.snapshot();
     let family = family_of(&at, image)?;
     if let Some(done) = finished(&at, &family, image)?
         && (part.offset, part.total) == (done.offset.0, done.offset.0)
     {
-        // Sent again by a client that has not heard of its end.
+        // A retry by a client that missed the result.
         return Ok(done);
     }
     let coming = Coming::take_over(node, image).await?;
@@ -144,7 +147,7 @@ pub(crate) async fn uploaded(node: &Arc<Node>, image: &Object<Image>) -> Result<
     pool.uploaded(image.meta.uid).await
 }
 
-/// One upload of an image at a time; over when this is dropped.
+/// A guard that allows one upload per image at a time; released on drop.
 struct Coming {
     node: Arc<Node>,
     uid: Uuid,
@@ -157,7 +160,7 @@ impl Coming {
         match node.uploads.lock().entry(uid) {
             Place::Occupied(_) => {
                 let name = image.name();
-                Err(Error::conflict(format!("image \"{name}\" is being sent already")))
+                Err(Error::conflict(format!("image \"{name}\" is already being uploaded")))
             }
             Place::Vacant(place) => {
                 let cancel = place.insert(Entry::default()).cancel.clone();
@@ -166,10 +169,10 @@ impl Coming {
         }
     }
 
-    /// Ends whoever sends it now.
+    /// Cancels the image's current upload, if any, and takes its place.
     async fn take_over(node: &Arc<Node>, image: &Object<Image>) -> Result<Self> {
         loop {
-            // Before the look, so that no end is missed.
+            // Subscribe before checking, so that no notification is missed.
             let ended = node.uploads.ended.notified();
             match Self::begin(node, image) {
                 Ok(coming) => return Ok(coming),
@@ -181,7 +184,7 @@ impl Coming {
         }
     }
 
-    /// Lets the image's actor go on; what is returned hears of the import's end.
+    /// Lets the image's actor continue. The returned `Notify` fires when the import ends.
     fn arrive(&mut self) -> Arc<Notify> {
         let mut uploads = self.node.uploads.lock();
         let entry = uploads.entry(self.uid).or_default();
@@ -204,7 +207,7 @@ impl Coming {
                 Err(Error::conflict(format!("image \"{name}\" {what}")))
             }
             () = self.node.ending.cancelled() => {
-                Err(Error::unavailable("the server is ending").hint("send it again"))
+                Err(Error::unavailable("the server is shutting down").hint("send it again"))
             }
         }
     }
@@ -218,7 +221,7 @@ impl Drop for Coming {
     }
 }
 
-/// Of an image that is ready: all its bytes are here.
+/// The upload status of an image that is already ready; `None` otherwise.
 fn finished(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<Option<Uploaded>> {
     let now = object::by_key::<Image>(at, family.as_str())?;
     let now = now.filter(|now| now.meta.uid == image.meta.uid && now.meta.deleting.is_none());
@@ -227,7 +230,7 @@ fn finished(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<Option
     Ok(ready.map(|content| Uploaded { offset: content.size, complete: true }))
 }
 
-/// Whether the image, as it is now, takes content.
+/// Checks that the image, in its current state, accepts an upload.
 fn check(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<()> {
     let name = image.name();
     let now = object::by_key::<Image>(at, family.as_str())?;
@@ -237,7 +240,7 @@ fn check(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<()> {
         return Err(Error::conflict(format!("image \"{name}\" is fetched by its node")));
     }
     if now.status.content.as_ref().is_some_and(|content| content.ready.is_some()) {
-        return Err(Error::conflict(format!("image \"{name}\" has its content already"))
+        return Err(Error::conflict(format!("image \"{name}\" already has content"))
             .hint("an image never changes; create another one"));
     }
     Ok(())

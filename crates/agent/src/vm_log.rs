@@ -1,5 +1,5 @@
-//! What the agent has done and met with each VM since it was started, line by line and in memory.
-//! The daemon's own log has what came before.
+//! An in-memory log per VM of the agent's actions and observations since it started. Earlier
+//! history is in the daemon's own log.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,11 +15,11 @@ use crate::pool::ByteStream;
 /// Lines kept for each VM.
 const LINES: usize = 256;
 
-/// A cheap handle on the logs of one agent.
+/// A cheaply cloneable handle to the agent's VM logs.
 #[derive(Clone)]
 pub(crate) struct VmLogs {
     logs: Arc<Mutex<HashMap<Uuid, Log>>>,
-    /// Raised with every line of any VM.
+    /// Incremented with every line of any VM.
     changes: watch::Sender<u64>,
     clock: Arc<dyn Clock>,
 }
@@ -32,7 +32,7 @@ struct Log {
 }
 
 impl Log {
-    /// The lines from number `from` on that are still there.
+    /// The retained lines from number `from` on.
     fn since(&self, from: u64) -> impl Iterator<Item = &String> {
         let kept = self.written - self.lines.len() as u64;
         let skipped = usize::try_from(from.saturating_sub(kept)).unwrap_or(usize::MAX);
@@ -46,7 +46,7 @@ impl VmLogs {
     }
 
     pub fn write(&self, vm: Uuid, text: &str) {
-        // One line each: what a guest or a program said may have several.
+        // Keep one line per entry: a message from a guest or a program may have several.
         let line = format!("{} {}\n", self.clock.now(), text.replace('\n', " "));
         let mut logs = self.lock();
         let log = logs.entry(vm).or_default();
@@ -59,13 +59,13 @@ impl VmLogs {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// Of a VM that is gone.
+    /// Removes the log of a VM that is gone.
     pub fn forget(&self, vm: Uuid) {
         self.lock().remove(&vm);
     }
 
-    /// The newest lines that fit into `tail` bytes, then, if `follow`, what is written until the
-    /// reader goes.
+    /// Streams the newest lines that fit into `tail` bytes, then, if `follow`, new lines until the
+    /// reader disconnects.
     pub fn read(&self, vm: Uuid, tail: u64, follow: bool) -> ByteStream {
         let (before, next) = self.newest(vm, tail);
         let first = futures::stream::iter([Ok(before)]);
@@ -89,7 +89,7 @@ impl VmLogs {
         first.chain(after).boxed()
     }
 
-    /// And the number of the line that comes next.
+    /// The newest lines that fit into `tail` bytes, and the number of the next line.
     fn newest(&self, vm: Uuid, tail: u64) -> (Bytes, u64) {
         let logs = self.lock();
         let Some(log) = logs.get(&vm) else { return (Bytes::new(), 0) };

@@ -1,4 +1,4 @@
-//! The actor of a volume: makes its file, grows it, holds it to its limits, and removes it.
+//! The volume actor: creates the file, resizes it, applies its I/O limits, and deletes it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,10 +37,10 @@ pub(crate) fn at_rest(volume: &Object<Volume>) -> bool {
         })
 }
 
-/// How a look at the volume ended.
+/// The result of one reconcile pass.
 enum Turn {
     Rest,
-    /// Look again after a pause.
+    /// Retry after a delay.
     Retry,
 }
 
@@ -49,7 +49,7 @@ pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
     while !node.ending.is_cancelled() {
         seat.look();
         let turn = look(&node, &seat).await.unwrap_or_else(|error| {
-            tracing::warn!(family = %seat.family(), %error, "volume not done; trying again");
+            tracing::warn!(family = %seat.family(), %error, "cannot reconcile volume; retrying");
             Turn::Retry
         });
         match turn {
@@ -89,7 +89,7 @@ async fn delete(node: &Node, seat: &Seat, at: &Snapshot, volume: &Object<Volume>
     let pool = node.pool(at, volume.spec.pool.as_str()).await?;
     pool.delete_volume(volume.meta.uid).await?;
     if let (Some(_), Some(attachment)) = (&volume.spec.source, &volume.status.attachment) {
-        // The copy may have brought this along after its VM had gone.
+        // The copy may have created driver state after its VM was deleted.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
     }
     let txn = report::cleaned(node, at, seat.family(), volume.meta.uid, SECTION)?;
@@ -137,7 +137,7 @@ async fn make(
     }
     let mut txn = report::section(at, seat.family(), SECTION, &data)?;
     if let Some(error) = &data.error {
-        let text = format!("volume \"{}\" could not be made: {error}", volume.name());
+        let text = format!("volume \"{}\" could not be created: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Error, "volume.failed", text)?;
     }
     if let Some(error) = &data.grow_error {
@@ -160,7 +160,7 @@ async fn make(
 
 enum Ensured {
     Now(Box<VolumeData>),
-    /// Nothing is wrong, nothing is there: look again so.
+    /// The volume cannot be created yet, which is not an error; continue with this result.
     Later(Turn),
 }
 
@@ -174,10 +174,10 @@ async fn ensure(
     let (uid, format) = (volume.meta.uid, volume.spec.format);
     let old = volume.status.data.as_ref();
     if old.is_some_and(|old| old.ready.is_some()) {
-        // A file that was lost must not come back empty.
+        // A lost file must not be recreated empty.
         pool.volume(uid, format).await?;
     } else if let Some(missing) = elsewhere::missing_base(node, at, seat.family(), &volume.spec)? {
-        // Its coming wakes us.
+        // The image's actor wakes this one when the image arrives.
         selection::wake(node, &missing.image);
         return Ok(Ensured::Later(Turn::Rest));
     } else {
@@ -215,11 +215,11 @@ async fn ensure(
     })))
 }
 
-/// Makes the disk as large as the spec says and holds a running guest to its limits; does nothing
-/// where that is so. A guest that has the disk open must do it itself.
+/// Grows the disk to the size in the spec and applies I/O limits to a running guest. Idempotent. If
+/// a guest has the disk open, its hypervisor must do the resize.
 async fn follow(node: &Node, seat: &Seat, uid: Uuid) -> Result<(Result<Bytes>, Result<()>)> {
     let _turn = node.turns.take(vec![uid]).await;
-    // It may have been attached and started while its turn was waited for.
+    // The volume may have been attached and started while this actor waited for its lock.
     let at = node.store.snapshot();
     let volume = object::by_key::<Volume>(&at, seat.family().as_str())?;
     let volume = volume.filter(|volume| volume.meta.uid == uid);
@@ -249,7 +249,7 @@ async fn grow(
     if let Some(handle) = guest {
         let Some(growth) = node.config.hypervisor.growth() else {
             return Err(Error::unsupported("this node's driver cannot grow a disk in use")
-                .hint("stop the VM: it grows then"));
+                .hint("stop the VM; the disk is resized then"));
         };
         let path = pool.volume(uid, format).await?;
         if let Some(size) = growth.grow(handle, &path, size).await? {
@@ -259,7 +259,7 @@ async fn grow(
     pool.grow_volume(uid, format, size).await
 }
 
-/// A disk that is not (yet) the guest's gets its limits with it.
+/// Applies I/O limits. A disk that the guest does not have yet gets its limits when attached.
 async fn limit(
     node: &Node,
     at: &Snapshot,
@@ -279,8 +279,9 @@ async fn limit(
     hotplug.limit(handle, &path, limits).await
 }
 
-/// What a volume that is there lies over. A copy of its image needs that no more: a raw volume is one,
-/// and so is one on a shared pool whose image lies elsewhere, where other nodes may not reach it.
+/// The backing image of an existing volume. A full copy of its image has none. Raw volumes are full
+/// copies, and so are volumes in a shared pool whose image is in another pool, which other nodes
+/// may not reach.
 pub(crate) async fn backing(
     node: &Node,
     at: &Snapshot,
@@ -290,7 +291,7 @@ pub(crate) async fn backing(
     if lies_over(at, family, spec)? { image_disk(node, at, family, spec).await } else { Ok(None) }
 }
 
-/// Whether a volume needs its image as long as it is there.
+/// Whether a volume is backed by its image, and so needs it for its whole life.
 pub(crate) fn lies_over(at: &Snapshot, family: &Key, spec: &VolumeSpec) -> Result<bool> {
     let Some(name) = spec.image.as_ref().filter(|_| spec.format == DiskFormat::Qcow2) else {
         return Ok(false);
@@ -300,7 +301,7 @@ pub(crate) fn lies_over(at: &Snapshot, family: &Key, spec: &VolumeSpec) -> Resul
     Ok(!pool.spec.shared || image.spec.pool == spec.pool)
 }
 
-/// The disk of the image that a volume starts from, where it does from any.
+/// The image disk that a volume is created from, if any.
 pub(crate) async fn image_disk(
     node: &Node,
     at: &Snapshot,
@@ -319,7 +320,8 @@ pub(crate) async fn image_disk(
     files.disks.get(wanted).cloned().ok_or_else(absent).map(Some)
 }
 
-/// Disks become free and pools come back; a wrong order stays wrong until it is changed.
+/// Whether a retry can help: space is freed and pools come back, but an invalid request stays
+/// invalid until it is changed.
 fn worth_another_try(error: &Error) -> bool {
     !matches!(error.code, Code::Invalid | Code::Unsupported | Code::TooLarge | Code::Conflict)
 }

@@ -1,5 +1,4 @@
-//! What the volumes of running guests take in their pools, from time to time. Volumes at rest do
-//! not grow.
+//! Periodically samples the pool usage of running guests' volumes. Other volumes do not grow.
 
 use novacron_model::volume::VolumeData;
 use novacron_model::{Bytes, Object, Pool, Result, Vm, Volume, key};
@@ -9,10 +8,10 @@ use crate::node::{Node, project_of};
 use crate::report;
 
 const WORTH_MIN: Bytes = Bytes::mib(16);
-/// Of the volume's size.
+/// Divisor of the volume's size: changes below 1 % are not reported.
 const WORTH_SHARE: u64 = 100;
 
-/// Samples and reports what has moved.
+/// Samples usage and reports significant changes.
 pub(crate) async fn sample(node: &Node) -> Result<()> {
     for family in node.actors.guests() {
         let at = node.store.snapshot();
@@ -35,7 +34,7 @@ async fn sample_vm(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) ->
         };
         let pool = object::expect::<Pool>(at, None, volume.spec.pool.as_str())?;
         if pool.status.on(node.name()).is_none_or(|usage| usage.error.is_some()) {
-            // One that hangs would keep whoever asks.
+            // A query on a hung pool would block this loop.
             continue;
         }
         let pool = node.pool(at, pool.name()).await?;
@@ -49,7 +48,8 @@ async fn sample_vm(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) ->
     Ok(())
 }
 
-/// The volume's own actor writes the same section: a sample must not undo what it says.
+/// Reports the sample. The volume's actor writes the same section, so a precondition keeps the
+/// sample from overwriting its report.
 async fn report(node: &Node, at: &Snapshot, family: &Key, data: &VolumeData) -> Result<()> {
     let Some(own) = at.get(&key::section(family.as_str(), "data")) else { return Ok(()) };
     let unchanged = Precondition::At(own.key.clone(), own.revision);

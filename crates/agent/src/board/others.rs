@@ -1,4 +1,4 @@
-//! The boards of other nodes, followed for as long as somebody here looks at them.
+//! Mirrors the progress trackers of other nodes while a local client is reading them.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,9 +16,10 @@ use crate::call::Call;
 use crate::call::frame::{read_json, write_json};
 use crate::node::Node;
 
-/// Between two copies of a board. Each has watchers look again, which keeps it followed.
+/// Interval between two updates. Each update makes watchers read again, which keeps the
+/// subscription alive.
 const EVERY: Duration = Duration::from_millis(400);
-/// For somebody to look again, and for the other node to say something.
+/// Timeout for the next local read, and for the next update from the other node.
 const PATIENCE: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
@@ -35,7 +36,8 @@ impl Others {
     }
 }
 
-/// What node `of` has said last of an object; nothing at the first look.
+/// The last progress that node `of` reported for an object. The first call subscribes and returns
+/// `None`.
 pub(crate) fn look(node: &Arc<Node>, of: &Name, target: Uuid) -> Option<Live> {
     let (mut others, looked) = (node.others.lock(), Instant::now());
     let followed = others.entry(of.clone()).or_insert_with(|| {
@@ -49,7 +51,7 @@ pub(crate) fn look(node: &Arc<Node>, of: &Name, target: Uuid) -> Option<Live> {
 async fn follow(node: Arc<Node>, of: Name) {
     let followed = async {
         if let Err(error) = copy(&node, &of).await {
-            tracing::debug!(node = %of, %error, "how far its work is, is not known");
+            tracing::debug!(node = %of, %error, "cannot fetch task progress from the node");
             sleep(PATIENCE).await;
         }
     };
@@ -72,7 +74,8 @@ async fn copy(node: &Node, of: &Name) -> io::Result<()> {
     }
 }
 
-/// Shows this node's board until the caller goes. Not to workers, who see only what lies on them.
+/// Streams this node's progress until the caller disconnects. Workers are refused, because they may
+/// see only their own objects.
 pub(crate) async fn show(node: &Node, to: &Name, mut line: Box<dyn Duplex>) {
     let sees_all = || {
         let member = object::get::<Member>(&node.store.snapshot(), None, to.as_str());

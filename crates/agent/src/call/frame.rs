@@ -1,11 +1,11 @@
-//! Frames on a line between two daemons: a length, then so many bytes.
+//! Length-prefixed frames on a connection between two daemons.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 const FRAME_MAX: usize = 4 << 20;
-/// Of a length.
+/// Size of the length prefix in bytes.
 const HEAD: usize = 4;
 
 pub(crate) async fn write_json(
@@ -21,7 +21,7 @@ pub(crate) async fn read_json<T: DeserializeOwned>(
     Ok(serde_json::from_slice(&read_frame(from).await?)?)
 }
 
-/// Its length, then the bytes.
+/// Writes the length, then the bytes.
 pub(crate) async fn write_frame(
     to: &mut (impl AsyncWrite + Unpin),
     bytes: &[u8],
@@ -44,7 +44,7 @@ fn head(length: usize) -> io::Result<[u8; HEAD]> {
 async fn read_head(from: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
     let length = usize::try_from(from.read_u32().await?).unwrap_or(usize::MAX);
     if length > FRAME_MAX {
-        return Err(io::Error::other(format!("a frame of {length} bytes")));
+        return Err(io::Error::other(format!("frame of {length} bytes is too large")));
     }
     Ok(length)
 }

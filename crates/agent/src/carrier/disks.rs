@@ -1,12 +1,13 @@
-//! Disks on their way between two nodes, each on a line of its own.
+//! Disk transfer between two nodes, with one connection per disk.
 //!
 //! ```text
-//!  a guest runs   its hypervisor mirrors the disk into that of the process that waits: NBD, both ways,
-//!                 until the guest halts for the last of its memory
-//!  no guest runs  the file goes as it is, with its snapshots ─▶ the target says that it has it all
+//!  live     the hypervisor mirrors the disk to the incoming process over NBD,
+//!           until the guest halts for the final memory pass
+//!  offline  the file is sent unchanged, with its snapshots ─▶ the target confirms it
 //! ```
 //!
-//! A guest does not see snapshots. A file that has any goes ahead, and the disk is then mirrored into it.
+//! A mirror does not include snapshots. A file that has snapshots is sent first, and the disk is
+//! then mirrored into it.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -30,10 +31,10 @@ use crate::call::frame::{read_json, write_json};
 use crate::node::Node;
 use crate::vm::luggage::{self, DiskFile};
 
-/// How often it is looked whether disks are alike, or are wanted still.
+/// Interval for polling whether mirrors are in sync, or the migration is still active.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// Disks that are mirrored; their bytes are carried beside whatever is done here.
+/// Running disk mirrors. Their data is relayed while other work runs in `beside`.
 pub(super) struct Mirrors {
     lines: FuturesUnordered<BoxFuture<'static, ()>>,
     begun: Instant,
@@ -44,11 +45,11 @@ impl Mirrors {
         Self { lines: FuturesUnordered::new(), begun: Instant::now() }
     }
 
-    /// Returns when both sides have begun.
+    /// Adds a mirror and returns when both sides have started.
     pub async fn add(&mut self, mirror: Mirror, mut there: Box<dyn Duplex>) -> Result<()> {
         let Mirror { mut line, begun } = mirror;
         let carried = async move {
-            // How it ended, both hypervisors know.
+            // Both hypervisors see how the stream ended.
             let _ = carry(&mut line, &mut there).await;
         };
         self.lines.push(carried.boxed());
@@ -65,7 +66,7 @@ impl Mirrors {
         }
     }
 
-    /// Waits until the other side has all, and tells what that took.
+    /// Waits until all mirrors are in sync and returns the transfer statistics.
     pub async fn alike(&mut self, hypervisor: &dyn Hypervisor, handle: &Handle) -> Result<Passage> {
         if self.lines.is_empty() {
             return Ok(Passage::default());
@@ -80,7 +81,7 @@ impl Mirrors {
                     }
                     Some((TransferState::Disks { alike: false }, _)) => sleep(LOOK).await,
                     Some((TransferState::Failed(why), _)) => return Err(Error::unavailable(why)),
-                    _ => return Err(Error::conflict("the guest does not run any more")),
+                    _ => return Err(Error::conflict("the guest is no longer running")),
                 }
             }
         };
@@ -96,7 +97,7 @@ pub(super) fn millis(since: Instant) -> u64 {
     u64::try_from(since.elapsed().as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Brings the files of disks to the target, one after the other.
+/// Sends disk files to the target, one at a time.
 pub(crate) fn copy_out(
     node: &Node,
     family: &Key,
@@ -135,7 +136,7 @@ async fn copy(carriage: &Carriage, way: &Way, files: &[DiskFile]) -> Result<Pass
     Ok(Passage { total_ms: millis(begun), downtime_ms: 0, bytes: Bytes(gone), passes: 1 })
 }
 
-/// Takes a disk that node `from` brings, if its VM is awaited.
+/// Receives a disk mirror from node `from`, if its VM is expected.
 pub(super) async fn take(
     node: &Node,
     from: &Name,
@@ -148,20 +149,20 @@ pub(super) async fn take(
     carry(&mut lent, &mut line).await
 }
 
-/// The way into a disk of the process that waits for its guest.
+/// Opens a stream that writes to a disk of the incoming process.
 async fn lend(
     node: &Node,
     family: &Key,
     vm: &Object<Vm>,
     disk: Uuid,
 ) -> Result<Box<dyn GuestStream>> {
-    let unable = || Error::unsupported("this node's driver takes no guests");
+    let unable = || Error::unsupported("this node's driver does not support migration");
     let power = node.config.hypervisor.migration().ok_or_else(unable)?;
     let path = luggage::path(node, family, vm, disk).await?;
     power.lend(&waiting(node, vm).await?, &path).await
 }
 
-/// Takes a file that node `from` brings, if its VM is awaited.
+/// Receives a disk file from node `from`, if its VM is expected.
 pub(super) async fn adopt(
     node: &Node,
     from: &Name,
@@ -170,28 +171,29 @@ pub(super) async fn adopt(
     mut line: Box<dyn Duplex>,
 ) -> io::Result<()> {
     let Some(vm) = answer(&mut line, awaited(node, from, order)).await? else { return Ok(()) };
-    // What is begun here ends before an undone migration is cleaned up.
+    // Registering the transfer makes the cleanup of a rolled-back migration wait for it.
     let _carriage = Carriage::begin(node, vm.meta.uid, &order.vm);
     let (from_line, mut to_line) = io::split(line);
     let broken = |error| Error::unavailable(format!("the stream broke: {error}"));
     let content = ReaderStream::with_capacity(from_line, PIECE);
     let content = content.map(move |piece| piece.map_err(broken)).boxed();
     let adopt = async {
-        // A process opens the file once the source has said that it is here, and not while anything is carried.
+        // A process opens the file once the source has reported it as sent, and never during a
+        // transfer.
         let now = awaited(node, from, order).await?.status.departure;
         if now.is_some_and(|told| told.task == order.task && told.state != SideState::Ready) {
-            return Err(Error::conflict("the file has come before"));
+            return Err(Error::conflict("the file was already received"));
         }
         luggage::adopt(node, &order.vm, &vm, disk, content).await
     };
     let adopted = tokio::select! {
         adopted = adopt => adopted,
-        () = undone(node, order) => Err(Error::conflict("the migration is undone")),
+        () = undone(node, order) => Err(Error::conflict("the migration is being rolled back")),
     };
     write_json(&mut to_line, &Answer { refused: adopted.err() }).await
 }
 
-/// Returns once nobody wants what comes any more.
+/// Returns once the migration is rolled back or gone.
 async fn undone(node: &Node, order: &Order) {
     loop {
         sleep(LOOK).await;

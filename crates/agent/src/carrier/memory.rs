@@ -1,14 +1,15 @@
-//! A guest's memory on its way between two hypervisors.
+//! Transfer of a guest's memory between two hypervisors.
 //!
 //! ```text
-//!  source                                                    target
-//!  a line for news ── it has halted, its serial history ──▶ the VM's actor is woken
-//!                  ── all has gone, and what that took ───▶
-//!  a pipe for each of the hypervisor's streams ◀──────────▶ the process that waits
+//!  source                                                 target
+//!  control connection ── guest halted, serial history ──▶ wakes the VM's actor
+//!                     ── transfer done, statistics ─────▶
+//!  one pipe per hypervisor stream ◀─────────────────────▶ the incoming process
 //! ```
 //!
-//! Pipes end with that line, which notices a node that has gone silent. In a pre-copy this ends the process there, and
-//! the guest goes on here. In a post-copy both wait, and the source calls again for as long as it serves.
+//! The memory streams end with the control connection, which detects an unresponsive node. In
+//! pre-copy, that stops the target's process and the guest continues on the source. In post-copy,
+//! both sides wait, and the source reconnects for as long as it serves memory.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -34,19 +35,19 @@ use crate::access::Duplex;
 use crate::call::frame::{read_frame, read_json, write_frame, write_json};
 use crate::node::Node;
 
-/// Of what a guest has printed, this much goes along.
+/// Maximum bytes of serial console history that are sent with the guest.
 const HISTORY: u64 = 1 << 20;
-/// Between two looks at a transfer, and between two calls for a post-copy.
+/// Interval for polling a transfer, and between post-copy reconnection attempts.
 const LOOK: Duration = Duration::from_millis(250);
-/// A post-copy of which nothing goes for so long gets another stream.
+/// A post-copy that makes no progress for this long gets a new stream.
 const STALL: Duration = Duration::from_secs(15);
-/// A target that takes none for so long has given up, or is gone.
+/// A target that accepts no stream for this long has given up or is gone.
 const SERVE_PATIENCE: Duration = Duration::from_mins(2);
-/// Streams end a moment before their transfer does.
+/// Poll interval after a stream closes: streams end just before their transfer does.
 const LOOK_SOON: Duration = Duration::from_millis(1);
 
-/// Brings a guest to the target, its disks first, until all is there or something breaks. `seeded`: what its
-/// snapshots have taken.
+/// Sends a guest to the target, disks first, until it is complete or fails. `seeded` holds the
+/// statistics of the earlier snapshot transfer.
 pub(crate) fn carry_out(
     node: &Node,
     family: &Key,
@@ -61,7 +62,7 @@ pub(crate) fn carry_out(
     });
 }
 
-/// Brings the rest of a post-copy whose stream has broken. Ends with [`Code::Timeout`] if it calls in vain.
+/// Resumes a post-copy whose stream broke. Fails with [`Code::Timeout`] if it cannot reconnect.
 pub(crate) fn serve(node: &Node, family: &Key, migration: &Migration, handle: Handle) {
     let source = Source::begin(node, family, migration, handle);
     node.spawn(async move { source.carriage.bring(source.way.task, source.serve()).await });
@@ -72,11 +73,11 @@ struct Source {
     hypervisor: Arc<dyn Hypervisor>,
     way: Way,
     handle: Handle,
-    /// A stream has ended.
+    /// Notified when a stream ends.
     closed: Notify,
 }
 
-/// What connects the two hypervisors, until it is dropped.
+/// The control connection and memory streams between the hypervisors; closed on drop.
 struct Link {
     news: Box<dyn Duplex>,
     streams: Streams,
@@ -115,15 +116,17 @@ impl Source {
         loop {
             sleep(LOOK).await;
             match self.link_again().await {
-                // The target may have its history already.
+                // The target may already have the serial history.
                 Ok(link) => return self.carry(link, Passage::default(), 0).await,
                 Err(error) if begun.elapsed() > SERVE_PATIENCE => {
                     return Err(Error::new(Code::Timeout, error.message));
                 }
-                Err(error) => tracing::debug!(vm = %self.way.family, %error, "nobody is served"),
+                Err(error) => {
+                    tracing::debug!(vm = %self.way.family, %error, "post-copy retry failed")
+                }
             }
             if !matches!(self.transfer().await?.state, TransferState::PostCopy { .. }) {
-                return Err(broken("its post-copy is over"));
+                return Err(broken("its post-copy phase has ended"));
             }
         }
     }
@@ -140,7 +143,8 @@ impl Source {
         }
     }
 
-    /// One pipe after the other, for their order counts; a task for each, so that each is encrypted on another CPU.
+    /// Connects the streams one at a time, because their order matters. Each gets its own task, so
+    /// that encryption is spread over CPUs.
     async fn pipe(&self, streams: Streams) -> Error {
         let (mut streams, mut pipes) = (streams.chain(stream::pending()), JoinSet::new());
         loop {
@@ -154,7 +158,8 @@ impl Source {
         }
     }
 
-    /// Tells the target how far the guest is, until that has all. `before`: what its disks have taken.
+    /// Reports progress to the target until the transfer is complete. `before` holds the statistics
+    /// of the disk transfer.
     async fn follow(
         &self,
         mut news: Box<dyn Duplex>,
@@ -176,12 +181,12 @@ impl Source {
         let passage = transfer.passage.after(before);
         write_json(&mut news, &passage).await.map_err(broken)?;
         news.shutdown().await.map_err(broken)?;
-        // The other side closes when it has read all, one way or another.
+        // The target closes, cleanly or not, when it has read everything.
         let _ = news.read_u8().await;
         Ok(passage)
     }
 
-    /// Waits until the transfer has come further than this.
+    /// Waits until the transfer has left `state`.
     async fn beyond(&self, news: &mut Box<dyn Duplex>, state: TransferState) -> Result<Transfer> {
         let uid = self.handle.uid;
         let mut events = self.hypervisor.events().filter(|event| future::ready(event.uid == uid));
@@ -196,11 +201,11 @@ impl Source {
                 TransferState::PostCopy { broken: true } => return Err(broken("its stream broke")),
                 now if *now != state => return Ok(transfer),
                 TransferState::Active if self.halted().is_none() => {}
-                _ if moved.elapsed() > STALL => return Err(broken("its stream stands still")),
+                _ if moved.elapsed() > STALL => return Err(broken("its stream stalled")),
                 _ => {}
             }
             tokio::select! {
-                _ = news.read_u8() => return Err(broken("the line broke")),
+                _ = news.read_u8() => return Err(broken("the connection broke")),
                 () = self.closed.notified() => pause = LOOK_SOON,
                 Some(_) = events.next() => {}
                 () = sleep(pause) => pause = (pause * 2).min(LOOK),
@@ -208,18 +213,18 @@ impl Source {
         }
     }
 
-    /// When this daemon has halted the guest for its post-copy.
+    /// When this daemon halted the guest for post-copy.
     fn halted(&self) -> Option<Instant> {
         self.carriage.carriers.lock().get(&self.handle.uid)?.halted
     }
 
     async fn transfer(&self) -> Result<Transfer> {
         let observed = self.hypervisor.observe(&self.handle).await?;
-        observed.transfer.ok_or_else(|| broken("its process has ended"))
+        observed.transfer.ok_or_else(|| broken("its process has exited"))
     }
 }
 
-/// Has the process listen that waits for a guest, and follows the news of that.
+/// Makes the incoming process listen for the guest, then reads the control connection.
 pub(super) async fn hear(
     node: &Node,
     from: &Name,
@@ -235,7 +240,7 @@ pub(super) async fn hear(
         if let Some(serial) = node.config.hypervisor.serial().filter(|_| !history.is_empty())
             && let Err(error) = serial.recall(carriage.vm, &history).await
         {
-            tracing::warn!(vm = %order.vm, %error, "what the guest has printed is lost");
+            tracing::warn!(vm = %order.vm, %error, "serial console history was lost");
         }
         let passage = Passage { downtime_ms: halted.downtime_ms, ..read_json(&mut news).await? };
         carriage.hear(Heard { passage, ..heard });
@@ -248,7 +253,7 @@ async fn listen(node: &Node, from: &Name, order: &Order) -> Result<Carriage> {
     let (vm, hypervisor) = (awaited(node, from, order).await?, &*node.config.hypervisor);
     let handle = waiting(node, &vm).await?;
     if let Cargo::Rest = order.cargo {
-        // The source may be the first to know that the former line is over.
+        // The source may notice first that the previous connection is dead.
         node.carriers.stop(handle.uid).await;
         hypervisor.post_copy().ok_or_else(unable)?.receive_again(&handle).await?;
     } else {
@@ -258,7 +263,7 @@ async fn listen(node: &Node, from: &Name, order: &Order) -> Result<Carriage> {
     Ok(Carriage::begin(node, handle.uid, &order.vm))
 }
 
-/// Leads a stream into the process that listens, for as long as news of its guest are followed.
+/// Relays a memory stream to the incoming process while the control connection lasts.
 pub(super) async fn take(
     node: &Node,
     from: &Name,
@@ -268,7 +273,7 @@ pub(super) async fn take(
     let admit = async {
         let handle = waiting(node, &awaited(node, from, order).await?).await?;
         let stop = node.carriers.lock().get(&handle.uid).map(|carried| carried.stop.clone());
-        let stop = stop.ok_or_else(|| broken("the line broke"))?;
+        let stop = stop.ok_or_else(|| broken("the connection broke"))?;
         Ok((stop, power(&*node.config.hypervisor)?.inlet(&handle).await?))
     };
     if let Some((stop, stream)) = answer(&mut pipe, admit).await? {
@@ -277,13 +282,14 @@ pub(super) async fn take(
     Ok(())
 }
 
-/// Each way to its own end: a hypervisor's last word may follow a write that it has not taken.
+/// Relays each direction until its own end: a hypervisor may still send its last message after it
+/// has rejected a write.
 async fn relay(stream: Box<dyn GuestStream>, pipe: Box<dyn Duplex>) {
     let ((from_stream, to_stream), (from_pipe, to_pipe)) = (io::split(stream), io::split(pipe));
     tokio::join!(pass(from_stream, to_pipe), pass(from_pipe, to_stream));
 }
 
-/// How it has ended, both hypervisors know.
+/// Copies one direction. Errors are ignored, because both hypervisors see how the stream ended.
 async fn pass(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let mut piece = vec![0; PIECE];
     while let Ok(read @ 1..) = from.read(&mut piece).await {
@@ -299,9 +305,9 @@ fn power(hypervisor: &dyn Hypervisor) -> Result<&dyn Power> {
 }
 
 fn unable() -> Error {
-    Error::unsupported("this node's driver moves no guests so")
+    Error::unsupported("this node's driver does not support this migration method")
 }
 
 fn broken(why: impl std::fmt::Display) -> Error {
-    Error::unavailable(format!("the guest was not brought over: {why}"))
+    Error::unavailable(format!("the guest transfer failed: {why}"))
 }

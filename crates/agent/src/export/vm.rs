@@ -1,4 +1,4 @@
-//! The export of a whole VM: what it is like, what it boots and all its disks, in one bundle.
+//! Exports a whole VM as one bundle: its configuration, its kernel and all its disks.
 
 use std::sync::Arc;
 
@@ -42,7 +42,7 @@ pub(crate) async fn export(
     }
 }
 
-/// One VM at one revision, nobody starting it.
+/// The context of an export: one VM at one revision, locked against starts.
 struct Scene<'a> {
     node: &'a Node,
     at: &'a Snapshot,
@@ -51,7 +51,7 @@ struct Scene<'a> {
 }
 
 impl Scene<'_> {
-    /// `turn`: the volumes that are kept from others.
+    /// `turn` lists the volumes whose locks are held.
     async fn export(&self, turn: &[Uuid], snapshot: Option<&str>) -> Result<Content> {
         let volumes = machine::volumes(self.at, self.family, &self.vm.spec.disks)?;
         if uids(&volumes) != turn {
@@ -66,7 +66,7 @@ impl Scene<'_> {
         let tag = snapshot.as_ref().map(|snapshot| snapshot.meta.uid);
         let (mut held, mut disks) = (Vec::new(), Vec::new());
         for (disk, volume) in self.vm.spec.disks.iter().zip(&volumes) {
-            // One that came later is in no file of the snapshot.
+            // A disk that was attached after the snapshot is not part of it.
             if snapshot.as_ref().is_none_or(|snapshot| covers(snapshot, volume.name())) {
                 check_ready(volume)?;
                 let (at, family) = (self.at, self.family);
@@ -86,25 +86,25 @@ impl Scene<'_> {
         Ok(Content { size, bytes })
     }
 
-    /// A snapshot of this VM, named with it or without.
+    /// Finds a snapshot of this VM, named with or without the `VM.` prefix.
     fn snapshot(&self, name: &str) -> Result<Object<VmSnapshot>> {
         let vm = self.vm.name();
         let full = if name.contains('.') { name.to_owned() } else { format!("{vm}.{name}") };
         let snapshot = taken(self.at, self.family, &full)?;
         if snapshot.spec.vm.as_str() != vm {
-            let message = format!("snapshot \"{full}\" is not of VM \"{vm}\"");
+            let message = format!("snapshot \"{full}\" does not belong to VM \"{vm}\"");
             return Err(Error::invalid("snapshot", message));
         }
         Ok(snapshot)
     }
 
-    /// What it was made from, where that is still there.
+    /// The image that the VM was created from, if it still exists.
     fn image(&self) -> Result<Option<Object<Image>>> {
         let Some(name) = &self.vm.spec.image else { return Ok(None) };
         object::get::<Image>(self.at, Some(project_of(self.family)?), name.as_str())
     }
 
-    /// What it boots in place of firmware.
+    /// The kernel that the VM boots directly instead of firmware, if any.
     async fn kernel(&self, image: &Object<Image>) -> Result<Option<Kernel>> {
         let pool = self.node.pool(self.at, image.spec.pool.as_str()).await?;
         let Boot::Kernel { kernel, initrd, cmdline } = pool.image(image.meta.uid).await?.boot
@@ -139,7 +139,7 @@ fn part(content: Content) -> Part {
     Part { size: content.size, bytes: content.bytes }
 }
 
-/// What others may know of the VM.
+/// The part of the VM's configuration that is safe to export.
 fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<ImageMachine> {
     let VmSpec { cpus, memory, preset, firmware, tpm, restart, .. } = vm.spec;
     let disk = |(disk, volume): &(&Disk, &Object<Volume>)| ImageDisk {

@@ -1,4 +1,4 @@
-//! An hour of one VM's or node's figures in a bounded place: the means of each step. Pure.
+//! One hour of metrics for a VM or node in bounded memory, as the mean of each time step. Pure.
 
 use std::collections::VecDeque;
 
@@ -8,18 +8,18 @@ use novacron_model::{Bytes, MilliCpu, Time};
 const KINDS: usize = 8;
 const STEP_MS: i64 = STEP.cast_signed() * 1000;
 
-/// One number for each field of a [`Figure`], in its order; none where it is not known.
+/// One value per field of a [`Figure`], in field order; `None` if unknown.
 pub type Values = [Option<f64>; KINDS];
 
-/// Steps in which something was measured; others have no place.
+/// The time steps that have samples; other steps take no memory.
 #[derive(Debug, Default)]
 pub struct History {
-    /// Oldest first; NaN stands for what is not known.
+    /// Oldest first; NaN means unknown.
     closed: VecDeque<(u32, [f32; KINDS])>,
     open: Option<Open>,
 }
 
-/// The step that goes on.
+/// The current, unfinished step.
 #[derive(Debug)]
 struct Open {
     step: u32,
@@ -36,7 +36,7 @@ impl Open {
 }
 
 impl History {
-    /// Adds a measurement. If the clock went back, what lies in the future is forgotten.
+    /// Adds a sample. If the clock went back, steps that are now in the future are dropped.
     pub fn add(&mut self, time: Time, values: &Values) {
         let step = step_of(time);
         if self.open.as_ref().is_some_and(|open| open.step != step) {
@@ -62,7 +62,7 @@ impl History {
         self.closed.push_back((open.step, open.means().map(narrow)));
     }
 
-    /// Takes away what lies more than an hour back; whether anything is left.
+    /// Drops steps older than one hour; returns whether any remain.
     pub fn forget_before(&mut self, now: Time) -> bool {
         let first = first_of(now, POINTS);
         while self.closed.front().is_some_and(|(step, _)| *step < first) {
@@ -72,7 +72,7 @@ impl History {
         !self.closed.is_empty() || self.open.is_some()
     }
 
-    /// What is known since `from`, the step that holds it included; oldest first.
+    /// The points since `from`, including the step that contains it; oldest first.
     pub fn since(&self, from: Time) -> Vec<Figure> {
         let first = step_of(from);
         let steps = self.steps().skip_while(|(step, _)| *step < first);
@@ -98,7 +98,7 @@ impl History {
     }
 }
 
-/// The numbers as the API shows them.
+/// Converts the values to their API form.
 pub fn figure(time: Time, values: &Values) -> Figure {
     let [cpu, memory, read, written, reads, writes, received, sent] =
         values.map(|value| value.map(whole));
@@ -115,7 +115,7 @@ pub fn figure(time: Time, values: &Values) -> Figure {
     }
 }
 
-/// Steps are counted from 1970, so that those of all VMs begin together.
+/// Steps are counted from the Unix epoch, so that they align across VMs.
 fn step_of(time: Time) -> u32 {
     u32::try_from(time.0.div_euclid(STEP_MS)).unwrap_or(0)
 }
@@ -124,7 +124,7 @@ fn time_of(step: u32) -> Time {
     Time(i64::from(step) * STEP_MS)
 }
 
-/// The first of the last `count` steps, the one that goes on included.
+/// The first of the last `count` steps, including the current one.
 fn first_of(now: Time, count: usize) -> u32 {
     (step_of(now) + 1).saturating_sub(u32::try_from(count).unwrap_or(u32::MAX))
 }
@@ -211,7 +211,7 @@ mod tests {
             let known = samples.iter().filter(|sample| sample.2).map(|sample| sample.1);
             let most = known.clone().fold(0.0, f64::max);
             let least = known.fold(f64::INFINITY, f64::min);
-            // As exact as they are kept.
+            // Allow for the precision of stored values.
             let (most, least) = (most * 1.000_001 + 1.0, least * 0.999_999 - 1.0);
             for memory in points.iter().filter_map(|point| point.memory) {
                 #[expect(clippy::cast_precision_loss, reason = "below 2^53")]

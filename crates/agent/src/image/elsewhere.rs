@@ -1,9 +1,9 @@
-//! An image that another node has imported. Its files come here once, when a VM or a volume of this node
-//! needs them, and stay until the image is deleted.
+//! Replicates an image that another node imported. Its files are fetched once, when a VM or volume
+//! on this node needs them, and are kept until the image is deleted.
 //!
 //! ```text
-//!  needed here ─▶ #copies/NODE ─▶ files from a node that has them ─▶ checked ─▶ #copies/NODE, ready
-//!                  └── from here on a deletion waits until nothing is left on this node
+//!  needed here ─▶ #copies/NODE ─▶ fetch from another node ─▶ verify ─▶ #copies/NODE, ready
+//!                  └── from now on, deletion waits until this node has removed its copy
 //! ```
 
 use std::sync::Arc;
@@ -28,19 +28,19 @@ use crate::report;
 use crate::selection;
 use crate::volume::lies_over;
 
-/// Before the nodes that have an image are asked again.
+/// Delay before fetching from the nodes that have the image is retried.
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// An image that is not on this node yet.
 pub(crate) struct Missing {
     pub image: Key,
-    /// The drive that it is for, if it is for one.
+    /// The CD-ROM drive that needs the image, if any.
     pub drive: Option<Name>,
-    /// Where it is, as a sentence.
+    /// A sentence that describes the state of the transfer.
     pub reason: String,
 }
 
-/// What a VM boots or has in its drives and this node lacks.
+/// The images that a VM boots or has in its drives and that this node lacks.
 pub(crate) fn missing(
     node: &Node,
     at: &Snapshot,
@@ -65,7 +65,7 @@ pub(crate) fn missing(
     Ok(missing)
 }
 
-/// What the disks lie over that come here with a VM.
+/// The missing backing images of disks that migrate here with a VM.
 fn missing_beneath(
     node: &Node,
     at: &Snapshot,
@@ -84,7 +84,7 @@ fn missing_beneath(
     Ok(missing)
 }
 
-/// The image that a new volume starts from, where this node lacks it.
+/// The base image of a new volume, if this node lacks it.
 pub(crate) fn missing_base(
     node: &Node,
     at: &Snapshot,
@@ -98,7 +98,7 @@ pub(crate) fn missing_base(
     }
 }
 
-/// `family`: of anything in the image's project.
+/// Checks whether this node lacks the image. `family` is the key of any object in its project.
 fn lacked(
     node: &Node,
     at: &Snapshot,
@@ -112,14 +112,15 @@ fn lacked(
     let name = image.name();
     let copy = image.status.copies.iter().find(|copy| copy.node.as_str() == here);
     let reason = match copy.and_then(|copy| copy.error.as_ref()) {
-        Some(error) => format!("image \"{name}\" does not come to node \"{here}\": {error}"),
-        None => format!("image \"{name}\" is on its way to node \"{here}\""),
+        Some(error) => format!("cannot copy image \"{name}\" to node \"{here}\": {error}"),
+        None => format!("image \"{name}\" is being copied to node \"{here}\""),
     };
     let image = Key::from(key::object::<Image>(Some(project_of(family)?), name));
     Ok(Some(Missing { image, drive: None, reason }))
 }
 
-/// Whether a VM that names an image needs its files: of a disk the VM's volume has all that there is.
+/// Whether a VM that names this image needs its files to boot. For a plain disk image, the VM's
+/// volume is enough.
 fn is_booted(image: &Object<Image>) -> bool {
     image.status.content.as_ref().is_some_and(|content| content.kind == ImageKind::Bundle)
 }
@@ -129,7 +130,7 @@ fn is_shared(at: &Snapshot, image: &Object<Image>) -> Result<bool> {
     Ok(pool.spec.shared)
 }
 
-/// One look at an image that is another node's; an error means that another is worth it.
+/// Reconciles an image that another node imported; the caller retries on error.
 pub(super) async fn look(
     node: &Arc<Node>,
     seat: &Seat,
@@ -146,7 +147,7 @@ pub(super) async fn look(
         return Ok(());
     }
     if users(node, at, image)?.is_empty() {
-        // Nobody waits for it any more.
+        // No VM or volume needs the image any more.
         return remove(node, seat, image, own).await;
     }
     if own.is_none() {
@@ -166,12 +167,12 @@ pub(super) async fn look(
         tell(node, seat, image, ready, error).await?;
     }
     node.board.clear(uid);
-    // They go on, or say why not.
+    // Wake the users, so that they continue or report the error.
     for user in users(node, &node.store.snapshot(), image)? {
         selection::wake(node, &user);
     }
     if fetched.is_err() {
-        // Whoever waits wakes us with each look of his own, which is no reason to hurry.
+        // Waiting actors wake this one each time they reconcile; that must not shorten the delay.
         tokio::select! {
             () = sleep(PAUSE) => {}
             () = deleted(node, seat, uid) => {}
@@ -181,7 +182,7 @@ pub(super) async fn look(
     fetched
 }
 
-/// Writes down how it stands.
+/// Reports the state of this node's copy.
 async fn tell(
     node: &Node,
     seat: &Seat,
@@ -198,11 +199,11 @@ async fn tell(
     txn.puts.iter_mut().for_each(|put| put.index.push(found_by.clone()));
     let (level, kind, text) = match error {
         Some(error) => {
-            let text = format!("image \"{name}\" does not come to node \"{here}\": {error}");
+            let text = format!("cannot copy image \"{name}\" to node \"{here}\": {error}");
             (Level::Warning, "image.not_copied", text)
         }
         None if ready.is_some() => {
-            (Level::Info, "image.copied", format!("image \"{name}\" is on node \"{here}\", too"))
+            (Level::Info, "image.copied", format!("image \"{name}\" was copied to node \"{here}\""))
         }
         None => return commit(node, seat.family(), txn).await,
     };
@@ -210,7 +211,7 @@ async fn tell(
     commit(node, seat.family(), txn).await
 }
 
-/// Removes what is here of an image; without a section of this node there is nothing.
+/// Removes this node's copy of an image. A node without a status section has no copy.
 async fn remove(
     node: &Node,
     seat: &Seat,
@@ -225,7 +226,7 @@ async fn remove(
     commit(node, seat.family(), novacron_store::Txn::new().delete(section)).await
 }
 
-/// Brings the files here from one node after the other, until one gives them.
+/// Fetches the files, trying each node that has them until one succeeds.
 async fn fetch(
     node: &Arc<Node>,
     at: &Snapshot,
@@ -247,10 +248,10 @@ async fn fetch(
         };
         match adopted {
             Ok(()) => return Ok(()),
-            // Elsewhere it is as large.
+            // The image is just as large on every other source.
             Err(error) if error.code == Code::StorageFull => return Err(error),
             Err(error) => {
-                let message = format!("node \"{source}\" does not give it: {}", error.message);
+                let message = format!("fetching from node \"{source}\" failed: {}", error.message);
                 failure = Error { message, ..error };
             }
         }
@@ -258,7 +259,7 @@ async fn fetch(
     Err(failure)
 }
 
-/// Who may have the files: first the node that imported them.
+/// The nodes that may have the files, starting with the one that imported them.
 fn sources(node: &Node, image: &Object<Image>) -> Vec<Name> {
     let first = image.status.location.iter().map(|location| &location.node);
     let copies = image.status.copies.iter().filter(|copy| copy.ready.is_some());
@@ -288,7 +289,7 @@ fn needs(at: &Snapshot, user: &Key, image: &Object<Image>) -> Result<bool> {
         return Ok(!made && volume.spec.source.is_none() || lies_over(at, user, &volume.spec)?);
     }
     let Some(vm) = object::by_key::<Vm>(at, user.as_str())? else { return Ok(false) };
-    // Of a VM that goes elsewhere nobody asks here.
+    // This is never called for a VM that is migrating away.
     let mut disks = vm.status.migration.iter().flat_map(|migration| &migration.disks);
     if disks.any(|disk| disk.image == Some(image.meta.uid)) {
         return Ok(true);

@@ -24,14 +24,14 @@ use super::{
     Pools, Progress, Source, VolumeOrder,
 };
 
-/// Each read of a file is a trip to another thread, so few and long ones are fast.
+/// Read size in bytes. Each read is handed to another thread, so few large reads are faster.
 const READ: usize = 1 << 20;
 
-/// Opens directories; a pool without a path of its own lies under `<data>/pools`.
+/// Opens directory pools; a pool without its own path is stored under `<data>/pools`.
 pub struct HostPools {
     data: PathBuf,
     qemu_img: QemuImg,
-    /// For images.
+    /// Limits for image imports.
     limits: Limits,
     catalogue: Catalogue,
 }
@@ -44,7 +44,7 @@ impl HostPools {
 }
 
 impl HostPools {
-    /// Another catalogue than the built-in one.
+    /// Replaces the built-in image catalogue.
     #[must_use]
     pub fn with_catalogue(self, catalogue: Catalogue) -> Self {
         Self { catalogue, ..self }
@@ -65,7 +65,7 @@ impl Pools for HostPools {
         let pool = if pool.spec.shared {
             DirPool::open_shared(path, qemu_img, share(pool)).await?
         } else {
-            // What lies in the data directory no other node has.
+            // No other node can reach a pool inside the data directory.
             let node = pool.spec.path.as_ref().map(|_| pool.node.to_owned());
             DirPool::open_own(path, qemu_img, node).await?
         };
@@ -252,7 +252,7 @@ impl Pool for Dir {
     async fn image(&self, uid: Uuid) -> Result<ImageFiles> {
         let files = HostFiles::open(&*self.pool, uid).await?;
         let files = files.ok_or_else(|| {
-            Error::unavailable(format!("the files of image {uid} are gone"))
+            Error::unavailable(format!("the files of image {uid} are missing"))
                 .hint("import the image again")
         })?;
         let HostFiles { disk, disks, iso, boot, .. } = files;
@@ -266,7 +266,7 @@ impl Pool for Dir {
             let size = file.metadata().map_err(fault::at(&path, "read"))?.len();
             Ok(Content { size: Bytes(size), bytes: reading(file) })
         };
-        let lost = |error| Error::internal(format!("work on the pool was lost: {error}"));
+        let lost = |error| Error::internal(format!("a pool operation was aborted: {error}"));
         tokio::task::spawn_blocking(open).await.map_err(lost)?
     }
 

@@ -1,6 +1,6 @@
-//! Opening a pool. The directory of a shared one is marked once, for all nodes: by the first that finds
-//! it empty, and says so in the store before it does. A node where the share is not mounted would
-//! otherwise make a pool of its own out of the empty mount point.
+//! Opens a pool. The directory of a shared pool is marked once for all nodes. The first node that
+//! finds it empty (the founder) records that in the store, then writes the marker. Otherwise a node
+//! without the share mounted would turn the empty mount point into a separate pool.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
     node.config.pools.open(&opening).await
 }
 
-/// Marks the pool's directory, where that is to be done and this node's to do.
+/// Marks the pool's directory if it is unmarked and this node is, or can become, the founder.
 async fn found(node: &Node, opening: &Opening<'_>) -> Result<()> {
     let at = node.store.snapshot();
     let pool = object::expect::<PoolKind>(&at, None, opening.name)?;
@@ -34,7 +34,7 @@ async fn found(node: &Node, opening: &Opening<'_>) -> Result<()> {
         _ => {
             node.config.pools.check_vacant(opening).await?;
             if !claim(node, &at, opening.name, false).await? {
-                // Another was faster; its marker will show here, too.
+                // Another node won the race; its marker will be visible here too.
                 return Ok(());
             }
         }
@@ -43,14 +43,14 @@ async fn found(node: &Node, opening: &Opening<'_>) -> Result<()> {
     if claim(node, &node.store.snapshot(), opening.name, true).await? {
         return Ok(());
     }
-    Err(Error::unavailable("the pool's new marker could not be told to the other nodes"))
+    Err(Error::unavailable("cannot report the pool's new marker to the other nodes"))
 }
 
 fn is_there(at: &Snapshot, founder: &Founder) -> Result<bool> {
     Ok(object::get::<NodeKind>(at, None, founder.node.as_str())?.is_some())
 }
 
-/// Whether this node is the founder from now on: nobody has become it since `at`.
+/// Records this node as the founder; returns `false` if the record has changed since `at`.
 async fn claim(node: &Node, at: &Snapshot, pool: &str, done: bool) -> Result<bool> {
     let family = Key::from(key::object::<PoolKind>(None, pool));
     let founder = Founder { node: node.config.node.clone(), done };

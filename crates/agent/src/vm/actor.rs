@@ -1,4 +1,4 @@
-//! The shell around the decisions: look, decide, report, act once, again.
+//! The VM actor's loop around the pure decisions: observe, decide, report, act once, repeat.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,26 +36,26 @@ use crate::selection;
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
-/// Owns one guest for as long as there is something to do about it.
+/// Owns one guest for as long as it needs attention.
 struct Actor {
     node: Arc<Node>,
     seat: Seat,
-    /// Whose guest this is; another VM may take the name later.
+    /// The uid of the guest's VM; another VM may reuse the name later.
     uid: Option<Uuid>,
-    /// Of the VM's placement here; none while it is another node's.
+    /// The epoch of the VM's placement here; `None` while it is placed on another node.
     epoch: Option<u64>,
-    /// What is true as far as this actor knows. The store may lag behind while it is full.
+    /// The actor's current runtime status. The store may lag behind it while its disk is full.
     runtime: Runtime,
     memory: Memory,
-    /// Of the process that was started last, until it is reported.
+    /// The handle of the most recently started process, until it is reported.
     fresh: Option<Handle>,
     probe: Probe,
     born: Instant,
-    /// Grows while something fails again and again.
+    /// The retry back-off; grows with consecutive failures.
     pause: Duration,
 }
 
-/// What one look at the world has found.
+/// The observations of one reconcile pass.
 struct Seen {
     guest: Option<Guest>,
     last_words: Option<String>,
@@ -67,12 +67,12 @@ struct Seen {
     lapsed: bool,
 }
 
-/// What comes after one turn.
+/// What the loop does after one pass.
 enum Next {
     Again,
-    /// Sleep until a hint comes or the time is up.
+    /// Sleep until a wake-up or the timeout.
     Wait(Option<Duration>),
-    /// Something failed: not so fast.
+    /// Back off after a failure.
     Pause,
     Leave,
 }
@@ -93,7 +93,7 @@ pub(crate) async fn run(node: Arc<Node>, seat: Seat) {
     while !actor.node.ending.is_cancelled() {
         actor.seat.look();
         let next = actor.turn().await.unwrap_or_else(|error| {
-            tracing::warn!(vm = %actor.seat.family(), %error, "VM not followed; trying again");
+            tracing::warn!(vm = %actor.seat.family(), %error, "cannot reconcile VM; retrying");
             Next::Pause
         });
         if !matches!(next, Next::Pause) {
@@ -115,7 +115,7 @@ pub(crate) async fn run(node: Arc<Node>, seat: Seat) {
 impl Actor {
     async fn turn(&mut self) -> Result<Next> {
         let node = self.node.clone();
-        // Before the state is read: `lease` says why.
+        // Read the lease before the state; the `lease` module explains why.
         let standing = node.standings.now();
         let at = node.store.snapshot();
         let family = self.seat.family().clone();
@@ -128,7 +128,8 @@ impl Actor {
             return Ok(Next::Leave);
         };
         self.take_on(&vm);
-        // Before the guest is looked at: what was still carried then may be over since, and is no loss.
+        // Read this before observing the guest, so that a transfer that completes in between is not
+        // mistaken for a broken one.
         self.memory.moving.carrying = node.carriers.is_under_way(vm.meta.uid);
         let seen = self.see(&at, &vm, standing).await?;
         self.note_moving(&at, &vm, seen.guest.as_ref());
@@ -137,7 +138,7 @@ impl Actor {
         let mut view = Self::view(&node, self.born.elapsed(), &vm, &seen, &before, &memory);
         view.hold = hold.as_ref();
         let Decision { runtime, then } = decide(&view);
-        // The node that has the VM speaks for it.
+        // Only the node that owns the VM reports its status.
         let silent = matches!(then, Step::Leave | Step::Do(Effect::CleanUp)) || !view.is_ours();
         if !silent && vm.meta.deleting.is_none() {
             if let Err(error) = self.report(&at, &vm, &runtime, &then).await {
@@ -152,7 +153,7 @@ impl Actor {
                 self.clear_board();
                 return Ok(Next::Leave);
             }
-            // What it waits for stays on the board: a later actor goes on from there.
+            // Keep the progress entry: a later actor continues from it.
             Step::Wait(None) if seen.guest.is_none() => return Ok(Next::Leave),
             Step::Wait(time) => return Ok(Next::Wait(time)),
             Step::Do(effect) => effect,
@@ -174,7 +175,7 @@ impl Actor {
     }
 
     async fn see(&mut self, at: &Snapshot, vm: &Object<Vm>, standing: Standing) -> Result<Seen> {
-        // What the store names may be another node's process, from before the guest came here.
+        // The stored handle may name another node's process, from before the guest came here.
         let placement = vm.status.placement.as_ref().filter(|_| self.epoch.is_some());
         let ours = |handle: &Handle| placement.is_some_and(|now| now.is_of(handle.epoch));
         let stored = look::handle(&self.runtime);
@@ -202,7 +203,7 @@ impl Actor {
         let wanted = ours || moving::is_awaited(&self.node.config.node, vm);
         let missing = if wanted { elsewhere::missing(&self.node, at, family, vm)? } else { vec![] };
         for missing in missing {
-            // Its coming wakes us.
+            // The image's actor wakes this one when the image arrives.
             selection::wake(&self.node, &missing.image);
             unready.push(machine::without_image(vm, missing)?);
         }
@@ -250,8 +251,8 @@ impl Actor {
         }
     }
 
-    /// Starts from what was reported last, once for each VM and each time that it comes here; what
-    /// another node says of it meanwhile is followed.
+    /// Initialises the runtime from the last report, once per VM and each time the VM is placed
+    /// here. While another node owns the VM, it tracks that node's reports.
     fn take_on(&mut self, vm: &Object<Vm>) {
         let ours = vm.status.placement.as_ref();
         let ours = ours.filter(|now| now.node.as_ref() == Some(&self.node.config.node));
@@ -296,7 +297,7 @@ impl Actor {
         }
     }
 
-    /// Commits what has changed, with the events that follow from it.
+    /// Commits a changed runtime status, with the resulting events.
     async fn report(
         &self,
         at: &Snapshot,
@@ -307,7 +308,7 @@ impl Actor {
         let stored = vm.status.runtime.as_ref();
         let starts = matches!(then, Step::Do(Effect::Start { .. }));
         let attaches = matches!(then, Step::Do(Effect::Change(LiveChange::Attach(_))));
-        // A halted guest may have been started elsewhere since, or have gone there.
+        // A halted guest may since have been started on, or migrated to, another node.
         let takes_back = matches!(then, Step::Do(Effect::TakeBack));
         let wakes = takes_back || matches!(then, Step::Do(Effect::Resume)) && runtime.leased;
         if stored == Some(runtime) && !starts && !attaches && !wakes {
@@ -317,7 +318,7 @@ impl Actor {
         let unwritable = |error: Error| CommitError::Unknown(error.message);
         let family = self.seat.family();
         let mut txn = report::section(at, family, "runtime", runtime).map_err(unwritable)?;
-        // Whoever has the VM no more has nothing to say of it.
+        // A node that no longer owns the VM must not report on it.
         let placement = key::section(family.as_str(), "placement");
         txn.preconditions.push(report::unchanged(at, &placement));
         if takes_back {
@@ -325,12 +326,13 @@ impl Actor {
             txn.preconditions.push(report::unchanged(at, &migration));
         }
         if starts || attaches {
-            // From here on the guest counts as having its disks, which keeps them; an edit that
-            // came in between may have taken one away.
+            // From this commit on, the guest counts as using its disks, which protects them. A
+            // concurrent edit may have removed one.
             txn.preconditions.push(Precondition::At(family.clone(), vm.meta.revision));
         }
         if starts {
-            // So may an order that all guests of the node are to be down, or the word that its machine is off.
+            // A concurrent hold on the node's guests, or a fence of the node, must also prevent the
+            // start.
             txn.preconditions.push(hold::unchanged(node, at));
             txn.preconditions.push(rejoin::unfenced(node.name(), at));
         }
@@ -348,7 +350,7 @@ impl Actor {
         Ok(())
     }
 
-    /// Writes into the VM's log what was reported.
+    /// Writes the reported changes to the VM's log.
     fn note(&self, old: &Runtime, new: &Runtime, happenings: &[happened::Happening]) {
         let Some(uid) = self.uid else { return };
         for happening in happenings {
@@ -361,7 +363,7 @@ impl Actor {
         }
     }
 
-    /// Puts on the board what the VM is waiting for.
+    /// Publishes the VM's current step to the progress tracker.
     fn show(&self, vm: &Object<Vm>, guest: Option<&Guest>) {
         let (board, uid) = (&self.node.board, vm.meta.uid);
         if let Some(migration) = &vm.status.migration {
@@ -377,7 +379,7 @@ impl Actor {
         }
     }
 
-    /// Nothing is being done here about this VM any more.
+    /// Clears the VM's progress entry, because this node has no more work for it.
     fn clear_board(&self) {
         if let Some(uid) = self.uid {
             self.node.board.clear(uid);
@@ -388,7 +390,7 @@ impl Actor {
         let Some(error) = error else {
             return if *effect == Effect::CleanUp { Next::Leave } else { Next::Again };
         };
-        tracing::warn!(vm = %self.seat.family(), ?effect, %error, "could not be done");
+        tracing::warn!(vm = %self.seat.family(), ?effect, %error, "VM operation failed");
         if let Some(uid) = self.uid {
             self.node.board.write(uid, error.to_string());
             self.node.vm_logs.write(uid, &format!("{effect} failed: {error}"));
@@ -410,7 +412,7 @@ impl Actor {
         }
     }
 
-    /// Until a hint, the guest agent's answer, or the time to look again.
+    /// Waits for a wake-up, the guest agent's response, or the next observation.
     async fn wait(&mut self, time: Option<Duration>) {
         let node = self.node.clone();
         let observe = node.config.timing.observe;
@@ -428,7 +430,7 @@ impl Actor {
     }
 }
 
-/// What a VM in this state is waiting for; none if it rests.
+/// The progress step of a VM in this state; `None` if the state is stable.
 fn step_of(state: VmState) -> Option<&'static str> {
     match state {
         VmState::Creating => Some(step::WAIT_FOR_DISKS),

@@ -13,23 +13,23 @@ use super::decide::{end_run, enter};
 use super::view::{Decision, Effect, Guest, Nic, Pressed, Step, View};
 use super::{fit, tenancy};
 
-/// A guest that boots does not hear the power button yet: press again from time to time.
+/// A booting guest ignores the power button, so it is pressed again at this interval.
 const PRESS_AGAIN: Duration = Duration::from_secs(10);
 
-/// A bridge that takes no NIC now may take it later.
+/// Retry interval for a NIC that could not be attached to its bridge.
 const PLUG_AGAIN: Duration = Duration::from_secs(10);
 
-/// A guest that shuts down this soon after the button was pressed does so because of it, even if
-/// the user has changed their mind.
+/// A shutdown this soon after a button press is attributed to the press, even if the user has since
+/// withdrawn the request.
 const ECHO: Duration = Duration::from_mins(5);
 
-/// Why a guest is to go down.
+/// Why a guest must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Why {
     Spec,
     Restart,
     Restore,
-    /// The node's guests are to be down.
+    /// The node has a hold: all its guests must shut down.
     Hold,
 }
 
@@ -53,7 +53,7 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
         }
         _ => None,
     };
-    // It has come here without a lease that would let it go on; one wakes us.
+    // The guest arrived without a lease that lets it resume; a new lease wakes this actor.
     let lacking = view.lease.needed && view.lease.held.is_none();
     match effect {
         Some(Effect::Resume) if lacking => return Decision { runtime, then: Step::Wait(None) },
@@ -69,7 +69,7 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
     if let Some(change) = fit::next(view, &mut runtime) {
         return Decision { runtime, then: Step::Do(Effect::Change(change)) };
     }
-    // Last: a deletion that cannot be done, on a full disk say, is tried for ever.
+    // Snapshots come last: a failing deletion, on a full disk for example, is retried forever.
     let taken = view.snapshots.iter().find(|work| !work.delete);
     let then = match taken.or(view.snapshots.first()) {
         Some(work) => Step::Do(Effect::Snapshot(work.clone())),
@@ -78,13 +78,13 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
     Decision { runtime, then }
 }
 
-/// How long NICs that could not be plugged in are left alone.
+/// The time until NICs that could not be plugged in are retried.
 fn plug_again(view: &View<'_>) -> Duration {
     let Some(tried) = &view.memory.unpluggable else { return Duration::ZERO };
     PLUG_AGAIN.saturating_sub(view.uptime.saturating_sub(tried.since))
 }
 
-/// Why the guest is to go down, if it is.
+/// Why the guest must stop, if it must.
 pub fn stop_wanted(view: &View<'_>) -> Option<Why> {
     let (orders, done) = (&view.vm.status.orders, &view.runtime.done);
     match view.vm.spec.run {
@@ -96,8 +96,8 @@ pub fn stop_wanted(view: &View<'_>) -> Option<Why> {
     }
 }
 
-/// The power button was pressed a short while ago, and that was not given up: a guest that obeys
-/// too late has shut itself down.
+/// Whether the power button was pressed recently and the stop has not timed out. A guest that
+/// complies after the timeout counts as having shut itself down.
 pub fn pressed_lately(view: &View<'_>) -> bool {
     let Some(pressed) = view.memory.pressed else { return false };
     let failure = view.runtime.failure.as_ref();
@@ -105,7 +105,7 @@ pub fn pressed_lately(view: &View<'_>) -> bool {
     !given_up && view.uptime.saturating_sub(pressed.last) < ECHO
 }
 
-/// The guest does what is wanted, or what could be had of it.
+/// Records the stable state of a guest that matches its spec as far as possible.
 fn settle(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
     let generation = view.vm.meta.generation;
     let state = match guest.observed.phase {
@@ -118,7 +118,7 @@ fn settle(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
     let unplugged = unplugged(&runtime.nics);
     let reason = guest.observed.reason.clone().or(failure).or(unplugged);
     enter(runtime, state, reason, view.now);
-    // A guest that an older version started has what its spec asked for.
+    // A guest that an older version started has the hardware of its spec.
     runtime.hardware.get_or_insert_with(|| view.vm.spec.hardware());
     if generation > runtime.observed_generation {
         runtime.restarts = 0;
@@ -126,7 +126,7 @@ fn settle(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
     }
 }
 
-/// What could not be looked at stays as it was.
+/// Records the NIC states. If they could not be observed, the previous states remain.
 fn note_nics(runtime: &mut Runtime, view: &View<'_>) {
     if view.nics.is_empty() {
         return;
@@ -137,14 +137,14 @@ fn note_nics(runtime: &mut Runtime, view: &View<'_>) {
         bridge: nic.bridge.clone(),
         unplugged: match &nic.plug {
             Plug::In => None,
-            Plug::Out => Some(lately.unwrap_or("it was pulled out of its bridge").to_owned()),
+            Plug::Out => Some(lately.unwrap_or("it was detached from its bridge").to_owned()),
             Plug::Cut(reason) => Some(reason.clone()),
         },
     };
     runtime.nics = view.nics.iter().map(state).collect();
 }
 
-/// What NICs lack, as a sentence.
+/// A sentence that lists the unplugged NICs and the reasons.
 fn unplugged(nics: &[NicState]) -> Option<String> {
     let numbered = nics.iter().enumerate();
     let each = numbered
@@ -153,7 +153,8 @@ fn unplugged(nics: &[NicState]) -> Option<String> {
     (!all.is_empty()).then(|| all.join("; "))
 }
 
-/// One step on the way down: wake, press, wait, and when the time is up cut the power or give up.
+/// The next step of a shutdown: resume, press the power button, wait, and on timeout power off or
+/// give up.
 fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: Why) -> Decision {
     let order = order(view, why);
     let timeout = Duration::from_secs(order.timeout.0);
@@ -186,7 +187,7 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: Why) -> Decis
     Decision { runtime, then }
 }
 
-/// How the guest is to be stopped. A host that goes does not wait for a patient user.
+/// How to stop the guest. A host shutdown overrides a longer timeout of the user's.
 fn order(view: &View<'_>, why: Why) -> StopOrder {
     let own = view.vm.status.orders.stop;
     match view.hold.map(|hold| hold.stop) {
@@ -203,7 +204,7 @@ fn press_again(runtime: &Runtime) -> Step {
     Step::Do(Effect::Press(how))
 }
 
-/// The guest did not listen and may not be forced: it runs on, and whoever waits is told.
+/// The guest did not stop and force is not allowed: it keeps running, and the failure is reported.
 fn give_up(runtime: &mut Runtime, view: &View<'_>, guest: &Guest, why: Why, order: StopOrder) {
     let seconds = order.timeout.0;
     let text = format!("the guest did not stop within {seconds} s");
@@ -217,7 +218,7 @@ fn give_up(runtime: &mut Runtime, view: &View<'_>, guest: &Guest, why: Why, orde
     enter(runtime, state, reason, view.now);
 }
 
-/// Notes that what was asked for could not be done, and that it is not tried again.
+/// Records that the request failed and will not be retried.
 fn fail(runtime: &mut Runtime, view: &View<'_>, why: Why, error: Error) {
     let orders = &view.vm.status.orders;
     let (action, order) = match why {
@@ -236,7 +237,7 @@ fn fail(runtime: &mut Runtime, view: &View<'_>, why: Why, error: Error) {
     runtime.failure = Some(Failure { action, generation, order, error });
 }
 
-/// What to remember of a press of the power button.
+/// The record of a power button press made now.
 pub fn pressed_now(view: &View<'_>) -> Pressed {
     let demand = view.demand();
     let first = view.memory.pressed.filter(|pressed| pressed.demand == demand);

@@ -1,11 +1,11 @@
-//! What of a former node's report holds on the next one. Pure.
+//! Which parts of the previous node's runtime report carry over to the next node. Pure.
 
 use novacron_model::vm::{OrdersDone, Runtime};
 use novacron_model::{Object, Vm};
 
-/// Where an actor begins: from the last report, if that is of this placement, or if the guest itself
-/// has come along. Else only what was done for the VM remains; its process, its failures and their
-/// pauses were the former node's own. So were the orders to all guests of that node.
+/// An actor's initial runtime. It is the last report if that belongs to this placement, or if the
+/// guest itself migrated here. Otherwise only the VM's completed commands remain: the process,
+/// failures and back-off were specific to the previous node. So was that node's hold.
 pub(super) fn begin(vm: &Object<Vm>) -> Runtime {
     let last = vm.status.runtime.clone().unwrap_or_default();
     let placement = vm.status.placement.as_ref();

@@ -1,4 +1,4 @@
-//! What an actor sees of its guest's NICs, and whether a bridge of this node can be used.
+//! Observes a guest's NICs, and checks whether a bridge on this node is usable.
 
 use novacron_host::Handle;
 use novacron_host::hypervisor::{BRIDGES_NEED, NicPort, Plug};
@@ -19,8 +19,8 @@ pub(crate) async fn check(node: &Node, bridge: &str) -> Result<()> {
     checked.map_err(|error| Error { message: here(node, &error.message), ..error })
 }
 
-/// The NICs of a live guest. Empty when they cannot be looked at, which is said in the log: nothing
-/// else of the guest depends on it.
+/// The NICs of a live guest. If they cannot be observed, this logs the error and returns none,
+/// because nothing else about the guest depends on them.
 pub(super) async fn nics(
     node: &Node,
     at: &Snapshot,
@@ -29,7 +29,7 @@ pub(super) async fn nics(
     handle: &Handle,
 ) -> Vec<Nic> {
     seen(node, at, family, vm, handle).await.unwrap_or_else(|error| {
-        tracing::warn!(vm = %family, %error, "NICs cannot be looked at");
+        tracing::warn!(vm = %family, %error, "cannot observe the guest's NICs");
         Vec::new()
     })
 }
@@ -45,7 +45,7 @@ async fn seen(
     let on_any = ports.iter().any(|port| port.bridge.is_some());
     let plugs = match node.config.hypervisor.bridges() {
         Some(bridges) if on_any => bridges.plugs(handle, &ports).await?,
-        // The rights went with an earlier daemon.
+        // An earlier daemon had the privileges for bridges; this one does not.
         None if on_any => {
             let lost = |port: &NicPort| match port.bridge {
                 Some(_) => Plug::Cut(BRIDGES_NEED.to_owned()),
@@ -66,7 +66,7 @@ async fn seen(
     Ok(ports.into_iter().zip(plugs).map(nic).collect())
 }
 
-/// The NICs that the live guest was given; the spec may have gone ahead.
+/// The NICs that the live guest has; the spec may have changed since.
 pub(super) fn ports(at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<Vec<NicPort>> {
     let given = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
     let nics = given.map(|hardware| hardware.nics.as_slice()).or(vm.spec.nics.as_deref());

@@ -1,4 +1,4 @@
-//! Carries out what a migration asks of this node. Nothing is decided here.
+//! Executes this node's migration effects. It makes no decisions.
 
 use std::time::Duration;
 
@@ -16,10 +16,10 @@ use super::{bridges, claim, luggage, machine};
 use crate::node::Node;
 use crate::{carrier, report};
 
-/// A guest that changes memory so many times slower than it is sent hardly delays its migration.
+/// A dirty rate this many times below the transfer rate hardly delays a migration.
 const LITTLE: u64 = 8;
 
-/// Starts the process that waits for the guest.
+/// Starts the incoming process that receives the guest.
 pub(super) async fn expect(scene: Scene<'_>) -> Result<Handle> {
     let Scene { node, at, family, vm, lease, .. } = scene;
     power(node)?;
@@ -39,7 +39,7 @@ pub(super) async fn expect(scene: Scene<'_>) -> Result<Handle> {
     Ok(handle)
 }
 
-/// The VM with the machine that its guest has, in the epoch that begins when it has arrived.
+/// The VM with its guest's current hardware, in the epoch that begins on arrival.
 fn as_it_runs(vm: &Object<Vm>) -> Object<Vm> {
     let mut coming = vm.clone();
     let has = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.clone());
@@ -56,8 +56,8 @@ fn as_it_runs(vm: &Object<Vm>) -> Object<Vm> {
     coming
 }
 
-/// Says that the guest can go, with what its forecast needs. What cannot be measured is left out: then the
-/// migration is tried. A disk that is not here is no such thing.
+/// Reports the source as ready, with the measurements for the forecast. A failed measurement is
+/// omitted and the migration proceeds; a missing disk fails it.
 pub(super) async fn measure(scene: Scene<'_>) -> Result<()> {
     let Scene { node, at, family, vm, .. } = scene;
     let migration = migration(vm)?;
@@ -67,7 +67,7 @@ pub(super) async fn measure(scene: Scene<'_>) -> Result<()> {
         Err(error) => (Err(error.clone()), Some(error)),
     };
     let pace = pace.inspect_err(|error| {
-        tracing::warn!(vm = %family, %error, "there is no forecast for the migration");
+        tracing::warn!(vm = %family, %error, "cannot forecast the migration");
     });
     let told = MigrationSide { task, state, error, passage: None, pace: pace.ok() };
     tell(scene, Side::Source, &told).await
@@ -76,7 +76,7 @@ pub(super) async fn measure(scene: Scene<'_>) -> Result<()> {
 async fn pace(scene: Scene<'_>, files: &[DiskFile]) -> Result<Pace> {
     let Scene { node, family, vm, .. } = scene;
     let migration = migration(vm)?;
-    // What goes ahead for its snapshots is sent twice, at most.
+    // A file that is sent ahead for its snapshots is sent at most twice.
     let sent = files.iter().chain(files.iter().filter(|file| file.snapshots));
     let disks = Bytes(sent.map(|file| file.used.0).sum());
     let line = carrier::try_line(node, family, migration).await?;
@@ -86,7 +86,7 @@ async fn pace(scene: Scene<'_>, files: &[DiskFile]) -> Result<Pace> {
     let handle = live(scene)?;
     let little = Bytes(migration.bandwidth.map_or(line, |most| most.min(line)).0 / LITTLE);
     let changes = power(node)?.changes(handle, little).await?;
-    // What it has never touched is not sent.
+    // Memory that the guest has never touched is not sent.
     let touched = match node.config.hypervisor.figures() {
         Some(figures) => figures.totals(handle).await?.and_then(|totals| totals.memory),
         None => None,
@@ -95,7 +95,7 @@ async fn pace(scene: Scene<'_>, files: &[DiskFile]) -> Result<Pace> {
     Ok(Pace { memory, changes, line, disks })
 }
 
-/// Begins to send the guest; that goes on beside everything else.
+/// Starts sending the guest in the background.
 pub(super) async fn send(scene: Scene<'_>) -> Result<()> {
     let Scene { node, at, family, vm, .. } = scene;
     let migration = migration(vm)?;
@@ -121,7 +121,8 @@ pub(super) async fn send(scene: Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Begins to send files as they are: all of a VM without a guest, else those with snapshots.
+/// Starts sending whole disk files: all of them for a VM without a guest, otherwise only those with
+/// snapshots.
 pub(super) async fn ship(scene: Scene<'_>) -> Result<()> {
     let Scene { node, at, family, vm, .. } = scene;
     let migration = migration(vm)?;
@@ -141,15 +142,16 @@ pub(super) fn serve(scene: Scene<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Makes the VM this node's, and lets its guest go on: both sides hold still until then.
+/// Commits the switchover, which places the VM on this node, and resumes its guest. Both sides stay
+/// paused until then.
 pub(super) async fn switch(scene: Scene<'_>) -> Result<()> {
     let Scene { node, at, family, vm, .. } = scene;
     let migration = migration(vm)?;
     let prepared = at.get(&key::section(family.as_str(), SWITCH));
-    let prepared = prepared.ok_or_else(|| Error::conflict("nothing was laid ready"))?;
+    let prepared = prepared.ok_or_else(|| Error::conflict("the switchover was not prepared"))?;
     let switch: Txn = serde_json::from_str(prepared.value.get())
-        .map_err(|error| Error::internal(format!("the switch cannot be read: {error}")))?;
-    // A daemon may have died between the start of the process and this.
+        .map_err(|error| Error::internal(format!("cannot read the switchover: {error}")))?;
+    // A daemon may have died after starting the process and before registering it.
     if scene.lease.needed && !scene.lease.guarded {
         node.standings.guard(live(scene)?).await?;
     }
@@ -161,16 +163,16 @@ pub(super) async fn switch(scene: Scene<'_>) -> Result<()> {
     let (task, state) = (migration.task, SideState::Done);
     let told = MigrationSide { task, state, error: None, passage, pace: None };
     tell(scene, Side::Target, &told).await?;
-    // Not while the guest stood still: nobody else may start it since the switch.
+    // Claim the disks after the downtime: since the switchover, no other node may start the VM.
     let come = as_it_runs(vm);
     let claimed = claim::make(node, at, family, &come, &come.spec.disks).await;
     if let Err(error) = claimed {
-        tracing::warn!(vm = %family, %error, "its disks tell the former epoch until the next start");
+        tracing::warn!(vm = %family, %error, "disk claims keep the old epoch until next start");
     }
     Ok(())
 }
 
-/// Keeps the VM here, as it was before it was to go.
+/// Rolls back on the source: the VM stays here in its state from before the migration.
 pub(super) async fn take_back(scene: Scene<'_>) -> Result<()> {
     scene.node.carriers.stop(scene.vm.meta.uid).await;
     if scene.handle.is_none() {
@@ -180,8 +182,8 @@ pub(super) async fn take_back(scene: Scene<'_>) -> Result<()> {
     power(scene.node)?.take_back(live(scene)?, paused).await
 }
 
-/// A target that says that it is back has nothing of the VM any more, but for disks that it could not remove: nobody
-/// waits for these before the guest goes on.
+/// Reports this side's migration state. A target that reports `Back` has removed everything of the
+/// VM, except disks that it could not delete; those do not delay the guest's resumption.
 pub(super) async fn tell(scene: Scene<'_>, side: Side, told: &MigrationSide) -> Result<()> {
     let Scene { node, at, family, vm, .. } = scene;
     let mut told = told.clone();
@@ -198,7 +200,7 @@ pub(super) async fn tell(scene: Scene<'_>, side: Side, told: &MigrationSide) -> 
     node.commit(txn).await.map_err(|error| not_stored(&error))
 }
 
-/// Removes what is left of a VM that has gone elsewhere.
+/// Removes the local remains of a VM that has moved to another node.
 pub(super) async fn let_go(scene: Scene<'_>) -> Result<()> {
     let Scene { node, family, vm, .. } = scene;
     node.config.hypervisor.forget(vm.meta.uid).await?;
@@ -212,13 +214,13 @@ pub(super) async fn let_go(scene: Scene<'_>) -> Result<()> {
 }
 
 fn migration(vm: &Object<Vm>) -> Result<&Migration> {
-    let gone = || Error::conflict(format!("VM \"{}\" is not on its way any more", vm.name()));
+    let gone = || Error::conflict(format!("VM \"{}\" is no longer migrating", vm.name()));
     vm.status.migration.as_ref().ok_or_else(gone)
 }
 
 fn power(node: &Node) -> Result<&dyn Power> {
     let driver = node.config.hypervisor.capabilities().driver;
-    let lacks = || Error::unsupported(format!("driver {driver} moves no guests"));
+    let lacks = || Error::unsupported(format!("driver {driver} does not support migration"));
     node.config.hypervisor.migration().ok_or_else(lacks)
 }
 

@@ -1,4 +1,4 @@
-//! Gives a live guest one change of its machine.
+//! Applies one hot-plug change to a live guest.
 
 use novacron_host::hypervisor::Hotplug;
 use novacron_model::vm::{Disk, LiveChange};
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use super::effect::{Scene, live};
 use super::{claim, machine};
 
-/// The volume that is touched, unless it is gone.
+/// The uid of the volume that the change affects, if it still exists.
 pub(super) fn volume(scene: Scene<'_>, change: &LiveChange) -> Option<Uuid> {
     match change {
         LiveChange::Attach(disk) | LiveChange::Detach(disk) => {
@@ -40,7 +40,7 @@ pub(super) async fn perform(scene: Scene<'_>, change: &LiveChange) -> Result<()>
 }
 
 async fn attach(scene: Scene<'_>, hotplug: &dyn Hotplug, disk: &Disk) -> Result<()> {
-    // The volume may have grown while its turn was waited for, and its limits may have changed.
+    // The volume's size or limits may have changed while this actor waited for its lock.
     let at = scene.node.store.snapshot();
     let Scene { node, family, vm, .. } = scene;
     let drive = machine::drive(node, &at, family, vm, disk).await?;
@@ -49,5 +49,5 @@ async fn attach(scene: Scene<'_>, hotplug: &dyn Hotplug, disk: &Disk) -> Result<
 }
 
 fn cannot() -> Error {
-    Error::unsupported("this node's driver changes nothing while a guest runs")
+    Error::unsupported("this node's driver does not support hot-plug")
 }

@@ -1,6 +1,7 @@
-//! The second line against running a VM twice: whoever opens its disks shows under which epoch. A node that
-//! was held up between its report and the start of QEMU finds out here that the VM has gone elsewhere. It
-//! does not help against a QEMU that has the disks open already: for that there are lease and fence.
+//! Disk claims, the second defence against running a VM twice: a node records the VM's epoch before
+//! it opens the disks. A node that was delayed between its report and the start of QEMU learns here
+//! that the VM has moved. Claims do not stop a QEMU that already has the disks open; leases and
+//! fencing do.
 
 use novacron_model::vm::Disk;
 use novacron_model::{Error, Object, Result, Vm, Volume};
@@ -10,7 +11,7 @@ use super::{luggage, machine};
 use crate::node::Node;
 use crate::pool::Claim;
 
-/// Notes the VM's epoch beside these disks, where no later one stands.
+/// Records the VM's epoch next to these disks; fails if a later epoch is recorded.
 pub(super) async fn make(
     node: &Node,
     at: &Snapshot,
@@ -26,7 +27,8 @@ pub(super) async fn make(
     Ok(())
 }
 
-/// For a process that waits for a guest which runs elsewhere still, and may go on there: it leaves no note.
+/// Checks the claims without writing them. This is for an incoming process, whose guest still runs
+/// on the source and may stay there.
 pub(super) async fn check(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<()> {
     for volume in machine::volumes(at, family, &vm.spec.disks)? {
         let pool = node.pool(at, luggage::pool_here(node, vm, &volume).as_str()).await?;

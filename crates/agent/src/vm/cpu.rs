@@ -1,4 +1,4 @@
-//! Which CPU a guest is started with here.
+//! Chooses the CPU model that a guest starts with on this node.
 
 use novacron_model::member::MemberRole;
 use novacron_model::vm::{Cpu, CpuModel};
@@ -7,8 +7,8 @@ use novacron_store::{Snapshot, object};
 
 use crate::node::Node;
 
-/// What this node's CPUs have in common with those of all nodes that its guests could go to; none for
-/// the node's own. A node that joins later counts for guests that start later.
+/// The baseline CPU that this node shares with all nodes the guest could migrate to; `None` for the
+/// host's own CPU. A node that joins later affects only guests that start later.
 pub(super) fn of(node: &Node, at: &Snapshot, vm: &Object<Vm>) -> Option<Cpu> {
     let here = node.config.hypervisor.capabilities();
     let own = here.cpu.as_ref().filter(|_| vm.spec.cpu_model == CpuModel::Baseline)?;

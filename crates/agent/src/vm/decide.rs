@@ -1,4 +1,4 @@
-//! What to do about a VM now: a pure function of what is wanted and what was seen.
+//! Decides the next step for a VM: a pure function of the desired and the observed state.
 //!
 //! ```text
 //!            spec, placement, orders ─┐
@@ -6,10 +6,10 @@
 //!             memory, time ───────────┘
 //! ```
 //!
-//! The actor commits the report before it acts, acts once, looks again and decides again. So a
-//! crash at any line finds either the old report with the old world, or a report that announces
-//! what was about to be done; [`Hypervisor::find`](novacron_host::Hypervisor::find) covers the
-//! moment between a start and the report of its handle.
+//! The actor commits the report before it acts, acts once, observes again and decides again. So a
+//! crash at any point leaves either the old report with the old state, or a report that announces
+//! the pending action. [`Hypervisor::find`](novacron_host::Hypervisor::find) covers the gap between
+//! a start and the report of its handle.
 
 use novacron_host::Phase;
 use novacron_model::vm::{Exit, ExitCause, Run, Runtime, VmState};
@@ -40,8 +40,8 @@ pub fn decide(view: &View<'_>) -> Decision {
     }
 }
 
-/// Whether a VM can be left alone until its objects change: no guest, nothing pending. Such VMs
-/// cost this agent nothing.
+/// Whether a VM is idle until its objects change: it has no guest and no pending work. Idle VMs
+/// cost the agent nothing.
 pub fn at_rest(vm: &Object<Vm>) -> bool {
     let Some(runtime) = &vm.status.runtime else { return false };
     let orders = &vm.status.orders;
@@ -80,24 +80,24 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
     }
 }
 
-/// Why a run ended whose process is still there to be asked.
+/// The exit cause of a guest whose process still exists.
 fn ended_by(view: &View<'_>, phase: Phase) -> ExitCause {
     match phase {
         _ if alive::stop_wanted(view).is_some() => ExitCause::Requested,
         Phase::Crashed => ExitCause::Crash,
         _ if view.vm.spec.run == Run::Stopped => ExitCause::Requested,
-        // Also one that obeys after it was given up.
+        // This includes a guest that complies after the stop has timed out.
         _ if view.hold.is_some() || alive::pressed_lately(view) => ExitCause::Requested,
         _ => ExitCause::Guest,
     }
 }
 
-/// Notes the process that runs; its state follows from its phase.
+/// Records the running process; the VM's state is derived from its phase.
 pub fn adopt(runtime: &mut Runtime, guest: &Guest, now: Time) {
     if runtime.epoch < guest.handle.epoch
         && let Some(hardware) = runtime.hardware.as_mut().filter(|_| runtime.started.is_some())
     {
-        // It came from another node, whose ports led to it; most of this one do not yet.
+        // The guest migrated here, and most of its port forwards are not set up on this node yet.
         hardware.nics.iter_mut().for_each(super::machine::keep_early_ports);
     }
     runtime.handle = handle_value(guest);
@@ -107,7 +107,7 @@ pub fn adopt(runtime: &mut Runtime, guest: &Guest, now: Time) {
     runtime.retry_at = None;
 }
 
-/// Notes the end of a run. What follows from it is decided once its process is gone.
+/// Records the end of a run. The next step is decided once its process is gone.
 pub fn end_run(runtime: &mut Runtime, view: &View<'_>, cause: ExitCause, detail: Option<String>) {
     let generation = runtime.observed_generation;
     runtime.restarts = policy::counted(runtime.restarts, runtime.started, view.now);

@@ -18,11 +18,11 @@ pub fn decide(view: &View<'_>) -> Decision {
     }
     (runtime.handle, runtime.pid, runtime.agent) = (None, None, None);
     runtime.nics.clear();
-    // Not before its process has gone: until then it holds what it was given.
+    // Cleared only now, because the process holds its hardware until it is gone.
     (runtime.hardware, runtime.plugging) = (None, None);
     runtime.begun.clear();
     runtime.refused.clear();
-    // Whatever starts next runs under it.
+    // The next guest starts under the lease, if it needs one.
     runtime.leased = view.lease.needed;
     let ready = *view.disks() == Disks::Ready;
     let orders = &view.vm.status.orders;
@@ -30,11 +30,11 @@ pub fn decide(view: &View<'_>) -> Decision {
         let snapshot = orders.restore_from.clone().unwrap_or_default();
         return Decision { runtime, then: Step::Do(Effect::Restore { snapshot }) };
     }
-    // What is to be kept is kept before the guest writes again.
+    // Take pending snapshots before the guest writes again.
     if ready && let Some(work) = view.snapshots.iter().find(|work| !work.delete) {
         return Decision { runtime, then: Step::Do(Effect::Snapshot(work.clone())) };
     }
-    // There is nothing to reset, and whatever starts now is a restart.
+    // There is no guest to reset, and the next start has the same effect.
     runtime.done.reset = orders.reset;
     let decision = stay_or_start(view, runtime);
     match (&decision.then, view.snapshots.first()) {
@@ -56,7 +56,7 @@ fn stay_or_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     by_policy(view, runtime)
 }
 
-/// Why a process is gone that nobody here ended.
+/// The exit cause of a process that this agent did not stop.
 fn vanished(view: &View<'_>) -> (ExitCause, Option<String>) {
     let handle = view.runtime.handle.as_ref();
     let boot = handle.and_then(|handle| handle.get("boot_id")?.as_str());
@@ -69,7 +69,7 @@ fn vanished(view: &View<'_>) -> (ExitCause, Option<String>) {
     if view.lapsed {
         return (ExitCause::Lease, None);
     }
-    let last_words = view.last_words.unwrap_or("its process ended without a word");
+    let last_words = view.last_words.unwrap_or("its process exited without a message");
     (ExitCause::Crash, Some(last_words.to_owned()))
 }
 
@@ -94,7 +94,7 @@ fn stay_stopped(view: &View<'_>, mut runtime: Runtime) -> Decision {
     Decision { runtime, then: Step::Wait(None) }
 }
 
-/// Nobody asked for a start lately: the policy says what follows from the last exit.
+/// With no pending start request, the restart policy decides what follows the last exit.
 fn by_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let policy = view.vm.spec.restart;
     if runtime.state == VmState::Stopping
@@ -147,7 +147,7 @@ fn says(exit: &Exit) -> String {
 
 fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     let now = view.now;
-    // Its time has come; kept, it would be counted again with every look.
+    // The retry is due; if the field stayed set, every pass would count it again.
     runtime.retry_at = None;
     runtime.held = view.hold.is_some();
     if let Some(hold) = view.hold {
@@ -169,7 +169,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
             Decision { runtime, then: Step::Wait(None) }
         }
         Disks::Ready if view.lease.needed && view.lease.held.is_none() => {
-            let reason = "waits until the cluster's leader answers this node".to_owned();
+            let reason = "waiting for a lease from the cluster's leader".to_owned();
             enter(&mut runtime, VmState::Starting, Some(reason), now);
             Decision { runtime, then: Step::Wait(None) }
         }
@@ -186,7 +186,7 @@ fn start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     }
 }
 
-/// What to hold true after a start that failed.
+/// The runtime status after a failed start.
 pub fn start_failed(view: &View<'_>, error: &Error) -> Runtime {
     let mut runtime = view.runtime.clone();
     let generation = view.vm.meta.generation;

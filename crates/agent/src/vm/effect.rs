@@ -1,4 +1,4 @@
-//! Carries out one effect. Nothing is decided here.
+//! Executes one effect. It makes no decisions.
 
 use std::net::{IpAddr, SocketAddr, TcpListener, UdpSocket};
 
@@ -14,23 +14,23 @@ use super::{bridges, carry, change, claim, look, machine, snapshot};
 use crate::node::{Node, project_of};
 use crate::report;
 
-/// One VM at one revision, with its live process if there is one.
+/// The context of an effect: one VM at one revision, with its live process if it has one.
 #[derive(Clone, Copy)]
 pub(super) struct Scene<'a> {
     pub node: &'a Node,
     pub at: &'a Snapshot,
     pub family: &'a Key,
     pub vm: &'a Object<Vm>,
-    /// As reported just now; the store's own may lag behind it.
+    /// The runtime as just reported; the store's copy may lag behind it.
     pub runtime: &'a Runtime,
     pub handle: Option<&'a Handle>,
     pub lease: Tenancy,
 }
 
-/// The handle of the process, if one was started.
+/// Executes the effect and returns the handle of the process that it started, if any.
 pub(super) async fn perform(scene: Scene<'_>, effect: &Effect) -> Result<Option<Handle>> {
     let (turns, volumes) = (&scene.node.turns, touched(scene, effect)?);
-    // A live guest may be told to stop while one waits.
+    // With a live guest, wait only briefly: a stop request may arrive meanwhile.
     let _turn = match scene.handle {
         Some(_) => turns.take_soon(volumes).await?,
         None => turns.take(volumes).await,
@@ -63,7 +63,7 @@ pub(super) async fn perform(scene: Scene<'_>, effect: &Effect) -> Result<Option<
     done.map(|()| None)
 }
 
-/// Uids of the volumes whose files the effect reaches into.
+/// Uids of the volumes whose files the effect accesses.
 fn touched(scene: Scene<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
     match effect {
         Effect::Start { .. } | Effect::Restore { .. } => uids(scene, &scene.vm.spec.disks),
@@ -95,7 +95,8 @@ pub(super) fn control(scene: Scene<'_>) -> Result<&dyn Control> {
     })
 }
 
-/// Also frees the keepers of it: a process that only waited for a guest is in no report.
+/// Kills the process and unregisters it from the fencing watchdogs. No report names an incoming
+/// process, so nothing else would unregister it.
 async fn destroy(scene: Scene<'_>) -> Result<()> {
     let (node, guest) = (scene.node, live(scene)?);
     node.config.hypervisor.destroy(guest).await?;
@@ -114,8 +115,8 @@ async fn press(scene: Scene<'_>, how: Stop) -> Result<()> {
 async fn start(scene: Scene<'_>, paused: bool) -> Result<Handle> {
     let Scene { node, family, vm, lease, runtime, .. } = scene;
     let permit = node.starts.acquire().await;
-    let _permit = permit.map_err(|_| Error::unavailable("the agent is ending"))?;
-    // Limits of a volume may have changed while its turn was waited for.
+    let _permit = permit.map_err(|_| Error::unavailable("the agent is shutting down"))?;
+    // A volume's limits may have changed while this actor waited for its lock.
     let at = &node.store.snapshot();
     let machine = machine::build(node, at, family, vm, paused || lease.needed).await?;
     let machine = Machine { cpu: machine::cpu(runtime), ..machine };
@@ -136,7 +137,7 @@ async fn start(scene: Scene<'_>, paused: bool) -> Result<Handle> {
     Ok(handle)
 }
 
-/// Lets a guest run that was started halted, once the keepers know of it.
+/// Registers a guest that was started paused with the fencing watchdogs, then lets it run.
 async fn begin(scene: Scene<'_>, paused: bool) -> Result<()> {
     scene.node.standings.guard(live(scene)?).await?;
     if paused { Ok(()) } else { resume(scene).await }
@@ -144,7 +145,7 @@ async fn begin(scene: Scene<'_>, paused: bool) -> Result<()> {
 
 pub(super) async fn resume(scene: Scene<'_>) -> Result<()> {
     if scene.lease.needed {
-        let none = || Error::unavailable("the node has lost touch with the cluster");
+        let none = || Error::unavailable("the node has lost contact with the cluster");
         scene.node.standings.check(scene.lease.held.ok_or_else(none)?)?;
     }
     control(scene)?.resume(live(scene)?).await
@@ -159,7 +160,8 @@ async fn plug(scene: Scene<'_>) -> Result<()> {
     }
 }
 
-/// Ports of other VMs were checked when the VM was admitted; whatever holds one now is foreign.
+/// Checks that the forwarded host ports are free. Admission already checked other VMs' ports, so
+/// any conflict is with an unrelated process.
 fn check_ports(machine: &Machine) -> Result<()> {
     let forwards = machine.nics.iter().flat_map(|nic: &NicPort| &nic.forwards);
     for forward in forwards {
@@ -179,10 +181,10 @@ fn port_error(address: IpAddr, port: u16, error: &std::io::Error) -> Error {
     match error.kind() {
         std::io::ErrorKind::AddrInUse => {
             Error::conflict(format!("port {port} on {address} is in use on the host"))
-                .hint("end what uses it, or forward another port")
+                .hint("stop the process that uses it, or forward another port")
         }
         std::io::ErrorKind::PermissionDenied => Error::conflict(format!(
-            "port {port} on {address} needs more rights than this node has"
+            "port {port} on {address} needs privileges that this node lacks"
         ))
         .hint("forward a port of 1024 or above, or run the node as root"),
         _ => Error::conflict(format!("port {port} on {address} cannot be used: {error}")),
@@ -209,11 +211,11 @@ async fn restore(scene: Scene<'_>, name: &str) -> Result<()> {
     let snapshots = node.config.hypervisor.snapshots().ok_or_else(no_snapshots)?;
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
     let mut disks = vm.spec.disks.clone();
-    // What was attached since stays as it is.
+    // Disks attached after the snapshot stay unchanged.
     disks.retain(|disk| disk.volume.as_ref().is_some_and(|name| covered.contains(name)));
     let drives = machine::drives(node, at, family, vm, &disks).await?;
     snapshots.restore(&drives, snapshot.meta.uid).await?;
-    // A disk comes back as small as it was when the snapshot was taken.
+    // A restore shrinks a disk to its size at the time of the snapshot.
     for volume in machine::volumes(at, family, &disks)? {
         let pool = node.pool(at, volume.spec.pool.as_str()).await?;
         pool.grow_volume(volume.meta.uid, volume.spec.format, volume.spec.size).await?;

@@ -1,4 +1,4 @@
-//! Which change of its machine a live guest is given next, and what came of it. Pure.
+//! Chooses the next hot-plug change for a live guest and records its result. Pure.
 //!
 //! ```text
 //!  spec differs ─▶ [plugging, begun] ─▶ change ─▶ hardware follows
@@ -6,10 +6,10 @@
 //!                                          └─▶ refused: pending, tried again later
 //! ```
 //!
-//! `hardware` names a disk that leaves until it has left, and `plugging` one that comes before it is
-//! there: no guest has a volume open that neither of them names. `begun` names media and forwards
-//! that are being changed: should the daemon end in between, the next one makes sure of them, also
-//! where the spec has gone back to what it was.
+//! `hardware` lists a disk until its detach completes, and `plugging` names a disk before its
+//! attach starts, so a guest never has a volume open that neither names. `begun` lists media and
+//! port forwards that are being changed. If the daemon stops midway, the next one reapplies them,
+//! even if the spec has been reverted.
 
 use std::time::Duration;
 
@@ -18,11 +18,11 @@ use novacron_model::{Code, Error};
 
 use super::view::{Disks, Memory, Refusals, View};
 
-/// A guest may let go of a disk later than it was asked to. Doubled with each refusal.
+/// Retry delay, doubled with each refusal. A guest may release a disk long after the request.
 const TRY_AGAIN: Duration = Duration::from_secs(10);
 const TRY_AGAIN_MAX: Duration = Duration::from_mins(10);
 
-/// The next change; `runtime` announces it.
+/// Returns the next change and announces it in `runtime`.
 pub fn next(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
     let wanted = view.vm.spec.hardware();
     let changes = note_unwanted(runtime, &wanted)?;
@@ -34,7 +34,7 @@ pub fn next(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
     }
     let coming = runtime.plugging.clone().map(LiveChange::Attach);
     let may = |change: &LiveChange| {
-        // Disks come one after the other.
+        // Disks are attached one at a time.
         let bars = matches!(change, LiveChange::Attach(_))
             && (back.is_some() || coming.as_ref().is_some_and(|coming| coming != change));
         !bars && state(view, change) == &Disks::Ready && pause(view, runtime, change).is_none()
@@ -50,8 +50,9 @@ pub fn next(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
     Some(change)
 }
 
-/// A disk whose attachment was refused and that may be there in part, and how long until it is taken
-/// back. The guest may give it up at any moment from then on: it is not attached before that.
+/// A disk whose attach failed and may be partly done, with the time until it is rolled back. The
+/// guest may release it at any time after that request, so it is not attached again before the
+/// rollback completes.
 fn taking_back<'a>(view: &View<'_>, runtime: &'a Runtime) -> Option<(&'a Disk, Duration)> {
     let disk = runtime.plugging.as_ref()?;
     runtime.refused.iter().find(|refused| refused.device == disk.name.as_str())?;
@@ -60,8 +61,8 @@ fn taking_back<'a>(view: &View<'_>, runtime: &'a Runtime) -> Option<(&'a Disk, D
     Some((disk, since.map_or(Duration::ZERO, |since| TRY_AGAIN.saturating_sub(since))))
 }
 
-/// What is to change. A disk that may have come and is not wanted any more counts as had, and goes
-/// as others do.
+/// The pending changes. A disk that may have been attached and is no longer wanted counts as
+/// attached, and is detached like any other.
 fn note_unwanted(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveChange>> {
     let Runtime { hardware, begun, .. } = runtime;
     let hardware = hardware.as_mut()?;
@@ -77,7 +78,7 @@ fn note_unwanted(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveCha
     Some(hardware.live_changes_after(begun, wanted))
 }
 
-/// A disk that will not come by itself is told like one that the guest refuses.
+/// Reports a failed disk in the same way as a change that the guest refused.
 fn note_failed_disks(view: &View<'_>, runtime: &mut Runtime, changes: &[LiveChange]) {
     for change in changes {
         if let Disks::Failed(reason) = state(view, change) {
@@ -95,7 +96,7 @@ fn refuse(view: &View<'_>, runtime: &mut Runtime, device: String, error: Error) 
     }
 }
 
-/// How what a change needs stands.
+/// The readiness of the disk or medium that a change needs.
 fn state<'a>(view: &View<'a>, change: &LiveChange) -> &'a Disks {
     let name = match change {
         LiveChange::Attach(disk) => &disk.name,
@@ -106,7 +107,7 @@ fn state<'a>(view: &View<'a>, change: &LiveChange) -> &'a Disks {
     unready.map_or(&Disks::Ready, |unready| &unready.state)
 }
 
-/// How long until something that was refused is to be tried again.
+/// The time until the next retry of a refused change.
 pub fn wait(view: &View<'_>, runtime: &Runtime) -> Option<Duration> {
     let hardware = runtime.hardware.as_ref()?;
     let changes = hardware.live_changes_after(&runtime.begun, &view.vm.spec.hardware());
@@ -114,7 +115,7 @@ pub fn wait(view: &View<'_>, runtime: &Runtime) -> Option<Duration> {
     pauses.chain(taking_back(view, runtime).map(|(_, left)| left)).min()
 }
 
-/// How long a change is left alone that was refused; nothing if it may be tried now.
+/// The remaining back-off of a refused change; `None` if it may be tried now.
 fn pause(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Duration> {
     let device = change.device();
     let refused = runtime.refused.iter().find(|refused| refused.device == device)?;
@@ -130,7 +131,7 @@ fn pause(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Dura
     Some(pause.min(TRY_AGAIN_MAX).saturating_sub(since)).filter(|left| !left.is_zero())
 }
 
-/// Notes what came of a change.
+/// Records the result of a change.
 pub fn note(
     view: &View<'_>,
     runtime: &mut Runtime,
@@ -139,7 +140,7 @@ pub fn note(
     error: Option<&Error>,
 ) {
     let device = change.device();
-    // What an attachment was refused for stays after that has been taken back.
+    // The error of a failed attach is kept after its rollback.
     let takes_back =
         matches!(change, LiveChange::Detach(disk) if runtime.plugging.as_ref() == Some(disk));
     match error {
@@ -164,7 +165,7 @@ pub fn note(
             }
             runtime.begun.retain(|begun| begun.device() != device);
             runtime.refused.retain(|refused| refused.device != device);
-            // It may have made room for others.
+            // This change may have freed resources for the refused ones.
             memory.refused.clear();
             if let Some(hardware) = &mut runtime.hardware {
                 hardware.follow(change);

@@ -1,9 +1,9 @@
-//! What is worth an event, from one report to the next. Pure.
+//! Derives events from the difference between two runtime reports. Pure.
 
 use novacron_model::event::Level;
 use novacron_model::vm::{Exit, ExitCause, RefusedChange, Runtime};
 
-/// An event in the making.
+/// An event that has not been stored yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Happening {
     pub level: Level,
@@ -40,7 +40,7 @@ pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<Happening> {
     happenings
 }
 
-/// What the live guest was given or has given up, and what it did not take.
+/// Events for hot-plug changes that the live guest accepted or refused.
 fn changes(name: &str, old: &Runtime, new: &Runtime) -> Vec<Happening> {
     let machines = old.hardware.as_ref().zip(new.hardware.as_ref());
     let machines = machines.filter(|_| old.started.is_some() && old.started == new.started);
@@ -64,7 +64,7 @@ fn changes(name: &str, old: &Runtime, new: &Runtime) -> Vec<Happening> {
     made.chain(refused).collect()
 }
 
-/// NICs that fell out of their bridges, or are in them again.
+/// Events for NICs that were detached from their bridges or reattached.
 fn plugs(name: &str, old: &Runtime, new: &Runtime) -> Vec<Happening> {
     let pairs = new.nics.iter().enumerate().map(|(n, nic)| (n, old.nics.get(n), nic));
     let changed = pairs.filter_map(|(n, old, nic)| {
@@ -89,9 +89,9 @@ fn ended(name: &str, old: &Runtime, exit: &Exit) -> Happening {
     let (level, kind, what) = match exit.cause {
         ExitCause::Guest => (Level::Info, "vm.stopped", "shut itself down"),
         ExitCause::Requested => (Level::Info, "vm.stopped", "was stopped"),
-        ExitCause::HostBoot => (Level::Warning, "vm.stopped", "ended with its host"),
+        ExitCause::HostBoot => (Level::Warning, "vm.stopped", "stopped when its host went down"),
         ExitCause::Lease => {
-            (Level::Warning, "vm.stopped", "was ended: its node had lost touch with the cluster")
+            (Level::Warning, "vm.stopped", "was killed: its node lost contact with the cluster")
         }
         ExitCause::Crash if old.started.is_none() => {
             (Level::Error, "vm.failed", "could not be started")

@@ -1,4 +1,4 @@
-//! What an actor sees before it decides: the live process, the snapshots to be worked on.
+//! Gathers an actor's observations before it decides: the live process and pending snapshot work.
 
 use novacron_host::{Handle, Phase};
 use novacron_model::snapshot::SnapshotState;
@@ -10,14 +10,14 @@ use uuid::Uuid;
 use super::view::{Guest, SnapshotWork};
 use crate::node::{Node, project_of};
 
-/// The process of a VM as it is now, or what is known of its end.
+/// A VM's live process, or what is known about its exit.
 pub(super) enum Sight {
     Live(Box<Guest>),
     Gone { last_words: Option<String> },
 }
 
-/// Looks for the process under the handle that is known, then under any other: the daemon may have
-/// died between starting a guest and storing its handle.
+/// Finds the process by the known handle, then by uid: the daemon may have died between starting a
+/// guest and storing its handle.
 pub(super) async fn guest(node: &Node, uid: Uuid, known: Option<Handle>) -> Result<Sight> {
     let mut last_words = None;
     if let Some(handle) = known.filter(|handle| handle.uid == uid) {

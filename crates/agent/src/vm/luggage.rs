@@ -1,4 +1,4 @@
-//! Disks that come along with a VM on its way: their files on both nodes.
+//! Storage migration: manages the files of a migrating VM's local disks on both nodes.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use crate::node::{Node, project_of};
 use crate::pool::{ByteStream, Pool, VolumeOrder};
 use crate::volume::image_disk;
 
-/// A disk on the node that it comes from.
+/// A disk file on the source node.
 pub(crate) struct DiskFile {
     pub uid: Uuid,
     pub format: DiskFormat,
     pub pool: Arc<dyn Pool>,
-    /// What it takes in the pool.
+    /// The space it occupies in the pool.
     pub used: Bytes,
-    /// It goes ahead of its guest.
+    /// The file has snapshots, so it is sent before the guest.
     pub snapshots: bool,
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn files(
         let volume = volume(at, family, disk)?;
         let pool = node.pool(at, disk.pool.as_str()).await?;
         let (uid, format) = (disk.uid, volume.spec.format);
-        // One that is not here cannot come along.
+        // Fail if the file is missing on this node.
         pool.volume(uid, format).await?;
         let used = pool.volume_used(uid).await?;
         files.push(DiskFile { uid, format, pool, used, snapshots: disk.snapshots });
@@ -44,7 +44,8 @@ pub(super) async fn files(
     Ok(files)
 }
 
-/// Makes empty disks for a guest that is to come, over the same images; those with snapshots are here already.
+/// Creates empty disks, backed by the same images, for an incoming guest. Disks with snapshots have
+/// already been copied.
 pub(super) async fn make(
     node: &Node,
     at: &Snapshot,
@@ -59,7 +60,7 @@ pub(super) async fn make(
     Ok(())
 }
 
-/// Takes a disk's file.
+/// Receives a disk's file.
 pub(crate) async fn adopt(
     node: &Node,
     family: &Key,
@@ -75,7 +76,8 @@ pub(crate) async fn adopt(
     pool.adopt_volume(&order, content, keep).await
 }
 
-/// Makes way for a disk. Only what is left of an earlier try may be in the way: any other file may be the only one.
+/// Prepares for an incoming disk. Only the remains of an earlier attempt may be replaced, because
+/// any other file may be the only copy.
 async fn expect(
     node: &Node,
     pool: &dyn Pool,
@@ -84,13 +86,12 @@ async fn expect(
 ) -> Result<()> {
     pool.expect_volume(disk.uid, migration.task).await.map_err(|error| {
         let (name, volume) = (node.name(), &disk.volume);
-        let message =
-            format!("node \"{name}\" does not take volume \"{volume}\": {}", error.message);
+        let message = format!("node \"{name}\" refused volume \"{volume}\": {}", error.message);
         Error { message, ..error }
     })
 }
 
-/// Where a disk lies that comes here.
+/// The local path of an incoming disk.
 pub(crate) async fn path(
     node: &Node,
     family: &Key,
@@ -103,7 +104,7 @@ pub(crate) async fn path(
     pool.volume(disk.uid, volume(&at, family, disk)?.spec.format).await
 }
 
-/// Removes what a migration that is undone has brought here.
+/// Removes the disks that a rolled-back migration created here.
 pub(super) async fn forgo(node: &Node, at: &Snapshot, migration: &Migration) -> Result<()> {
     for copy in migration.copies() {
         let pool = node.pool(at, copy.pool.as_str()).await?;
@@ -112,9 +113,9 @@ pub(super) async fn forgo(node: &Node, at: &Snapshot, migration: &Migration) -> 
     Ok(())
 }
 
-/// Removes what this node has of disks that are another's.
+/// Removes local files of disks that now belong to another node.
 pub(super) async fn remove(node: &Node, files: &[LeftFile]) -> Result<()> {
-    // They may have come back with another VM since it was decided.
+    // They may have returned with another VM since the removal was decided.
     let at = node.store.snapshot();
     for file in files {
         if !is_wanted(node, &at, file) {
@@ -124,7 +125,7 @@ pub(super) async fn remove(node: &Node, files: &[LeftFile]) -> Result<()> {
     Ok(())
 }
 
-/// Whether a file is that of a volume which lies here, or is on its way.
+/// Whether a file belongs to a volume that is stored on this node or is migrating to it.
 fn is_wanted(node: &Node, at: &Snapshot, file: &LeftFile) -> bool {
     let lies_there =
         |volume: &Object<Volume>| volume.meta.uid == file.volume && volume.spec.pool == file.pool;
@@ -136,14 +137,14 @@ fn is_wanted(node: &Node, at: &Snapshot, file: &LeftFile) -> bool {
         || object::indexed::<Vm>(at, key::NODE_INDEX, node.name()).iter().any(comes_there)
 }
 
-/// The pool of this node in which a volume of the VM lies, or is to lie once that has come here.
+/// The pool on this node that stores a volume of the VM, or will store it after the migration.
 pub(super) fn pool_here(node: &Node, vm: &Object<Vm>, volume: &Object<Volume>) -> Name {
     let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
     let coming = migration.and_then(|it| Some(it.pool_of(it.disk(volume.name())?)));
     coming.unwrap_or(&volume.spec.pool).clone()
 }
 
-/// The disk as it is to be here.
+/// The target pool and the desired state of an incoming disk.
 async fn order(
     node: &Node,
     at: &Snapshot,
@@ -157,7 +158,7 @@ async fn order(
         Some(_) => image_disk(node, at, family, &volume.spec).await?,
         None => None,
     };
-    // As large as the guest sees it now.
+    // Use the size that the guest currently sees.
     let now = volume.status.data.as_ref().and_then(|data| data.size);
     let size = now.unwrap_or(volume.spec.size);
     Ok((pool, VolumeOrder { uid: disk.uid, size, format: volume.spec.format, image }))
@@ -168,12 +169,12 @@ fn volume(at: &Snapshot, family: &Key, disk: &MovingDisk) -> Result<Object<Volum
     if volume.meta.uid == disk.uid {
         return Ok(volume);
     }
-    let message = format!("volume \"{}\" is another one than was to come along", disk.volume);
+    let message = format!("volume \"{}\" was replaced during the migration", disk.volume);
     Err(Error::conflict(message))
 }
 
 fn moving(vm: &Object<Vm>, disk: Uuid) -> Result<(&Migration, &MovingDisk)> {
     let migration = vm.status.migration.as_ref();
     let found = migration.and_then(|it| Some((it, it.disks.iter().find(|each| each.uid == disk)?)));
-    found.ok_or_else(|| Error::conflict(format!("no such disk comes with VM \"{}\"", vm.name())))
+    found.ok_or_else(|| Error::conflict(format!("no such disk migrates with VM \"{}\"", vm.name())))
 }

@@ -1,5 +1,5 @@
-//! From a VM's objects to the machine that a driver runs. Everything is looked up here; nothing is
-//! left to decide.
+//! Builds the `Machine` that a driver runs from a VM's objects. All references are resolved here,
+//! so the driver has nothing left to decide.
 
 use std::path::PathBuf;
 
@@ -32,7 +32,7 @@ pub(crate) fn unready(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>)
     vm.spec.disks.iter().filter_map(unready).collect()
 }
 
-/// What a guest cannot be given because its image is not here.
+/// The readiness entry for a drive or VM whose image is not on this node.
 pub(crate) fn without_image(vm: &Object<Vm>, missing: elsewhere::Missing) -> Result<Unready> {
     let disk = missing.drive.map_or_else(|| Name::new(vm.name()), Ok)?;
     Ok(Unready { disk, state: Disks::Waiting(missing.reason) })
@@ -59,7 +59,7 @@ fn readiness(
         return Disks::Failed(format!("volume \"{name}\": {error}"));
     }
     if status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
-        return Disks::Failed(format!("volume \"{name}\" lies on another node"));
+        return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
     if let Some(copy) = copy::under_way(at, volume) {
         return Disks::Waiting(format!("volume \"{name}\" is being copied into \"{copy}\""));
@@ -84,7 +84,8 @@ pub(super) fn cpu(runtime: &Runtime) -> Option<Cpu> {
     runtime.hardware.as_ref()?.cpu.clone()
 }
 
-/// The machine of a VM whose disks are ready; which CPU it has, its guest's runtime tells.
+/// Builds the machine of a VM whose disks are ready. The caller sets the CPU model from the guest's
+/// runtime.
 pub(crate) async fn build(
     node: &Node,
     at: &Snapshot,
@@ -160,7 +161,7 @@ async fn iso(node: &Node, at: &Snapshot, family: &Key, name: &str) -> Result<Pat
     files.iso.ok_or_else(|| Error::conflict(format!("image \"{name}\" is not an ISO image")))
 }
 
-/// Some disks of a VM, in their order.
+/// The drives for the given disks of a VM, in order.
 pub(crate) async fn drives(
     node: &Node,
     at: &Snapshot,
@@ -198,7 +199,7 @@ pub(super) async fn drive(
     })
 }
 
-/// Where a disk's file lies, or lay.
+/// The path of a disk's file.
 pub(super) async fn disk_path(
     node: &Node,
     at: &Snapshot,
@@ -234,7 +235,7 @@ async fn cidata(node: &Node, family: &Key, vm: &Object<Vm>) -> Result<Option<Pat
     node.config.cidata.build(&order).await.map(Some)
 }
 
-/// NICs of a VM with the bridges that they go into: those of its spec, or of its live guest.
+/// Resolves NICs, from the VM's spec or its live guest, to ports with their bridges.
 pub(super) fn nics(
     at: &Snapshot,
     family: &Key,
@@ -272,7 +273,8 @@ pub(super) fn forwards(ports: &[PortForward]) -> Vec<Forward> {
     ports.iter().map(forward).collect()
 }
 
-/// Leaves the ports of the host that a guest has while it arrives. The others follow once it is this node's.
+/// Keeps only the forwards of privileged host ports, which an incoming guest gets at once. The
+/// others are added once this node owns the VM.
 pub(super) fn keep_early_ports(nic: &mut Nic) {
     nic.ports.retain(|port| PRIVILEGED_PORTS.contains(&port.host));
 }

@@ -1,7 +1,7 @@
 //! VMs: one actor owns one guest.
 //!
-//! Decisions are pure and stand apart ([`decide`](mod@decide) and what it calls); [`actor`] looks,
-//! decides, reports and acts, one thing at a time.
+//! Decisions are pure and separate ([`decide`](mod@decide) and its callees). [`actor`] observes,
+//! decides, reports and acts, one step at a time.
 
 pub(crate) mod actor;
 mod alive;

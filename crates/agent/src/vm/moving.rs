@@ -1,10 +1,11 @@
-//! What both nodes' actors do while a VM goes from one to the other. Pure.
+//! Decisions of the source and target actors during a migration. Pure.
 //!
-//! Each acts on the step that is stored, and tells how far it is; the migration's planner takes the
-//! next step. Until the VM is placed on the target, the source's guest is the only one that runs.
+//! Each actor acts on the stored step and reports its state; the migration planner advances the
+//! step. Until the VM is placed on the target, only the source's guest runs.
 //!
-//! Of a VM without a guest only the disks move ([`still`]): the source is done once the target has them.
-//! A guest that goes on before all of its memory has come needs both nodes for a while ([`post_copy`]).
+//! For a VM without a guest, only the disks move ([`still`]), and the source is done once the
+//! target has them. A guest that resumes before all its memory has arrived needs both nodes for a
+//! while ([`post_copy`]).
 
 mod post_copy;
 mod still;
@@ -20,12 +21,12 @@ use novacron_model::{Error, Name, Object, Vm};
 use super::decide::{unchanged, with_guest};
 use super::view::{Decision, Disks, Effect, Guest, Side, Step, View};
 
-/// How often progress is looked at.
+/// Progress polling interval.
 const LOOK: Duration = Duration::from_millis(250);
-/// The same while the guest stands still.
+/// Progress polling interval during downtime.
 const LOOK_SOON: Duration = Duration::from_millis(2);
 
-/// What a migration asks of this node; none if the VM is as any other here.
+/// This node's next migration step; `None` if the normal VM decisions apply.
 pub fn decide(view: &View<'_>) -> Option<Decision> {
     let status = &view.vm.status;
     let here = |name: &Name| name.as_str() == view.node;
@@ -40,7 +41,7 @@ pub fn decide(view: &View<'_>) -> Option<Decision> {
         Some(migration) if !ours && here(&migration.to) => Some(target(view, migration)),
         Some(migration) if ours && here(&migration.from) => Some(source(view, migration)),
         _ if !ours && status.left.iter().any(|left| here(&left.node)) => Some(leave(view)),
-        // The migration has ended while this node was lost.
+        // The migration ended while this node was lost.
         None if ours => {
             let away = view.guest.filter(|guest| {
                 let ended = matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed);
@@ -52,7 +53,7 @@ pub fn decide(view: &View<'_>) -> Option<Decision> {
     }
 }
 
-/// The VM has left this node, and may need what its process here holds.
+/// Whether the VM has left this node but may still need memory from its process here.
 pub fn serves(view: &View<'_>) -> bool {
     let status = &view.vm.status;
     let is_whole = status.arrival.as_ref().is_some_and(|told| told.state == SideState::Whole);
@@ -60,8 +61,8 @@ pub fn serves(view: &View<'_>) -> bool {
     !view.is_ours() && !is_whole && status.migration.as_ref().is_some_and(has_left)
 }
 
-/// The guest goes on here, where it was sent from. After a recovery of the cluster nobody knows whether it has
-/// run elsewhere since: then it starts anew from its disks, like one that has halted for a post-copy.
+/// Resumes the guest on the source. After a cluster recovery it may have run elsewhere, so it
+/// restarts from its disks instead, as does a guest that was halted for post-copy.
 fn take_back(view: &View<'_>, guest: &Guest) -> Decision {
     let epoch = view.vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
     let recovered = guest.observed.phase == Phase::Sent && guest.handle.epoch < epoch;
@@ -70,7 +71,7 @@ fn take_back(view: &View<'_>, guest: &Guest) -> Decision {
     unchanged(view, Step::Do(effect))
 }
 
-/// Whether the VM is to come to this node. What is being undone needs nothing any more.
+/// Whether the VM is migrating to this node. A migration that is being rolled back does not count.
 pub fn is_awaited(node: &Name, vm: &Object<Vm>) -> bool {
     let placement = vm.status.placement.as_ref();
     let is_here = placement.is_some_and(|placement| placement.node.as_ref() == Some(node));
@@ -78,7 +79,7 @@ pub fn is_awaited(node: &Name, vm: &Object<Vm>) -> bool {
     !is_here && vm.status.migration.as_ref().is_some_and(comes)
 }
 
-/// How far a migration is, as this node knows it; `gone`: bytes of files, and of how many.
+/// A migration's progress as this node sees it. `gone` is the file bytes sent and their total.
 pub fn live(migration: &Migration, guest: Option<&Guest>, gone: (u64, u64)) -> Live {
     let transfer = guest.and_then(|guest| transfer(guest, migration));
     let (sent, left) = transfer.map_or((0, 0), |it| (it.passage.bytes.0, it.left.0));
@@ -125,19 +126,20 @@ fn source(view: &View<'_>, migration: &Migration) -> Decision {
             teller.tells(SideState::Back, Some(ended()), None)
         }
         (MigrationStep::Release, _) => teller.is(SideState::Back),
-        // Not before the target's process has gone.
+        // Wait until the target's process is gone.
         _ => unchanged(view, Step::Wait(None)),
     }
 }
 
 fn ended() -> Error {
-    Error::conflict("the guest has ended")
+    Error::conflict("the guest has exited")
 }
 
-/// What was asked for before the migration is done first. Whoever has measured says that it is ready.
+/// Completes requests from before the migration first. The `Measure` effect then reports the source
+/// as ready.
 fn make_ready(view: &View<'_>, guest: &Guest, teller: &Teller<'_>) -> Decision {
     if !matches!(guest.observed.phase, Phase::Running | Phase::Paused) {
-        return teller.fails(Error::conflict("the guest does not run any more"));
+        return teller.fails(Error::conflict("the guest is no longer running"));
     }
     if teller.told.is_some() {
         return unchanged(view, Step::Wait(None));
@@ -169,7 +171,7 @@ fn send(view: &View<'_>, guest: &Guest, teller: &Teller<'_>) -> Decision {
         under_way => match (teller.failure(), under_way) {
             (Some(error), _) => teller.fails(error),
             (None, None) => unchanged(view, Step::Do(Effect::Send)),
-            // A daemon has died here, and the stream with it.
+            // The previous daemon died, which broke the stream.
             (None, Some(_)) => {
                 let message = format!("the stream to node \"{to}\" broke");
                 teller.fails(Error::unavailable(message))
@@ -182,7 +184,7 @@ fn transfer<'a>(guest: &'a Guest, migration: &Migration) -> Option<&'a Transfer>
     guest.observed.transfer.as_ref().filter(|transfer| transfer.id == migration.task)
 }
 
-/// The guest does not go on here by itself, or its disks are not its own yet.
+/// Whether the guest cannot continue here by itself, or its disks are still being mirrored.
 fn is_away(guest: &Guest, transfer: Option<&Transfer>) -> bool {
     let active =
         |transfer: &Transfer| transfer.state == TransferState::Active || transfer.mirrors > 0;
@@ -216,7 +218,7 @@ fn target(view: &View<'_>, migration: &Migration) -> Decision {
         }
         (_, None) if teller.told.is_none() => expect(view, &teller),
         (_, None) => teller.fails(Error::unavailable(format!(
-            "the process that waited for the guest on node \"{}\" has ended",
+            "the incoming process on node \"{}\" has exited",
             view.node
         ))),
         (MigrationStep::Snapshots, Some(_)) => teller.is(SideState::Seeded),
@@ -232,7 +234,7 @@ fn receive(view: &View<'_>, guest: &Guest, teller: &Teller<'_>) -> Decision {
     }
     if guest.observed.phase == Phase::Arriving {
         let ready = teller.is(SideState::Ready);
-        // No event tells that the devices of a post-copy have come.
+        // No event signals that the device state of a post-copy has arrived, so poll.
         let soon = if heard && moving.carrying { LOOK_SOON } else { LOOK };
         return if guest.observed.partial { within(ready, soon) } else { ready };
     }
@@ -242,19 +244,19 @@ fn receive(view: &View<'_>, guest: &Guest, teller: &Teller<'_>) -> Decision {
         return unchanged(view, then);
     }
     if moving.carrying && !heard {
-        // Whoever brings it will say whether the source is done, too.
+        // The control connection will report whether the source is done too.
         return unchanged(view, Step::Wait(Some(LOOK)));
     }
     teller.is(SideState::Done)
 }
 
-/// The same, but it waits no longer than this.
+/// Caps the decision's wait time at `most`.
 fn within(decision: Decision, most: Duration) -> Decision {
     let Step::Wait(time) = decision.then else { return decision };
     Decision { then: Step::Wait(Some(time.map_or(most, |time| time.min(most)))), ..decision }
 }
 
-/// What its machine boots from or has in its drives comes first.
+/// Starts the incoming process once the VM's boot images and media are on this node.
 fn expect(view: &View<'_>, teller: &Teller<'_>) -> Decision {
     match view.disks() {
         Disks::Ready => unchanged(view, Step::Do(Effect::Expect)),
@@ -263,10 +265,10 @@ fn expect(view: &View<'_>, teller: &Teller<'_>) -> Decision {
     }
 }
 
-/// The VM has gone to another node.
+/// Cleans up after the VM has moved to another node.
 fn leave(view: &View<'_>) -> Decision {
     let then = match view.guest {
-        // Its last words are still on their way.
+        // The transfer is still sending its final messages.
         _ if view.memory.moving.carrying => Step::Wait(Some(LOOK)),
         Some(_) => Step::Do(Effect::Destroy),
         None => Step::Do(Effect::LetGo),
@@ -274,7 +276,7 @@ fn leave(view: &View<'_>) -> Decision {
     unchanged(view, then)
 }
 
-/// Tells what the planner does not know yet.
+/// Reports this side's migration state to the planner, unless it is already stored.
 struct Teller<'a> {
     view: &'a View<'a>,
     migration: &'a Migration,
@@ -297,27 +299,27 @@ impl<'a> Teller<'a> {
         self.told.is_some_and(|told| told.state == state)
     }
 
-    /// What the other side has told.
+    /// The other side's report.
     fn other(&self) -> Option<&'a MigrationSide> {
         let side = if self.side == Side::Source { Side::Target } else { Side::Source };
         Self::new(self.view, self.migration, side).told
     }
 
-    /// What this node could not do for the migration, which is to be undone for it.
+    /// A local failure that requires the migration to be rolled back.
     fn trouble(&self) -> Option<Error> {
         let going = self.migration.step.is_going();
         let (task, error) = self.view.memory.moving.trouble.as_ref()?;
         (going && *task == self.migration.task).then(|| error.clone())
     }
 
-    /// Why this node, as the source, has not done its part.
+    /// The error of this node's transfer as the source, if it failed.
     fn failure(&self) -> Option<Error> {
         let ended = self.view.memory.moving.ended.as_ref();
         ended.filter(|ended| ended.task == self.migration.task)?.how.clone().err()
     }
 
     fn is(&self, state: SideState) -> Decision {
-        // Whoever is back has said so once, also where something could not be removed.
+        // `Back` is reported only once, even if that report carried a cleanup error.
         if state == SideState::Back && self.has_told(state) {
             return unchanged(self.view, Step::Wait(None));
         }

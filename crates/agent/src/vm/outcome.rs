@@ -1,4 +1,4 @@
-//! What to hold true after an effect was tried. Pure.
+//! Updates an actor's state after an effect was attempted. Pure.
 
 use novacron_model::Error;
 use novacron_model::task::Action;
@@ -7,8 +7,8 @@ use novacron_model::vm::{Failure, Runtime};
 use super::view::{Effect, Memory, Unpluggable, View};
 use super::{alive, down, fit};
 
-/// The runtime and the memory after `effect`, which failed if there is an `error`. The world is
-/// looked at again before anything else is decided.
+/// The runtime and actor memory after `effect`, which failed if there is an `error`. The actor
+/// observes again before its next decision.
 pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtime, Memory) {
     let mut runtime = view.runtime.clone();
     let mut memory = view.memory.clone();

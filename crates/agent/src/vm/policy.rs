@@ -1,20 +1,20 @@
-//! The restart policy: what follows from the end of a run. Pure.
+//! The restart policy: what happens after a guest exits. Pure.
 
 use novacron_model::vm::{ExitCause, RestartPolicy};
 use novacron_model::{Seconds, Time};
 
-/// Longest pause between two tries.
+/// Maximum back-off between two attempts.
 pub const BACK_OFF_MAX: Seconds = Seconds(60);
 
-/// A guest that ran this long before it crashed starts over with the shortest pause.
+/// A guest that ran this long before it crashed restarts with the shortest back-off.
 pub const STEADY: Seconds = Seconds(600);
 
-/// What follows from the end of a run.
+/// What happens after a guest exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Consequence {
-    /// It stays down, and that is all right.
+    /// The VM stays stopped; this is not a failure.
     Stopped,
-    /// It stays down until a user asks again.
+    /// The VM stays failed until a user starts it again.
     Failed,
     /// Starts again at once; not counted as a restart.
     Start,
@@ -22,8 +22,8 @@ pub enum Consequence {
     Retry(Seconds),
 }
 
-/// What to do after a run that was wanted to go on. `restarts`: earlier starts by this policy
-/// that count.
+/// What to do after a guest exits that should be running. `restarts` is the number of earlier
+/// policy restarts that still count.
 pub fn after_exit(policy: RestartPolicy, cause: ExitCause, restarts: u32) -> Consequence {
     let retry = Consequence::Retry(back_off(restarts));
     match (cause, policy) {
@@ -47,8 +47,8 @@ pub fn back_off(restarts: u32) -> Seconds {
     Seconds(doubled.min(BACK_OFF_MAX.0))
 }
 
-/// How long until a try that is due at `due`, in milliseconds. A wall clock that was set back
-/// cannot make anyone wait longer than the longest pause.
+/// Milliseconds until an attempt that is due at `due`. A wall clock that was set back cannot extend
+/// the wait beyond the maximum back-off.
 pub fn wait(due: Time, now: Time) -> u64 {
     let left = due.since(now);
     if left > BACK_OFF_MAX.0 * 1000 { 0 } else { left }

@@ -1,4 +1,4 @@
-//! Asks the guest agent now and then, beside the actor: an agent that hangs delays nobody.
+//! Polls the guest agent in the background, so that a hung guest agent does not block the actor.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::node::Node;
 const ANSWER: Duration = Duration::from_secs(5);
 const FIRST: Duration = Duration::from_secs(2);
 
-/// When to ask, and the question that is out.
+/// The polling schedule and the outstanding query.
 #[derive(Default)]
 pub(super) struct Probe {
-    /// The process that is asked.
+    /// The process that is polled.
     handle: Option<Handle>,
     next: Option<Instant>,
     pause: Duration,
@@ -24,8 +24,8 @@ pub(super) struct Probe {
 }
 
 impl Probe {
-    /// Follows the guest: a new process is asked soon, none is asked any more. Whether this is
-    /// another than before.
+    /// Sets the process to poll: a new one is polled soon, and `None` stops polling. Returns
+    /// whether the process changed.
     pub fn follow(&mut self, handle: Option<&Handle>) -> bool {
         if self.handle.as_ref() == handle {
             return false;
@@ -38,14 +38,14 @@ impl Probe {
         true
     }
 
-    /// What the agent answered. Asks when it is time; never returns while there is nobody to ask.
+    /// Returns the guest agent's next response, polling when due. Never returns without a guest.
     pub async fn answer(&mut self, node: &Arc<Node>) -> GuestAgent {
         loop {
             if let Some(asked) = &mut self.asked {
                 let answer = asked.await.ok().flatten();
                 self.asked = None;
                 let steady = node.config.timing.guest_agent;
-                // One without an address waits for DHCP, mostly.
+                // A guest without an address is usually waiting for DHCP.
                 let settled = answer.as_ref().is_some_and(|agent| !agent.addresses.is_empty());
                 self.pause = if settled { steady } else { (self.pause * 2).min(steady) };
                 self.next = Some(Instant::now() + self.pause);

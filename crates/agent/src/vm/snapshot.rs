@@ -1,4 +1,4 @@
-//! Takes and deletes snapshots of a VM's disks, and reports what they show.
+//! Creates and deletes snapshots of a VM's disks, and reports their size and consistency.
 
 use novacron_host::Handle;
 use novacron_host::hypervisor::{Drive, Snapshots, while_frozen};
@@ -17,12 +17,13 @@ use crate::report;
 
 /// A snapshot that was taken.
 struct Taken {
-    /// Whether all file systems were whole.
+    /// Whether all file systems were consistent.
     whole: Result<()>,
     size: Option<Bytes>,
 }
 
-/// What fails is said in the snapshot itself; a deletion is tried again.
+/// Creates or deletes a snapshot. A failed creation is recorded in the snapshot's status; a failed
+/// deletion is retried.
 pub(super) async fn perform(scene: Scene<'_>, work: &SnapshotWork) -> Result<()> {
     let Scene { node, at, family, .. } = scene;
     let key = Key::from(key::object::<VmSnapshot>(Some(project_of(family)?), &work.name));
@@ -50,8 +51,7 @@ pub(super) async fn perform(scene: Scene<'_>, work: &SnapshotWork) -> Result<()>
     Ok(())
 }
 
-/// The disks that a snapshot covers: those that the spec asks for, without those that a live guest
-/// does not have.
+/// The disks that a snapshot covers: those in the spec, except any that a live guest does not have.
 pub(super) fn disks(scene: Scene<'_>) -> Vec<Disk> {
     let mut disks = scene.vm.spec.disks.clone();
     if let Some(has) = scene.runtime.hardware.as_ref().filter(|_| scene.handle.is_some()) {
@@ -96,7 +96,7 @@ async fn take_live(
     tag: Uuid,
 ) -> Result<Result<()>> {
     let snapshots = snapshots(scene)?;
-    // One that a daemon took that has died since may not show what this one is going to say.
+    // A snapshot left by a crashed daemon may not have the consistency that this one reports.
     snapshots.delete(Some(handle), drives, tag).await?;
     let take = snapshots.take(Some(handle), drives, tag);
     let (taken, whole) = while_frozen(&*scene.node.config.hypervisor, handle, take).await;
@@ -107,11 +107,11 @@ async fn take_live(
     Ok(whole)
 }
 
-/// Whether the last guest has left its file systems whole.
+/// Checks that the last guest shut down cleanly, leaving its file systems consistent.
 fn shut_down(runtime: &Runtime) -> Result<()> {
     let cut = |exit: &Exit| match exit.cause {
         ExitCause::Guest => false,
-        // The only word on a stop that was asked for is that it was forced.
+        // A requested stop has a detail only if it was forced.
         ExitCause::Requested => exit.detail.is_some(),
         ExitCause::Crash | ExitCause::HostBoot | ExitCause::Lease => true,
     };

@@ -1,8 +1,8 @@
-//! What the node's lease has to do with a guest. Pure.
+//! Binds guests to the node's lease. Pure.
 //!
-//! A VM that is started elsewhere once its node is lost runs here only under the node's lease, and
-//! says so (`runtime.leased`) as long as that is true of whatever process it has. So when a running
-//! VM gets `ha: restart`, its guest is bound first and reported after; when it loses that, the report
+//! A VM that is restarted elsewhere when its node is lost runs here only under the node's lease.
+//! `runtime.leased` is set only while that holds for every process of the VM. So when a running VM
+//! gets `ha: restart`, its guest is bound before the report; when it loses the setting, the report
 //! comes first.
 
 use novacron_model::vm::{Ha, Runtime};
@@ -18,7 +18,7 @@ pub(super) fn of(standing: Standing, ha: Ha, guarded: bool) -> Tenancy {
     Tenancy { needed: ha == Ha::Restart && standing != Standing::Alone, held, guarded }
 }
 
-/// Binds a live guest to the lease, or frees it.
+/// Binds a live guest to the lease, or releases it.
 pub(super) fn bind(lease: Tenancy, runtime: &mut Runtime) -> Option<Effect> {
     match (lease.needed, lease.guarded) {
         (true, false) => lease.held.map(|_| Effect::Guard),

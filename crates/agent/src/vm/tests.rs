@@ -1,4 +1,4 @@
-//! Decisions, one sentence each.
+//! Tests of the VM decisions, one behaviour each.
 
 mod fitting;
 mod leases;
@@ -27,7 +27,7 @@ use super::view::{
 
 const NOW: Time = Time(1_000_000_000);
 
-/// A VM and all that its actor sees.
+/// A fixture: a VM and everything its actor observes.
 #[derive(Clone)]
 struct Scene {
     node: &'static str,
@@ -80,7 +80,7 @@ impl Scene {
     }
 }
 
-/// New, wanted, nothing done yet.
+/// A new VM that should run and has not been acted on.
 fn new() -> Scene {
     let meta = Meta {
         name: "web".into(),
@@ -142,7 +142,7 @@ fn guest(phase: Phase) -> Guest {
     Guest { handle: handle(3), observed }
 }
 
-/// Runs, and everybody knows.
+/// A VM that runs and is reported as running.
 fn running() -> Scene {
     let runtime = Runtime {
         state: VmState::Running,
@@ -157,7 +157,7 @@ fn running() -> Scene {
     Scene { runtime, guest: Some(guest(Phase::Running)), ..new() }
 }
 
-/// A user wants it down.
+/// A running VM that a user has asked to stop.
 fn to_stop(timeout: u64, force: bool) -> Scene {
     let mut scene = running();
     scene.vm.spec.run = Run::Stopped;
@@ -172,7 +172,7 @@ fn pressed(scene: &mut Scene, first: u64, last: u64) {
     scene.memory.pressed = Some(Pressed { demand, first: ago(first), last: ago(last) });
 }
 
-/// Its process is gone without a word.
+/// A VM whose process disappeared without a message.
 fn vanished() -> Scene {
     Scene { guest: None, ..running() }
 }
@@ -279,7 +279,7 @@ fn when_the_time_is_up_force_decides() {
     let failure = runtime.failure.clone().unwrap();
     assert_eq!((failure.action, failure.generation), (Action::Stop, 2));
     assert_eq!(runtime.observed_generation, 2);
-    // And that is all: nobody presses again.
+    // The button is not pressed again.
     let scene = Scene { runtime, ..scene };
     assert_eq!(scene.step(), Step::Wait(None));
     assert_eq!(
@@ -320,7 +320,7 @@ fn the_cause_of_an_end_is_written_down_before_the_process_goes() {
     assert_eq!(then, destroy());
     assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Guest));
     assert!(runtime.handle.is_some() && runtime.started.is_none());
-    // The daemon dies here; another one finds the process, or no longer.
+    // The daemon dies here; the next one may or may not find the process.
     let found = Scene { runtime: runtime.clone(), ..scene.clone() };
     assert_eq!(found.step(), destroy());
     let gone = Scene { runtime, guest: None, ..scene };
@@ -454,7 +454,7 @@ fn a_full_disk_is_no_pause_of_the_users() {
     let Decision { runtime, then } = scene.decide();
     assert_eq!((runtime.state, then), (VmState::Paused, Step::Wait(None)));
     assert_eq!(runtime.reason.as_deref(), Some("paused: the pool's disk is full"));
-    // Only the user's `resume` ends it, and one try is one try.
+    // Only the user's `resume` ends the pause, and it is attempted once.
     scene.vm.meta.generation = 2;
     assert_eq!(scene.step(), Step::Do(Effect::Resume));
     let (runtime, memory) = after(&scene.view(), &Effect::Resume, None);
@@ -537,7 +537,7 @@ fn deciding_twice_about_the_same_world_changes_nothing() {
     }
 }
 
-/// The host is about to go.
+/// A hold for a host shutdown.
 fn hold(number: u64, force: bool) -> Hold {
     let stop = StopOrder { timeout: Seconds(90), force };
     Hold { number, boot_id: "boot-1".into(), since: NOW, stop, released: false }
@@ -584,7 +584,7 @@ fn a_held_guest_that_does_not_listen_runs_on_unless_forced() {
     assert_eq!((runtime.state, runtime.done.hold, then), (VmState::Running, 1, Step::Wait(None)));
     deaf.runtime = runtime;
     assert_eq!((deaf.state(), deaf.step()), (VmState::Running, Step::Wait(None)), "left alone");
-    // It obeys after all.
+    // The guest shuts down after all.
     let late = Scene { guest: Some(guest(Phase::ShutDown)), ..deaf.clone() };
     let exit = late.decide().runtime.exit;
     assert_eq!(exit.map(|exit| exit.cause), Some(ExitCause::Requested));
@@ -660,7 +660,7 @@ fn a_nic_that_fell_out_is_plugged_in_where_it_can_be() {
     assert_eq!(decision.then, Step::Wait(None), "there is nothing to plug it into");
     assert_eq!(decision.runtime.state, VmState::Running);
     assert_eq!(decision.runtime.reason.as_deref(), Some("NIC 1 is unplugged: it is gone"));
-    // NICs that could not be looked at stay as they were told.
+    // NICs that could not be observed keep their reported state.
     scene.runtime = decision.runtime;
     scene.nics = Vec::new();
     assert_eq!(scene.decide().runtime.nics, scene.runtime.nics);

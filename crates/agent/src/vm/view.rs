@@ -1,4 +1,4 @@
-//! What a VM's actor knows when it decides, and what it can decide. Plain values only.
+//! The inputs and outputs of a VM actor's decisions. Plain values only.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,47 +13,47 @@ use uuid::Uuid;
 
 use crate::carrier::{Ended, Heard};
 
-/// Everything that a decision may rest on.
+/// All inputs of a decision.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     /// This node's name.
     pub node: &'a str,
-    /// The boot that this host is in.
+    /// The id of the host's current boot.
     pub boot_id: &'a str,
     pub vm: &'a Object<Vm>,
-    /// What this agent holds to be true; the store may lag behind it.
+    /// The agent's current runtime status; the store may lag behind it.
     pub runtime: &'a Runtime,
     /// The live process, if there is one.
     pub guest: Option<&'a Guest>,
-    /// What the driver says about a process that is gone.
+    /// The driver's exit message for a process that is gone.
     pub last_words: Option<&'a str>,
-    /// Disks and media of the spec that a guest cannot be given now, in their order.
+    /// Disks and media of the spec that are not ready, in order.
     pub unready: &'a [Unready],
     pub snapshots: &'a [SnapshotWork],
-    /// What a guest would be started with now; none for the node's own.
+    /// The CPU model that a guest would start with now; `None` for the host's own.
     pub cpu: Option<&'a Cpu>,
-    /// Of the live guest; empty where they could not be looked at.
+    /// The live guest's NICs; empty if they could not be observed.
     pub nics: &'a [Nic],
-    /// The node's guests are to be down.
+    /// Set while all guests of the node must be shut down.
     pub hold: Option<&'a Hold>,
     pub lease: Tenancy,
-    /// Its process was ended with the lease.
+    /// The process was killed because the lease expired.
     pub lapsed: bool,
     pub memory: &'a Memory,
     pub now: Time,
-    /// Since the actor's start; never jumps.
+    /// Monotonic time since the actor started.
     pub uptime: Duration,
 }
 
 impl View<'_> {
-    /// The VM has this node.
+    /// Whether the VM is placed on this node.
     pub fn is_ours(&self) -> bool {
         let placement = self.vm.status.placement.as_ref();
         let node = placement.and_then(|placement| placement.node.as_ref());
         node.is_some_and(|node| node.as_str() == self.node)
     }
 
-    /// The spec has changed since the world last followed it.
+    /// Whether the spec has changed since it was last reconciled.
     pub fn unfollowed(&self) -> bool {
         self.vm.meta.generation > self.runtime.observed_generation
     }
@@ -74,14 +74,14 @@ impl View<'_> {
     }
 }
 
-/// What the node's lease has to do with a guest.
+/// A guest's lease state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Tenancy {
-    /// It may be started elsewhere, and runs here only under a lease.
+    /// The VM may be restarted elsewhere, so it runs here only under a lease.
     pub needed: bool,
-    /// The number of the one that holds.
+    /// The number of the currently valid lease.
     pub held: Option<u64>,
-    /// The live process ends with it.
+    /// The fencing watchdog kills the live process when the lease expires.
     pub guarded: bool,
 }
 
@@ -92,18 +92,18 @@ pub struct Guest {
     pub observed: Observed,
 }
 
-/// A disk that a guest cannot be given now, and why.
+/// A disk that is not ready, and why.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unready {
     pub disk: Name,
     pub state: Disks,
 }
 
-/// Whether everything that the guest starts from is there.
+/// Whether the disks and images that the guest needs are ready.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Disks {
     Ready,
-    /// For what, as a sentence.
+    /// A sentence that says what is being waited for.
     Waiting(String),
     Failed(String),
 }
@@ -124,39 +124,40 @@ pub struct SnapshotWork {
     pub delete: bool,
 }
 
-/// What an actor remembers of its own doings; lost with the daemon, without harm.
+/// An actor's in-memory record of its own actions. Losing it in a daemon restart is harmless.
 #[derive(Debug, Clone, Default)]
 pub struct Memory {
     pub pressed: Option<Pressed>,
-    /// The demand for which a paused guest was woken, so that it can hear the power button.
+    /// The stop request for which a paused guest was resumed, so that it can react to the power
+    /// button.
     pub woken: Option<Demand>,
     /// The generation for which pause or resume was tried.
     pub tried: Option<u64>,
     /// Why NICs could not be plugged in.
     pub unpluggable: Option<Unpluggable>,
-    /// Changes of devices that were refused, since the last one that was not.
+    /// Refused hot-plug changes since the last successful one, by device.
     pub refused: BTreeMap<String, Refusals>,
     pub moving: Moving,
 }
 
-/// Of a migration from or to this node.
+/// The local state of a migration from or to this node.
 #[derive(Debug, Clone, Default)]
 pub struct Moving {
-    /// Its bytes are on their way.
+    /// A transfer is in progress.
     pub carrying: bool,
-    /// The source says that it cannot go on.
+    /// The source's notice that its guest has halted.
     pub heard: Option<Heard>,
-    /// How this node, as the source, has done its part.
+    /// The result of this node's transfer as the source.
     pub ended: Option<Ended>,
-    /// Bytes of files that have gone, and of how many.
+    /// File bytes sent so far, and in total.
     pub gone: (u64, u64),
-    /// Since when a guest lacks memory that nobody brings, by [`View::uptime`].
+    /// Since when the guest has lacked memory without a stream, by [`View::uptime`].
     pub starving: Option<Duration>,
-    /// The switch lies ready.
+    /// The switchover transaction is prepared.
     pub prepared: bool,
-    /// The migration whose switch was tried, or on its source the split.
+    /// The migration whose switchover, or on the source whose post-copy start, was attempted.
     pub tried: Option<Uuid>,
-    /// What could not be done for which migration.
+    /// A local failure, with the migration's task uid.
     pub trouble: Option<(Uuid, Error)>,
 }
 
@@ -168,13 +169,13 @@ pub struct Unpluggable {
     pub since: Duration,
 }
 
-/// A live guest was not given what it was to be given.
+/// Failed attempts at one hot-plug change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Refusals {
     pub count: u32,
-    /// The last one, by [`View::uptime`].
+    /// Time of the last failure, by [`View::uptime`].
     pub last: Duration,
-    /// When what may be left of the attachment was last to be taken back.
+    /// When the rollback of a failed attach was last attempted.
     pub taken_back: Option<Duration>,
 }
 
@@ -187,17 +188,17 @@ pub struct Pressed {
     pub last: Duration,
 }
 
-/// Tells one request to go down from the next.
+/// Identifies one stop request, to distinguish it from the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Demand {
     pub generation: u64,
     pub restart: u64,
     pub restore: u64,
-    /// Of the node's hold; zero for none.
+    /// The number of the node's hold; zero if there is none.
     pub hold: u64,
 }
 
-/// What is to be reported, and what is to be done once the report is durable.
+/// The status to report, and the step to take once the report is durable.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Decision {
     pub runtime: Runtime,
@@ -209,11 +210,11 @@ pub enum Step {
     Do(Effect),
     /// Nothing to do until something changes, or this much time has passed.
     Wait(Option<Duration>),
-    /// The VM is none of this node's business (any more).
+    /// This node is not, or no longer, responsible for the VM.
     Leave,
 }
 
-/// One thing done to the world.
+/// One side effect on the host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
     Start {
@@ -224,45 +225,46 @@ pub enum Effect {
     Pause,
     Resume,
     Reset,
-    /// From now on the process ends with the node's lease,
+    /// Register the process with the fencing watchdog, which kills it if the lease expires.
     Guard,
-    /// or goes on whatever becomes of that.
+    /// Unregister the process, so that it outlives the lease.
     Release,
-    /// NICs into their bridges.
+    /// Plug NICs into their bridges.
     Plug,
-    /// Something that the guest takes while it runs.
+    /// Apply a hot-plug change.
     Change(LiveChange),
     Restore {
         snapshot: String,
     },
     Snapshot(SnapshotWork),
-    /// Remove what is left of a deleted VM on this node, and say so.
+    /// Remove the local remains of a deleted VM, and report that.
     CleanUp,
-    /// A process that waits for a guest from another node.
+    /// Start an incoming process for a guest from another node.
     Expect,
-    /// What the guest changes and how fast the line is; then this side of a migration is ready.
+    /// Measure the dirty rate and link throughput, then report the source as ready.
     Measure,
-    /// The guest to another node.
+    /// Send the guest to another node.
     Send,
-    /// Files of its disks to another node.
+    /// Send disk files to another node.
     Ship,
-    /// The guest halts for good, and can go on there without all of its memory.
+    /// Start post-copy: halt the guest here permanently, so that it can resume on the target
+    /// without all its memory.
     Split,
-    /// The rest of that, on another stream.
+    /// Send the remaining post-copy memory on a new stream.
     Serve,
-    /// End a guest whose memory does not come, for this reason.
+    /// Kill a guest whose memory will not arrive, for this reason.
     GiveUp(Error),
-    /// Make the VM this node's, and let its guest go on.
+    /// Commit the switchover to this node and resume the guest.
     Switch,
-    /// The guest goes on here after all.
+    /// Roll back: resume the guest on the source.
     TakeBack,
-    /// Remove what is left of a VM that has gone to another node.
+    /// Remove the local remains of a VM that has moved to another node.
     LetGo,
-    /// How far this side of a migration is.
+    /// Report this side's migration state.
     Tell(Side, MigrationSide),
 }
 
-/// Which part a node has in a migration.
+/// A node's role in a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Side {
     Source,
@@ -276,7 +278,7 @@ impl fmt::Display for Effect {
             Self::Start { paused: true } => f.write_str("start paused"),
             Self::Press(Stop::PowerButton) => f.write_str("press the power button"),
             Self::Press(Stop::Agent) => f.write_str("ask the guest agent to shut down"),
-            Self::Destroy => f.write_str("end the process"),
+            Self::Destroy => f.write_str("kill the process"),
             Self::Pause => f.write_str("pause"),
             Self::Resume => f.write_str("resume"),
             Self::Reset => f.write_str("reset"),
@@ -284,7 +286,7 @@ impl fmt::Display for Effect {
             Self::Snapshot(work) if work.delete => write!(f, "delete snapshot {}", work.name),
             Self::Snapshot(work) => write!(f, "take snapshot {}", work.name),
             Self::Guard => f.write_str("bind the process to the node's lease"),
-            Self::Release => f.write_str("free the process of the node's lease"),
+            Self::Release => f.write_str("release the process from the node's lease"),
             Self::Plug => f.write_str("plug NICs into their bridges"),
             Self::Change(LiveChange::Attach(disk)) => write!(f, "attach disk {}", disk.name),
             Self::Change(LiveChange::Detach(disk)) => write!(f, "detach disk {}", disk.name),
@@ -293,19 +295,19 @@ impl fmt::Display for Effect {
                 None => write!(f, "empty drive {}", cdrom.name),
             },
             Self::Change(LiveChange::Ports { nic, .. }) => write!(f, "change ports of NIC {nic}"),
-            Self::CleanUp | Self::LetGo => f.write_str("remove what is left"),
+            Self::CleanUp | Self::LetGo => f.write_str("clean up local state"),
             Self::Expect => f.write_str("wait for the guest from another node"),
-            Self::Measure => f.write_str("measure what it takes to send the guest"),
+            Self::Measure => f.write_str("measure dirty rate and link throughput"),
             Self::Send => f.write_str("send the guest to another node"),
             Self::Ship => f.write_str("send files to another node"),
             Self::Split => f.write_str("halt the guest for a post-copy"),
             Self::Serve => f.write_str("send the rest of the guest's memory"),
-            Self::GiveUp(why) => write!(f, "end the process: {why}"),
+            Self::GiveUp(why) => write!(f, "kill the process: {why}"),
             Self::Switch => f.write_str("take the guest over"),
-            Self::TakeBack => f.write_str("keep the guest after all"),
+            Self::TakeBack => f.write_str("roll back the migration"),
             Self::Tell(_, told) => match &told.error {
-                Some(error) => write!(f, "say that the migration fails: {error}"),
-                None => write!(f, "say how far the migration is ({:?})", told.state),
+                Some(error) => write!(f, "report migration failure: {error}"),
+                None => write!(f, "report migration state ({:?})", told.state),
             },
         }
     }

@@ -1,12 +1,12 @@
-//! A guest goes on at its target before all of its memory is there. Pure.
+//! Post-copy migration: the guest resumes on the target before all its memory has arrived. Pure.
 //!
 //! ```text
-//!  source  behind ─▶ step post_copy ─▶ halts for good: done ─▶ serves, on one stream after another ─▶ whole
-//!  target                                            done ─▶ the switch ─▶ runs, and fetches ─────▶ whole
+//!  source  Behind ─▶ step PostCopy ─▶ halts: Done ─▶ serves memory, reconnecting ─▶ Whole
+//!  target                                    Done ─▶ switchover ─▶ runs, fetches ─▶ Whole
 //! ```
 //!
-//! The source serves for as long as it finds its target. It is that which gives up first: it alone knows whether
-//! anything is missing.
+//! The source serves memory for as long as it can reach the target. The target gives up first,
+//! because only it knows whether any memory is missing.
 
 use std::time::Duration;
 
@@ -18,10 +18,11 @@ use novacron_model::{Code, Error};
 use super::super::view::{Decision, Effect, Step, View};
 use super::{LOOK, Teller, ended, transfer, unchanged, with_guest, within};
 
-/// How long a guest waits for memory that nobody brings: a daemon is back by then, and most lines are.
+/// How long a guest waits for memory without a stream. That is enough for a daemon restart and for
+/// most network outages.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// On the source, while the guest runs and has been sent so far.
+/// Decides on the source while the guest still runs; `passage` is the progress so far.
 pub(super) fn approach(teller: &Teller<'_>, passage: Passage) -> Decision {
     let Teller { view, migration, .. } = *teller;
     let moving = &view.memory.moving;
@@ -35,19 +36,20 @@ pub(super) fn approach(teller: &Teller<'_>, passage: Passage) -> Decision {
     }
 }
 
-/// On the source, once the guest cannot go on there. What needs no leader comes before what is told.
+/// Decides on the source once the guest can no longer resume there. Actions that need no leader
+/// come before reports.
 pub(super) fn source(teller: &Teller<'_>) -> Decision {
     let Teller { view, migration, .. } = *teller;
     let Some(guest) = view.guest else { return teller.tells(SideState::Done, Some(ended()), None) };
     let in_vain = teller.failure().is_some_and(|error| error.code == Code::Timeout);
     let does = |effect| unchanged(view, Step::Do(effect));
     match transfer(guest, migration).map(|transfer| (&transfer.state, transfer.passage)) {
-        // It serves nobody any more, and may have taken its disks back.
+        // The process no longer serves memory, and may have reactivated its disks.
         None | Some((TransferState::Failed(_), _)) => does(Effect::Destroy),
-        // It has yet to let go of them.
+        // The process has not released its disks yet.
         Some((TransferState::Active, _)) => unchanged(view, Step::Wait(Some(LOOK))),
         Some((TransferState::PostCopy { .. }, _)) if in_vain => does(Effect::Destroy),
-        // Its lease is there to end what could run.
+        // The lease exists to kill guests that could run, and this one cannot.
         _ if view.lease.guarded => does(Effect::Release),
         Some((TransferState::PostCopy { .. }, _)) if !view.memory.moving.carrying => {
             does(Effect::Serve)
@@ -59,7 +61,7 @@ pub(super) fn source(teller: &Teller<'_>) -> Decision {
     }
 }
 
-/// On the target, once the VM is its own; none when the guest is as any other.
+/// Decides on the target once it owns the VM; `None` when the normal VM decisions apply.
 pub(super) fn target(teller: &Teller<'_>) -> Option<Decision> {
     let (view, moving) = (teller.view, &teller.view.memory.moving);
     if teller.has_told(SideState::Whole) {
@@ -84,27 +86,28 @@ pub(super) fn target(teller: &Teller<'_>) -> Option<Decision> {
     })
 }
 
-/// Why the target's guest will never be whole, if that is known or was waited for long enough.
+/// The reason why the target's guest will never get all its memory, once that is certain or the
+/// wait has timed out.
 pub(super) fn starved(teller: &Teller<'_>) -> Option<Error> {
     let (view, from) = (teller.view, &teller.migration.from);
     let waited = view.uptime.saturating_sub(view.memory.moving.starving?);
-    // What it has sent last may not have been read yet.
+    // The source's last data may not have been read yet.
     if teller.other().is_some_and(|source| source.error.is_some()) && waited >= PATIENCE / 10 {
-        return Some(Error::unavailable(format!("node \"{from}\" serves the guest no more")));
+        return Some(Error::unavailable(format!("node \"{from}\" stopped serving guest memory")));
     }
-    let message = format!("nothing has come from node \"{from}\" for {} s", PATIENCE.as_secs());
+    let message = format!("no data received from node \"{from}\" for {} s", PATIENCE.as_secs());
     (waited >= PATIENCE).then(|| Error::unavailable(message))
 }
 
-/// A guest that lacks memory after its migration has ended gets none any more.
+/// Kills a guest that still lacks memory after its migration has ended, because none will arrive.
 pub(super) fn abandoned(view: &View<'_>) -> Option<Decision> {
     let waited = view.uptime.saturating_sub(view.memory.moving.starving?);
-    // Its hypervisor may just be slow to say that it is whole.
+    // The hypervisor may just be slow to report that the memory is complete.
     let is_sure = waited >= PATIENCE || view.guest?.observed.phase != Phase::Arriving;
     Some(unchanged(view, if is_sure { Step::Do(Effect::Destroy) } else { Step::Wait(Some(LOOK)) }))
 }
 
-/// What the source has counted, with the time for which the guest has stood still until it went on here.
+/// The source's statistics, with the downtime measured until the guest resumed here.
 fn passage(teller: &Teller<'_>) -> Option<Passage> {
     let whole = teller.view.memory.moving.heard?.passage;
     let switched = teller.told.and_then(|told| told.passage).unwrap_or(whole);

@@ -1,4 +1,5 @@
-//! A VM without a guest goes to another node with the files of its disks; so do snapshots, ahead of a guest. Pure.
+//! Offline migration: moves the disk files of a VM without a guest. Also sends files with snapshots
+//! ahead of a live guest. Pure.
 
 use novacron_model::Error;
 use novacron_model::vm::{MigrationStep, SideState};
@@ -23,17 +24,17 @@ pub(super) fn source(view: &View<'_>, teller: &Teller<'_>) -> Decision {
     }
 }
 
-/// Sends the files, and then says that it is in this state.
+/// Sends the files, then reports the state `shipped`.
 pub(super) fn ship(teller: &Teller<'_>, shipped: SideState) -> Decision {
     let (view, moving) = (teller.view, &teller.view.memory.moving);
     let ended = moving.ended.as_ref().filter(|ended| ended.task == teller.migration.task);
     match ended.map(|ended| &ended.how) {
-        // What was told once holds: nothing is sent again after the target has all.
+        // The report is final: nothing is sent again once the target has everything.
         _ if teller.has_told(shipped) => unchanged(view, Step::Wait(None)),
         _ if moving.carrying => unchanged(view, Step::Wait(Some(LOOK))),
         Some(Ok(passage)) => teller.tells(shipped, None, Some(*passage)),
         Some(Err(error)) => teller.fails(error.clone()),
-        // Also after a daemon has died: from the beginning.
+        // After a daemon crash, this also restarts the transfer from the beginning.
         None => unchanged(view, Step::Do(Effect::Ship)),
     }
 }
@@ -41,7 +42,7 @@ pub(super) fn ship(teller: &Teller<'_>, shipped: SideState) -> Decision {
 pub(super) fn target(view: &View<'_>, teller: &Teller<'_>) -> Decision {
     match teller.migration.step {
         MigrationStep::Resume => unchanged(view, Step::Wait(None)),
-        // What is being written ends first.
+        // Wait for writes in progress to stop.
         MigrationStep::Undo | MigrationStep::Release if view.memory.moving.carrying => {
             unchanged(view, Step::Wait(Some(LOOK)))
         }

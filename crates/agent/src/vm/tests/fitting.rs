@@ -1,4 +1,4 @@
-//! What a live guest is given next, and what is left alone meanwhile.
+//! Tests of hot-plug order, rollback and back-off.
 
 use novacron_model::vm::{Disk, LiveChange};
 
@@ -8,7 +8,7 @@ fn disk(name: &str) -> Disk {
     serde_json::from_value(serde_json::json!({"name": name, "volume": name})).unwrap()
 }
 
-/// A guest without disks, which is to have these.
+/// A guest without disks whose spec has these disks.
 fn wants(names: &[&str]) -> Scene {
     let mut scene = running();
     scene.runtime.hardware = Some(scene.vm.spec.hardware());
@@ -24,7 +24,7 @@ fn detach(name: &str) -> Step {
     Step::Do(Effect::Change(LiveChange::Detach(disk(name))))
 }
 
-/// The scene after the next step, which has this end; and what the step was.
+/// Runs the next step with the given result; returns the step and the new fixture.
 fn tried(scene: &Scene, error: Option<&str>) -> (Step, Scene) {
     let Decision { runtime, then } = scene.decide();
     let scene = Scene { runtime, ..scene.clone() };
@@ -46,7 +46,7 @@ fn an_attachment_that_fails_is_taken_back_and_holds_up_only_other_disks() {
     scene.snapshots = vec![work.clone()];
     assert_eq!(scene.step(), Step::Do(Effect::Snapshot(work)));
     scene.snapshots.clear();
-    // What the guest was asked to give up it may give up later: not attached before that.
+    // The guest may still release the disk later, so it is not attached again before that.
     scene.vm.meta.generation += 1;
     assert_eq!(scene.step(), wait(10));
     scene.uptime += Duration::from_secs(10);

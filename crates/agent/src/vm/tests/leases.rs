@@ -1,4 +1,4 @@
-//! Guests that run only under their node's lease, and what a former node has left.
+//! Tests of guests that need their node's lease, and of state left by a previous node.
 
 use novacron_model::vm::Ha;
 

@@ -1,4 +1,4 @@
-//! A guest goes from one node to another.
+//! Tests of migration decisions.
 
 use novacron_host::hypervisor::{Transfer, TransferState};
 use novacron_model::vm::migration::DEADLINE;
@@ -13,7 +13,7 @@ use crate::carrier::Ended;
 
 const TASK: Uuid = Uuid::from_u128(9);
 
-/// The VM of n1, at this step of its way to n2, with this node looking.
+/// A VM at this step of a migration from n1 to n2, as n1 sees it.
 fn on_its_way(step: MigrationStep) -> Scene {
     let mut scene = running();
     scene.vm.status.migration = Some(Migration {
@@ -101,7 +101,7 @@ fn a_guest_that_was_sent_goes_on_only_when_it_is_released() {
     assert_eq!(scene.step(), Step::Do(Effect::TakeBack));
     scene.guest = Some(sent(TransferState::Failed(String::new()), Phase::Running));
     assert_eq!(told(&scene), Some((Side::Source, SideState::Back, false)));
-    // That was done while its node was lost.
+    // The migration was rolled back while this node was lost.
     scene.vm.status.migration = None;
     scene.guest = Some(sent(TransferState::Done, Phase::Sent));
     assert_eq!(scene.step(), Step::Do(Effect::TakeBack));
@@ -182,13 +182,13 @@ fn what_is_undone_waits_for_no_image_and_is_told_once() {
     assert!(!is_awaited(MigrationStep::Undo) && !is_awaited(MigrationStep::Release));
     let mut scene = expected(MigrationStep::Undo, None);
     let Step::Do(Effect::Tell(_, mut told)) = scene.step() else { panic!() };
-    // What was there could not be removed.
+    // The target could not remove its files.
     told.error = Some(Error::unavailable("read-only"));
     scene.vm.status.arrival = Some(told);
     assert_eq!(scene.step(), Step::Wait(None));
 }
 
-/// The same VM stopped, with its disks alone on their way.
+/// The same VM, stopped, in an offline migration.
 fn still(step: MigrationStep, node: &'static str) -> Scene {
     let mut scene = Scene { node, guest: None, ..on_its_way(step) };
     scene.vm.status.migration.as_mut().unwrap().still = true;
@@ -209,7 +209,7 @@ fn disks_of_a_stopped_vm_are_copied_until_the_target_has_them() {
     scene.memory.moving.ended = Some(Ended { task: TASK, how });
     let Step::Do(Effect::Tell(Side::Source, done)) = scene.step() else { panic!() };
     assert_eq!(done.state, SideState::Done);
-    // Another daemon, which knows nothing of all that.
+    // A new daemon, which has no memory of the transfer.
     scene.vm.status.departure = Some(done);
     scene.memory.moving.ended = None;
     assert_eq!(scene.step(), Step::Wait(None), "the target may be writing to them by now");
