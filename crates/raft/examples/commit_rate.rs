@@ -1,9 +1,9 @@
-//! Durable commits per second, beside the rate at which the same disk syncs at all.
+//! Measures durable commits per second against the same disk's raw sync rate.
 //!
-//! `commit_rate [DIR] [ROUNDS]`: each round measures fdatasync, one writer and 64 writers, one after
-//! the other, for a moment each, and prints a line of JSON; the last line has the medians. The
-//! moments are short because the disk's speed changes from one second to the next. The calibration
-//! writes 1 KiB into a zero-filled file and syncs it, as a commit does.
+//! `commit_rate [DIR] [ROUNDS]`: each round briefly measures fdatasync, one writer and 64 writers
+//! in turn, and prints a line of JSON; the last line has the medians. The measurements are short
+//! because the disk's speed changes from one second to the next. The calibration writes 1 KiB into
+//! a zero-filled file and syncs it, as a commit does.
 
 use std::error::Error;
 use std::fs::File;
@@ -76,7 +76,7 @@ async fn measure(dir: &Path, rounds: usize) -> Result<Vec<Rates>, Box<dyn Error>
     Ok(measured)
 }
 
-/// Writes and syncs for a while; returns how often a second.
+/// Writes and syncs for a while; returns the syncs per second.
 fn syncs(file: &File) -> std::io::Result<f64> {
     let (start, mut count) = (Instant::now(), 0_u32);
     let bytes = [b'x'; WRITE_BYTES];
@@ -111,7 +111,7 @@ async fn commits(store: &Arc<RaftStore>, writers: u32) -> Result<f64, Box<dyn Er
     Ok(rate(count, start))
 }
 
-/// About what a status report of a VM takes.
+/// About the size of a VM's status report.
 fn record(writer: u32, n: u32) -> serde_json::Result<Txn> {
     let value = json!({ "n": n, "text": "x".repeat(600) }).to_string();
     let put = Put {

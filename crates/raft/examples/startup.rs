@@ -1,4 +1,4 @@
-//! How fast a store opens and what it takes in memory, empty and with 10,000 VMs.
+//! Measures a store's startup time and memory use, empty and with 10,000 VMs.
 //!
 //! `startup fill DIR` writes 10,000 VMs of four records each; `startup open DIR` opens the store
 //! and prints the time and the resident memory as JSON.
@@ -47,7 +47,7 @@ async fn fill(store: &Arc<RaftStore>) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// A VM as it lies in the store: about 3 KiB in four records.
+/// A VM's stored form: about 3 KiB in four records.
 fn vm(n: usize) -> serde_json::Result<Txn> {
     let row = |name: &str, value: String| (name.to_owned(), value);
     let sections = [

@@ -1,12 +1,12 @@
-//! A backup: one file with the whole state at one revision and the small files that belong to it
-//! (the data key, certificates), from which a store begins anew on any machine.
+//! State backups. A backup is one file with the whole state at one revision and the small files
+//! that belong to it (the data key, certificates). It can be restored as a new store on any
+//! machine.
 //!
 //! ```text
 //!  file := MAGIC | chunks with Head
 //! ```
 //!
-//! It says nothing of the Raft log: a restored store begins a log of its own, behind the snapshot
-//! that the backup becomes.
+//! A backup contains no Raft log. On restore it becomes a snapshot, and a new log starts after it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -22,16 +22,17 @@ use crate::disk::{Disk, RealDisk, open_to_read};
 use crate::types::{LogId, Membership, SnapshotMeta, Vote};
 use crate::{OpenError, Options, log, snapshot};
 
-/// How every backup begins.
+/// The first bytes of every backup.
 const MAGIC: &[u8] = b"NovaCron state backup\n";
 /// The format that this version writes, and the newest that it reads.
 pub const FORMAT: u32 = 1;
 
-/// A restored store goes on at a revision that none of those was given which the backup does not
-/// know: who watches from there, or holds one as an `ETag`, is not taken for up to date.
+/// Added to the revision on restore, to skip all revisions issued after the backup was made. A
+/// client that watches from such a revision, or holds one as an `ETag`, is then not treated as up
+/// to date.
 pub(crate) const LEAP: u64 = 1_000_000_000;
 
-/// What a backup says of itself.
+/// A backup's header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     pub format: u32,
@@ -41,7 +42,7 @@ pub struct Head {
     /// The node that made it.
     pub node: String,
     pub revision: u64,
-    /// Content of files of the data directory, by path in it. Secret: the data key is one.
+    /// Files from the data directory, by relative path. Secret, because they include the data key.
     pub files: BTreeMap<String, Vec<u8>>,
 }
 
@@ -68,7 +69,7 @@ pub enum BackupError {
     Io { file: String, source: io::Error },
 }
 
-/// Gives the backup of a snapshot to `sink`, piece by piece.
+/// Writes a backup of the snapshot to `sink`, chunk by chunk.
 pub fn write(
     at: &Snapshot,
     node: &str,
@@ -88,7 +89,7 @@ pub fn write(
     chunks::write(&head, at.state(), sink)
 }
 
-/// A backup that was read to its end and found good.
+/// A backup that was fully read and validated.
 pub struct Backup {
     pub head: Head,
     state: State,
@@ -119,7 +120,8 @@ impl Backup {
         Ok(Self { head, state })
     }
 
-    /// Makes a store of it in a directory that has none. What was begun is left behind by an error.
+    /// Restores the backup into a directory that has no store. An error leaves partial files
+    /// behind.
     pub fn restore(&self, dir: &Path, options: &Options) -> Result<(), OpenError> {
         let disk = RealDisk::open(dir)?;
         let failed = |error| OpenError::io(disk.path(""), error);

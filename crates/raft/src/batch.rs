@@ -1,5 +1,5 @@
-//! Many transactions in one Raft entry: while one entry is on its way, what arrives gathers, and
-//! becomes the next entry as a whole. So one fdatasync serves every writer that waits.
+//! Group commit: transactions that arrive while one Raft entry is in flight are batched into the
+//! next entry, so one fdatasync serves all waiting writers.
 //!
 //! ```text
 //!  commit ──▶ queue ──propose──▶ openraft ──applied──▶ settle ─▶ each writer's answer
@@ -7,9 +7,10 @@
 //!                └───────────── next batch ──────────────┘
 //! ```
 //!
-//! Only a leader proposes. What waits while this node does not lead goes back to its writers, who
-//! look for the leader (`commit`); what was proposed by a leader that was then cut off is answered
-//! as unknown, because another one may yet commit it.
+//! Only a leader proposes. If this node is not the leader, queued transactions are returned to
+//! their writers, which look for the leader (`commit`). If the leader is partitioned after
+//! proposing, the outcome is reported as unknown, because another leader may still commit the
+//! entry.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -26,19 +27,19 @@ use crate::types::{Batch, Proposal, Raft, TypeConfig};
 
 /// A larger transaction is refused.
 pub const MAX_TXN_BYTES: usize = 4 << 20;
-/// An entry takes transactions until it has this many bytes,
+/// A batch is closed once it has this many bytes.
 const MAX_BATCH_BYTES: usize = 1 << 20;
-/// or this many transactions.
+/// Maximum number of transactions in a batch.
 const MAX_BATCH: usize = 1024;
-/// How often a leader that waits for its quorum looks whether it still leads.
+/// How often a leader that waits for its quorum checks that it is still the leader.
 const LOOK: Duration = Duration::from_millis(500);
-/// A leader that has not heard from a quorum for this long tells its writers so.
+/// A leader without quorum contact for this long reports that to its writers.
 const CUT_OFF: Duration = Duration::from_secs(5);
 
-/// What became of a transaction.
+/// The result of a proposed transaction.
 pub enum Answer {
     Done(Result<Revision, CommitError>),
-    /// Nothing: this node does not lead.
+    /// The transaction was not proposed, because this node is not the leader.
     NotLeader(Proposal),
 }
 
@@ -49,7 +50,7 @@ type Proposed = oneshot::Receiver<ClientWriteResult<TypeConfig>>;
 pub struct Pipeline {
     raft: OnceLock<Raft>,
     queue: Mutex<Queue>,
-    /// Whether nobody waits; changed under the queue's lock only.
+    /// Whether no transaction is pending; changed only under the queue's lock.
     idle: watch::Sender<bool>,
 }
 
@@ -57,7 +58,7 @@ pub struct Pipeline {
 struct Queue {
     waiting: VecDeque<Pending>,
     proposing: bool,
-    /// Why nothing is taken any more.
+    /// Why the queue accepts no more transactions.
     closed: Option<String>,
 }
 
@@ -71,7 +72,7 @@ impl Pipeline {
         Arc::new(Self { idle: watch::Sender::new(true), ..Self::default() })
     }
 
-    /// From here on batches go to `raft`.
+    /// Starts sending batches to `raft`.
     pub fn start(&self, raft: Raft) {
         // Started once, by `open`.
         let _ = self.raft.set(raft);
@@ -98,14 +99,14 @@ impl Pipeline {
         answered.await.unwrap_or_else(|_| unknown(self.failure().unwrap_or_default()))
     }
 
-    /// Takes nothing more; returns once what was taken has been answered.
+    /// Stops accepting transactions and waits until all accepted ones have a result.
     pub async fn drain(&self, why: &str) {
         self.lock().closed.get_or_insert_with(|| why.to_owned());
         // The sender lives as long as `self`.
         let _ = self.idle.subscribe().wait_for(|idle| *idle).await;
     }
 
-    /// Takes nothing more, and answers all who wait that the outcome is unknown.
+    /// Stops accepting transactions and fails all queued ones with an unknown outcome.
     pub fn fail(&self, why: &str) {
         let waiting = {
             let mut queue = self.lock();
@@ -117,7 +118,7 @@ impl Pipeline {
         }
     }
 
-    /// Gives back what waits: another node leads.
+    /// Returns queued transactions to their writers, because this node is not the leader.
     fn give_back(&self) {
         let waiting = {
             let mut queue = self.lock();
@@ -134,7 +135,7 @@ impl Pipeline {
         std::mem::take(&mut queue.waiting)
     }
 
-    /// Why nothing is taken any more.
+    /// Why the queue accepts no more transactions, if it is closed.
     pub fn failure(&self) -> Option<String> {
         self.lock().closed.clone()
     }
@@ -147,7 +148,7 @@ impl Pipeline {
             return self.give_back();
         }
         let Some((batch, answers)) = self.next_batch() else { return };
-        // Only the way into openraft's queue is awaited here, and that queue is unbounded.
+        // This awaits only the send into openraft's queue, which is unbounded.
         let Some(Ok(proposed)) = raft.client_write_ff(batch).now_or_never() else {
             return self.fail(STOPPED);
         };
@@ -168,7 +169,7 @@ impl Pipeline {
         (!txns.is_empty()).then(|| (Batch { txns: txns.into() }, answers))
     }
 
-    /// Tells the writers of one batch what became of it, and sends the next batch off.
+    /// Delivers the results of one batch to its writers and proposes the next batch.
     async fn settle(
         self: Arc<Self>,
         raft: Raft,
@@ -207,7 +208,7 @@ enum Outcome {
     Stopped,
 }
 
-/// Waits for what becomes of a batch, as long as this node leads and hears from a quorum.
+/// Waits for a batch's outcome while this node is the leader and has quorum contact.
 async fn outcome(raft: &Raft, mut proposed: Proposed) -> Outcome {
     let mut look = tokio::time::interval(LOOK);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -228,17 +229,17 @@ async fn outcome(raft: &Raft, mut proposed: Proposed) -> Outcome {
     }
 }
 
-/// Why a leader's writers, who have waited for this long, need not wait any longer.
+/// The reason, if any, to stop waiting for a commit after `waited`.
 fn cut_off(raft: &Raft, waited: Duration) -> Option<String> {
     let metrics = raft.metrics();
     let now = metrics.borrow();
     if now.state != ServerState::Leader {
-        return Some("this node has ceased to lead".to_owned());
+        return Some("this node is no longer the leader".to_owned());
     }
-    // One that was cut off as soon as it was elected has never heard from a quorum.
+    // A leader that was partitioned right after its election has no quorum acknowledgement.
     let silent = now.millis_since_quorum_ack.map_or(waited, Duration::from_millis) > CUT_OFF;
     let alone = now.membership_config.membership().voter_ids().count() == 1;
-    (silent && !alone).then(|| "this node does not hear from a majority of the voters".to_owned())
+    (silent && !alone).then(|| "this node cannot reach a quorum of voters".to_owned())
 }
 
 fn unknown(why: String) -> Answer {

@@ -1,5 +1,6 @@
-//! A whole state as a run of checksummed chunks: a head, the items, an end that counts them. What
-//! the head says is the caller's business; snapshots and backups differ in it.
+//! Serialises the whole state as a sequence of checksummed chunks: a header, the items, and a
+//! trailer with the item count. The caller defines the header; snapshots and backups use different
+//! ones.
 //!
 //! ```text
 //!  chunk := crc32 of what follows | length of the payload | payload (JSON)
@@ -24,7 +25,7 @@ struct End {
     items: u64,
 }
 
-/// Gives the run to `sink`, chunk by chunk.
+/// Writes the chunk sequence to `sink`.
 pub fn write(
     head: &impl Serialize,
     state: &State,
@@ -49,7 +50,7 @@ pub fn write(
 }
 
 struct Open<'a> {
-    /// The open chunk, with room for its header.
+    /// The current chunk, with space reserved for its header.
     chunk: Vec<u8>,
     sink: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
 }
@@ -70,14 +71,14 @@ impl Open<'_> {
     }
 }
 
-/// Why a run cannot be read.
+/// Why a chunk sequence cannot be read.
 #[derive(Debug)]
 pub enum Fault {
     Damaged { at: u64, why: String },
     Io(io::Error),
 }
 
-/// Reads a run from `start` to the end of a file.
+/// Reads a chunk sequence from `start` to the end of a file.
 pub struct Reader<'a> {
     file: &'a dyn DiskFile,
     len: u64,
@@ -103,7 +104,7 @@ impl<'a> Reader<'a> {
         serde_json::from_slice(payload).map_err(|error| self.damaged(&error.to_string()))
     }
 
-    /// All that follows the head.
+    /// Loads the state from the chunks after the header.
     pub fn state(self, revision: u64) -> Result<State, Fault> {
         let mut items = Items { reader: self, count: 0, failure: None, done: false };
         let state = State::load(revision, items.by_ref().flatten());
@@ -117,7 +118,7 @@ impl<'a> Reader<'a> {
         let start = self.at;
         self.at += HEADER as u64;
         if self.at + u64::from(len) > self.len {
-            return Err(self.damaged("a chunk is cut off"));
+            return Err(self.damaged("a chunk is truncated"));
         }
         let payload = self.read(len as usize)?;
         let mut hasher = crc32fast::Hasher::new();
@@ -135,7 +136,7 @@ impl<'a> Reader<'a> {
         let mut bytes = vec![0; len];
         match self.file.read_at(&mut bytes, self.at) {
             Ok(read) if read == len => Ok(bytes),
-            Ok(_) => Err(self.damaged("the file is cut off")),
+            Ok(_) => Err(self.damaged("the file is truncated")),
             Err(error) => Err(Fault::Io(error)),
         }
     }
@@ -145,7 +146,7 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// The items chunk by chunk, up to and with the end chunk.
+/// Iterates over the items chunk by chunk, up to and including the trailer.
 struct Items<'a> {
     reader: Reader<'a>,
     count: u64,
@@ -158,7 +159,7 @@ impl Items<'_> {
         let payload = self.reader.chunk()?;
         if let Ok(End { items }) = serde_json::from_slice(&payload) {
             if items != self.count || self.reader.at != self.reader.len {
-                return Err(self.reader.damaged("the end does not fit the rest"));
+                return Err(self.reader.damaged("the trailer does not match the content"));
             }
             return Ok(None);
         }

@@ -1,7 +1,7 @@
-//! A folder of backups that a daemon keeps: one a day, the newest ones only.
+//! The daemon's directory of automatic state backups: one per day, keeping only the newest.
 //!
-//! A copy is written beside its place and renamed, so that each one is whole. The clock may be
-//! set: what claims to be from the future counts for nothing.
+//! A backup is written to a temporary file and renamed, so each one is complete. The clock can be
+//! set back, so backups dated in the future do not count.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
@@ -17,7 +17,7 @@ const PREFIX: &str = "state-";
 const SUFFIX: &str = ".backup";
 const PART: &str = ".part";
 
-/// The copies in a folder, which need not exist yet.
+/// The state backups in a directory, which need not exist yet.
 #[derive(Debug, Clone)]
 pub struct Copies {
     dir: PathBuf,
@@ -25,7 +25,7 @@ pub struct Copies {
 }
 
 impl Copies {
-    /// `keep`: how many copies stay; none are made with zero.
+    /// `keep` is the number of backups to retain; zero disables backups.
     pub fn new(dir: PathBuf, keep: usize) -> Self {
         Self { dir, keep }
     }
@@ -34,13 +34,13 @@ impl Copies {
         &self.dir
     }
 
-    /// Whether a copy is to be made now.
+    /// Whether a backup is due.
     pub fn is_due(&self, now: Time) -> bool {
         self.keep > 0 && is_due(self.times().into_iter(), now)
     }
 
-    /// Adds what `write` writes as the copy of `now`, then removes those beyond the newest. What
-    /// fails leaves nothing behind.
+    /// Stores the output of `write` as the backup for `now`, then removes backups beyond the
+    /// retention count. A failed write leaves nothing behind.
     pub fn add(
         &self,
         now: Time,
@@ -57,7 +57,7 @@ impl Copies {
         Ok(path)
     }
 
-    /// The newest copy that is not damaged.
+    /// The newest backup that is not damaged.
     pub fn newest(&self) -> Option<PathBuf> {
         let mut times = self.times();
         times.sort_unstable();
@@ -65,13 +65,13 @@ impl Copies {
         paths.into_iter().find(|path| Backup::read(path).is_ok())
     }
 
-    /// When the copies were made; anything else in the folder is somebody else's.
+    /// The timestamps of the backups; other files in the directory are ignored.
     fn times(&self) -> Vec<Time> {
         let entries = fs::read_dir(&self.dir).into_iter().flatten().flatten();
         entries.filter_map(|entry| time(entry.file_name().to_str()?)).collect()
     }
 
-    /// Removes what a daemon left that died while it wrote.
+    /// Removes partial files left by a daemon that crashed while writing.
     fn sweep(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let name = entry.file_name();
@@ -84,7 +84,7 @@ impl Copies {
     }
 }
 
-/// Writes a file for nobody else's eyes, durably, whole or not at all.
+/// Writes a file with mode 0600, durably and atomically.
 pub fn write_whole(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
     let mut part = path.as_os_str().to_owned();
     part.push(PART);
@@ -123,7 +123,7 @@ fn time(name: &str) -> Option<Time> {
         part(11..13)?,
         part(13..15)?
     );
-    // Nothing behind it: a name that was given by hand is nobody's copy.
+    // Require the exact name, so that a file renamed by a user is not treated as a backup.
     text.parse().ok().filter(|time| self::name(*time) == name)
 }
 
@@ -131,7 +131,7 @@ fn is_due(mut times: impl Iterator<Item = Time>, now: Time) -> bool {
     !times.any(|time| time <= now && now.since(time) < DAY_MS)
 }
 
-/// Which copies go: those from the future first, then the oldest ones.
+/// The backups to delete: those dated in the future first, then the oldest.
 fn surplus(mut times: Vec<Time>, now: Time, keep: usize) -> Vec<Time> {
     times.sort_unstable_by_key(|time| (*time <= now, *time));
     times.truncate(times.len().saturating_sub(keep));

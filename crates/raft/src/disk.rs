@@ -1,5 +1,5 @@
-//! The seam to the file system: one flat directory of files. [`RealDisk`] is the real one; tests
-//! put a disk behind it that runs full, fails, or loses power.
+//! The file system abstraction: one flat directory of files. [`RealDisk`] is the real
+//! implementation; tests substitute a disk that fills up, fails, or loses power.
 
 mod real;
 
@@ -14,7 +14,7 @@ pub(crate) use real::open_to_read;
 pub trait Disk: Send + Sync + 'static {
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
-    /// Creates an empty file for reading and writing; one of that name is emptied.
+    /// Creates an empty file for reading and writing; an existing file is truncated.
     fn create(&self, name: &str) -> io::Result<Arc<dyn DiskFile>>;
     fn rename(&self, from: &str, to: &str) -> io::Result<()>;
     fn remove(&self, name: &str) -> io::Result<()>;
@@ -25,10 +25,10 @@ pub trait Disk: Send + Sync + 'static {
     fn free_bytes(&self) -> io::Result<u64>;
     /// The file's name for error messages.
     fn path(&self, name: &str) -> String;
-    /// Gives up the lock on the directory.
+    /// Releases the lock on the directory.
     fn unlock(&self);
-    /// How long the log's next write takes to be durable, where time is simulated. Such a disk gets no
-    /// threads of its own, and what happens does not depend on theirs.
+    /// The latency of the log's next write, under simulated time. A disk that returns `Some` gets
+    /// no background threads, so results do not depend on thread scheduling.
     fn delay(&self) -> Option<Duration> {
         None
     }
@@ -37,7 +37,7 @@ pub trait Disk: Send + Sync + 'static {
 /// One open file.
 pub trait DiskFile: Send + Sync + 'static {
     fn len(&self) -> io::Result<u64>;
-    /// Reads into `bytes`; fewer only at the end of the file.
+    /// Reads into `bytes`; the read is short only at the end of the file.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<usize>;
     /// Writes all of `bytes`, or fails with an unknown part of them written.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;

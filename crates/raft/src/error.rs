@@ -1,9 +1,9 @@
-//! Why a store does not open, in sentences that name the file and what to do.
+//! Errors from opening a store. Each message names the file and what to do.
 
 use std::io;
 
-const RESTORE: &str = "restore a copy with `novacron state restore`; if there is none, move the \
-                       data directory away to start empty, and keep it for analysis";
+const RESTORE: &str = "restore a backup with `novacron state restore`; if there is none, move \
+                       the data directory away to start empty, and keep it for analysis";
 
 /// Why the store was not opened. Nothing has been changed.
 #[derive(Debug, thiserror::Error)]
@@ -23,7 +23,7 @@ pub enum OpenError {
         file: String,
         found: u32,
         known: u32,
-        /// The version of NovaCron that wrote it, where it says so.
+        /// The version of NovaCron that wrote the file, if recorded.
         version: Option<String>,
     },
     #[error("store file {file}: {source}")]
@@ -41,7 +41,7 @@ impl OpenError {
         Self::Format { file: file.into(), found, known, version: None }
     }
 
-    /// Whether a copy of the state would help.
+    /// Whether data was lost, so that restoring a backup would help.
     pub fn is_loss(&self) -> bool {
         matches!(self, Self::Damaged { .. } | Self::Missing { .. })
     }

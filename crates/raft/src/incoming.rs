@@ -1,4 +1,4 @@
-//! A snapshot on its way in, part by part, into a file beside the store's own.
+//! Receives a snapshot in parts, into a temporary file in the store's directory.
 
 use std::io;
 use std::sync::Arc;
@@ -10,19 +10,19 @@ use crate::message::{PartAnswer, SnapshotPart};
 use crate::snapshot::{self, StoredSnapshot};
 use crate::types::Raft;
 
-/// The transfer that is under way; a new one takes its place.
+/// The snapshot transfer in progress; a new transfer replaces it.
 #[derive(Default)]
 pub struct Incoming(tokio::sync::Mutex<Option<Transfer>>);
 
 struct Transfer {
     id: String,
     file: Arc<dyn DiskFile>,
-    /// Bytes that have come.
+    /// Bytes received so far.
     len: u64,
 }
 
 impl Incoming {
-    /// Takes a part; the last one is installed before it is answered.
+    /// Receives a part. After the last one, the snapshot is installed before the response is sent.
     pub async fn take(
         &self,
         raft: &Raft,
@@ -48,7 +48,7 @@ impl Incoming {
     }
 }
 
-/// Writes a part behind what has come; `None`: it does not belong there.
+/// Appends a part; `None` if it does not continue the current transfer.
 fn write(
     disk: &dyn Disk,
     current: Option<Transfer>,
@@ -74,7 +74,7 @@ fn write(
     Ok(Some(transfer))
 }
 
-/// Gives the file to openraft, which judges by its vote whether the sender may still do this.
+/// Passes the file to openraft, which checks by the vote that the sender is still the leader.
 async fn install(raft: &Raft, disk: &Arc<dyn Disk>, vote: crate::types::Vote) -> PartAnswer {
     let received = StoredSnapshot::received(disk.clone());
     let read = {

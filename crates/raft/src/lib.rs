@@ -1,4 +1,4 @@
-//! The replicated store: openraft over a log and a snapshot of our own on disk.
+//! The replicated store: openraft on top of a custom on-disk log and snapshot.
 //!
 //! ```text
 //!  commit ─▶ batch ─▶ openraft ─▶ log (segments, fdatasync on its own thread)
@@ -6,19 +6,21 @@
 //!                        └─▶ machine (store::State, Hub) ─▶ snapshot file
 //! ```
 //!
-//! [`RaftStore`] is the door. `route` brings a transaction to the leader; `batch` lets many of them
-//! ride in one Raft entry; `log` makes entries durable; `machine` applies them to the pure state
-//! machine of `novacron_store`; `snapshot` writes the state as a file, `backup` as one that another
-//! machine can begin from, `survivor` is the way out when a majority is lost for good, `copies` keeps some of those, `upgrade` a copy of what a newer version
-//! converts; `space` keeps a reserve for the day when the disk is full. All files are reached
-//! through the [`disk::Disk`] seam, so that tests can let it fail.
+//! [`RaftStore`] is the entry point. `route` forwards a transaction to the leader, `batch` groups
+//! transactions into one Raft entry, `log` makes entries durable, and `machine` applies them to the
+//! pure state machine of `novacron_store`. `snapshot` writes the state to a file. `backup` writes a
+//! file that another machine can restore, and `copies` keeps daily backups. `survivor` recovers
+//! from a permanent loss of quorum, `upgrade` copies a store before a newer version converts it,
+//! and `space` keeps a reserve for a full disk. All file access goes through the [`disk::Disk`]
+//! trait, so that tests can inject faults.
 //!
-//! Members speak through the [`Peers`] seam: `network` turns what openraft wants into messages (`message`), and
-//! `news` tells commits in passing; [`wire`] carries them, [`RaftStore::answer`] is the other end, `incoming` takes a
-//! snapshot in, part by part. `reads` asks whether this member still leads, `succession` finds the next leader.
-//! `members` says who belongs to the cluster and takes the steps towards who should.
+//! Members communicate through the [`Peers`] trait. `network` turns openraft's RPCs into messages
+//! (`message`), and `news` piggybacks commit notifications. [`wire`] is the transport,
+//! [`RaftStore::answer`] handles requests, and `incoming` receives snapshots. `reads` confirms
+//! leadership, and `succession` starts an early election when the leader's process exits. `members`
+//! reports the membership and changes it step by step.
 //!
-//! What a transaction means is the store's business, who should be a member the cluster's.
+//! This crate does not interpret transactions, and does not decide who should be a member.
 
 pub mod backup;
 pub mod copies;

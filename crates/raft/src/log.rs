@@ -1,4 +1,4 @@
-//! The log: what openraft must find again after a crash.
+//! The Raft log: the data that openraft must recover after a crash.
 //!
 //! ```text
 //!  meta          vote, purged, which segments there are; replaced as a whole
@@ -7,10 +7,10 @@
 //!  log-spare     the next one, filled ahead by `space`
 //! ```
 //!
-//! `frame` is the format, `scan` reads a segment and tells a torn tail from damage, `recover`
-//! opens the whole, `writer` writes and syncs, `durable` tells how far it is, and this file is the face
-//! that openraft sees. Entries live on disk; only the last few are also kept in memory, for openraft
-//! reads each entry once more when it is committed.
+//! `frame` defines the format, `scan` reads a segment and distinguishes a torn tail from
+//! corruption, `recover` opens the log, `writer` writes and syncs, and `durable` tracks what is on
+//! disk. This file implements openraft's storage traits. Entries live on disk; the last few are
+//! also cached, because openraft reads each entry again when it is committed.
 
 mod durable;
 mod frame;
@@ -43,7 +43,7 @@ use crate::types::{Entry, LogId, StorageError, StorageIOError, TypeConfig, Vote}
 use frame::{Frame, Kind};
 use writer::Command;
 
-/// How segment files are called.
+/// The file name of a segment.
 pub fn segment_name(number: u32) -> String {
     format!("log-{number:06}")
 }
@@ -54,7 +54,7 @@ pub struct Log {
     disk: Arc<dyn Disk>,
     index: Arc<Mutex<Index>>,
     writer: Writer,
-    /// Up to where entries may be purged.
+    /// The last entry that may be purged.
     reached: Option<watch::Receiver<Option<LogId>>>,
 }
 
@@ -63,8 +63,9 @@ impl Log {
         Self { disk, index, writer, reached: None }
     }
 
-    /// Purges nothing beyond this entry. Openraft asks for that while the leader's snapshot is still being
-    /// installed, and a crash in between would leave neither the entries nor the snapshot.
+    /// Limits purging to the entry in `reached`. Openraft requests a purge while the leader's
+    /// snapshot is still being installed, and a crash in between would lose both the entries and
+    /// the snapshot.
     pub fn behind(self, reached: watch::Receiver<Option<LogId>>) -> Self {
         Self { reached: Some(reached), ..self }
     }
@@ -118,7 +119,7 @@ impl RaftLogReader<TypeConfig> for Log {
         Ok(entries)
     }
 
-    /// No more than what fits into one message to a member, but one entry at least.
+    /// Returns only as many entries as fit into one message, but at least one.
     async fn limited_get_log_entries(
         &mut self,
         start: u64,
@@ -137,8 +138,8 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 }
 
-/// Entries of this many bytes together go into one message to a member, roughly: it must be there
-/// and on disk within the time of a heartbeat.
+/// Approximate limit for the entries in one message, in bytes. A member must receive and sync them
+/// within one heartbeat interval.
 const MESSAGE_BYTES: u64 = 512 << 10;
 
 /// Roughly how many bytes an entry takes as JSON.
@@ -177,8 +178,8 @@ impl RaftLogStorage<TypeConfig> for Log {
         Ok(self.index().vote)
     }
 
-    /// Kept in memory; it becomes durable with the next entry, which is early enough: it only
-    /// spares a restart from asking the quorum again.
+    /// Kept in memory and persisted with the next entry. That is early enough, because it only
+    /// saves a quorum round trip after a restart.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), StorageError> {
         self.index().committed = committed;
         Ok(())
@@ -216,7 +217,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         let sent = self.writer.send(Command::Append { frames, callback: later });
         sent.map_err(|error| StorageIOError::write_logs(&error))?;
         if let Some(callback) = now {
-            // So that the others write it at the same time: see `durable`.
+            // Acknowledge early, so that followers write in parallel: see `durable`.
             callback.log_io_completed(Ok(()));
         }
         Ok(())
@@ -230,7 +231,7 @@ impl RaftLogStorage<TypeConfig> for Log {
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
         if let Some(reached) = &mut self.reached {
             let replaced = reached.wait_for(|reached| *reached >= Some(log_id)).await.map(drop);
-            let lacking = io::Error::other("the leader's snapshot could not be put in its place");
+            let lacking = io::Error::other("the leader's snapshot could not be installed");
             replaced.map_err(|_| StorageIOError::write_snapshot(None, &lacking))?;
         }
         let purged = self.ask(|done| Command::Purge { upto: log_id, done }).await;

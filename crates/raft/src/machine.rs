@@ -1,5 +1,5 @@
-//! The state machine as openraft sees it: committed entries go into `novacron_store`'s [`State`],
-//! and what they touched goes to the watches.
+//! The Raft state machine: applies committed entries to `novacron_store`'s [`State`] and publishes
+//! the changes to watches.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -21,17 +21,17 @@ use crate::types::{
     TypeConfig,
 };
 
-/// What the machine and the store's readers share.
+/// State shared by the state machine and the store's readers.
 pub struct Shared {
     pub disk: Arc<dyn Disk>,
     pub space: Arc<Space>,
     pub hub: Arc<Hub>,
     state: Mutex<Arc<State>>,
-    /// The last entry that the state has.
+    /// The last applied entry.
     applied: Mutex<Option<LogId>>,
     snapshot: Mutex<Option<SnapshotMeta>>,
     snapshot_bytes: AtomicU64,
-    /// Told when a snapshot is due.
+    /// Notified when a snapshot is due.
     pub due: Arc<Notify>,
     /// Held while a snapshot file is written.
     building: tokio::sync::Mutex<()>,
@@ -43,12 +43,12 @@ impl Shared {
         lock(&self.state).clone()
     }
 
-    /// The last entry that the state has, or an earlier one.
+    /// The last applied entry; it may lag behind the state.
     pub fn applied(&self) -> Option<LogId> {
         *lock(&self.applied)
     }
 
-    /// Lets no further snapshot begin and waits for one that is being written.
+    /// Prevents new snapshots and waits for one that is being written.
     pub async fn stop(&self) {
         self.stopping.store(true, Ordering::Relaxed);
         drop(self.building.lock().await);
@@ -74,7 +74,7 @@ pub struct Machine {
 }
 
 impl Machine {
-    /// A machine that continues from a snapshot, or from nothing.
+    /// A state machine that starts from a snapshot, or empty.
     pub fn new(
         disk: Arc<dyn Disk>,
         space: Arc<Space>,
@@ -114,7 +114,8 @@ impl Machine {
         (machine, shared)
     }
 
-    /// The last entry of the newest snapshot: of an own one that was begun, or of the leader's once it is in its place.
+    /// The last entry of the newest snapshot: a local one once it is started, or the leader's once
+    /// it is installed.
     pub fn reached(&self) -> watch::Receiver<Option<LogId>> {
         self.reached.subscribe()
     }
@@ -246,7 +247,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Writes one snapshot, beside the machine.
+/// Writes one snapshot concurrently with the state machine.
 pub struct Builder {
     shared: Arc<Shared>,
     state: Arc<State>,
@@ -270,7 +271,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
             }
             match self.write().await {
                 Ok(()) => break,
-                // Until there is space again the log just stays longer.
+                // The log keeps growing until there is space for the snapshot.
                 Err(error) if is_full(&error) => {
                     tracing::warn!(%error, "no space for a snapshot of the store");
                 }
@@ -287,7 +288,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 }
 
 impl Builder {
-    /// Writes the file; takes space from the reserve as long as there is some.
+    /// Writes the file, taking space from the reserve while any is left.
     async fn write(&self) -> std::io::Result<()> {
         let (shared, state, meta) = (self.shared.clone(), self.state.clone(), self.meta.clone());
         let write = move || {
@@ -305,15 +306,16 @@ impl Builder {
     }
 }
 
-/// What is written under a version that this program does not know may mean anything.
+/// Refuses to apply entries under a cluster version that this binary does not know, because it
+/// could misinterpret them.
 fn check_version(state: &State) -> std::io::Result<()> {
     let (active, known) = (version::active(state), version::KNOWN);
     if active <= known {
         return Ok(());
     }
     Err(std::io::Error::other(format!(
-        "version {active} of the cluster is active, and this program knows only {known}; install what \
-         the other nodes run"
+        "cluster version {active} is active, but this binary supports only {known}; install the \
+         release that the other nodes run"
     )))
 }
 

@@ -1,4 +1,4 @@
-//! Who belongs to the cluster: what the leader sees, and how it brings about what is wanted.
+//! Cluster membership: the leader's view of the members, and the steps to the desired membership.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,12 +9,13 @@ use serde::{Deserialize, Serialize};
 use crate::network::Heard;
 use crate::types::Raft;
 
-/// A member that has not answered for this long counts as out of reach.
+/// A member that has not responded for this long is considered unreachable.
 const REACH: Duration = Duration::from_secs(3);
-/// A new voter may lack this many log entries at most, so that commits need not wait for it.
+/// The maximum lag, in log entries, of a learner that becomes a voter, so that commits need not
+/// wait for it.
 const CAUGHT_UP: u64 = 100;
 
-/// One member, as the leader sees it, or, where nobody leads, as this one does.
+/// One member as the leader sees it, or as this member sees it if there is no leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
     pub number: u64,
@@ -23,20 +24,20 @@ pub struct Member {
     pub voter: bool,
     pub leader: bool,
     pub reachable: bool,
-    /// Log entries that it has not confirmed yet; the leader alone knows.
+    /// Log entries that it has not acknowledged yet; known only to the leader.
     pub lag: Option<u64>,
 }
 
-/// Who should belong to the cluster.
+/// The desired membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Wanted {
-    /// Addresses by number.
+    /// Addresses by member number.
     pub members: BTreeMap<u64, String>,
-    /// Some of them.
+    /// The members that should vote.
     pub voters: BTreeSet<u64>,
 }
 
-/// The members, if this node leads.
+/// The members, if this node is the leader.
 pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &Heard) -> Option<Vec<Member>> {
     let confirmed = now.replication.as_ref().filter(|_| now.state == ServerState::Leader)?;
     let membership = now.membership_config.membership();
@@ -58,10 +59,10 @@ pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &Heard) -> Option<Vec<Memb
     Some(membership.nodes().map(member).collect())
 }
 
-/// The next step from what is to what is wanted; `None`: nothing to do, or something to wait for.
+/// The next membership change; `None` if none is needed or it has to wait.
 ///
-/// Members come first as learners, vote once all wanted voters have caught up, and go when they
-/// vote no more. So no voter is given up for one that is not ready.
+/// New members join as learners and become voters once all desired voters have caught up. A member
+/// is removed only after it has stopped voting. So no voter is replaced by one that is not ready.
 pub fn next_step(
     is: &[Member],
     joint: bool,
@@ -69,7 +70,7 @@ pub fn next_step(
 ) -> Option<ChangeMembers<u64, BasicNode>> {
     let have: BTreeMap<u64, &Member> = is.iter().map(|member| (member.number, member)).collect();
     let node = |address: &String| BasicNode { addr: address.clone() };
-    // First where the old ones are: who comes must be able to reach them.
+    // Update addresses first, because new members must be able to reach the existing ones.
     let moved = |(number, address): &(&u64, &String)| {
         have.get(*number).is_some_and(|known| known.address != **address)
     };
@@ -97,7 +98,7 @@ pub fn next_step(
     (!gone.is_empty()).then_some(ChangeMembers::RemoveNodes(gone))
 }
 
-/// Takes one step, if one is due; returns whether it did.
+/// Applies the next membership change, if one is due; returns whether it did.
 pub async fn step(raft: &Raft, heard: &Heard, wanted: &Wanted) -> Result<bool, String> {
     let change = {
         let metrics = raft.metrics();

@@ -1,10 +1,10 @@
-//! What members say to each other, and its form on the wire.
+//! Messages between members, and their wire format.
 //!
 //! ```text
 //!  message := length of the head (u32, little endian) | head (JSON) | body
 //! ```
 //!
-//! Only a part of a snapshot has a body.
+//! Only snapshot parts have a body.
 
 use std::io;
 
@@ -30,14 +30,14 @@ pub enum Request {
     Commit(Proposal),
     /// The members, as the leader sees them.
     Members,
-    /// Whether this is still the vote of the member that is asked.
+    /// Asks whether the receiver still holds this vote.
     Confirm(Vote),
-    /// How far a member must have applied the log to have all that is committed now.
+    /// Asks for the read index: the entry that a member must apply to see all current commits.
     ReadIndex,
 }
 
 impl Request {
-    /// Roughly how many bytes its head takes.
+    /// The approximate size of the message's head, in bytes.
     pub fn room(&self) -> usize {
         let entries = match self {
             Self::Append(rpc) => rpc.entries.as_slice(),
@@ -58,51 +58,51 @@ pub struct SnapshotPart {
     pub vote: Vote,
     /// The same for all parts of one transfer.
     pub transfer: String,
-    /// Where in the file the body begins; zero begins a transfer.
+    /// The body's offset in the file; zero starts a transfer.
     pub offset: u64,
     /// The body is the end of the file.
     pub last: bool,
 }
 
-/// What came of a part of a snapshot.
+/// The response to a snapshot part.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PartAnswer {
-    /// The next part, please.
+    /// Send the next part.
     Go,
     Installed(SnapshotResponse<u64>),
-    /// This part does not follow what has come: begin again.
+    /// The part does not continue the current transfer; restart it.
     Again,
     Failed(String),
 }
 
-/// What came of a transaction that was sent to the leader.
+/// The response to a transaction that was forwarded to the leader.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum CommitAnswer {
     Done {
         outcome: Result<Revision, CommitError>,
-        /// How far the leader was when it answered.
+        /// The leader's revision when it responded.
         revision: Revision,
     },
-    /// Nothing was done: this member does not lead.
+    /// Nothing was done, because this member is not the leader.
     NotLeader,
 }
 
 pub type AppendAnswer = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
 pub type ConfirmAnswer = bool;
 pub type VoteAnswer = Result<VoteResponse<u64>, RaftError<u64>>;
-/// `None`: this member does not lead. `Some(None)`: nothing is committed.
+/// `None`: this member is not the leader. `Some(None)`: nothing is committed.
 pub type ReadIndexAnswer = Option<Option<u64>>;
-/// `None`: this member does not lead.
+/// `None`: this member is not the leader.
 pub type MembersAnswer = Option<Vec<Member>>;
 
-/// Most messages take no more room.
+/// The initial buffer size, which is enough for most messages.
 const USUAL: usize = 512;
 
 pub fn encode(head: &impl Serialize, body: &[u8]) -> io::Result<Vec<u8>> {
     encode_into(Vec::with_capacity(USUAL + body.len()), head, body)
 }
 
-/// Likewise, where it is known roughly how much room the message takes.
+/// Like `encode`, into a buffer that the caller has sized.
 pub fn encode_into(
     mut message: Vec<u8>,
     head: &impl Serialize,
@@ -117,7 +117,7 @@ pub fn encode_into(
 }
 
 pub fn decode<T: DeserializeOwned>(message: &[u8]) -> io::Result<(T, &[u8])> {
-    let cut = || io::Error::new(io::ErrorKind::InvalidData, "a message between members is cut");
+    let cut = || io::Error::new(io::ErrorKind::InvalidData, "a member's message is truncated");
     let (length, rest) = message.split_first_chunk::<4>().ok_or_else(cut)?;
     let length = usize::try_from(u32::from_le_bytes(*length)).map_err(io::Error::other)?;
     let (head, body) = rest.split_at_checked(length).ok_or_else(cut)?;

@@ -1,4 +1,4 @@
-//! Openraft's way to the other members: its requests become messages for [`Peers`].
+//! Openraft's network layer: turns its RPCs into messages for [`Peers`].
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -23,16 +23,16 @@ use crate::news::{Awaited, News};
 use crate::peers::{CallError, Peer, Peers};
 use crate::types::{TypeConfig, Vote};
 
-/// Bytes of a snapshot that travel in one message.
+/// Snapshot bytes per message.
 const PART_BYTES: usize = 1 << 20;
-/// How long a member may take over one part; the last one is installed before it is answered.
+/// Timeout for one part. For the last part, it includes installing the snapshot.
 const PART_PATIENCE: Duration = Duration::from_mins(1);
 /// Pause before a member that could not be reached is tried again.
 const BACKOFF: Duration = Duration::from_millis(200);
 
 type RpcResult<T> = Result<T, RPCError<u64, BasicNode, RaftError<u64>>>;
 
-/// When each member answered last.
+/// The time of each member's last response.
 #[derive(Default)]
 pub struct Heard(Mutex<BTreeMap<u64, Instant>>);
 
@@ -42,7 +42,7 @@ impl Heard {
         heard.insert(number, Instant::now());
     }
 
-    /// Whether a member has answered within this time.
+    /// Whether a member has responded within this time.
     pub fn within(&self, number: u64, time: Duration) -> bool {
         let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         heard.get(&number).is_some_and(|at| at.elapsed() <= time)
@@ -99,8 +99,8 @@ impl Connection {
         answer.map_err(|error| RemoteError::new(self.peer.number, error).into())
     }
 
-    /// Sends the snapshot file as it is now. It says itself what it holds, so it may be a newer one
-    /// than openraft has in mind.
+    /// Sends the current snapshot file. The file is self-describing, so it may be newer than the
+    /// snapshot that openraft asked for.
     async fn send(
         &self,
         vote: Vote,
@@ -124,7 +124,7 @@ impl Connection {
                 PartAnswer::Failed(why) => return Err(CallError::NoAnswer(why)),
                 PartAnswer::Go | PartAnswer::Again => {
                     return Err(CallError::NoAnswer(
-                        "the transfer was overtaken by another".to_owned(),
+                        "the transfer was superseded by another".to_owned(),
                     ));
                 }
             }
@@ -177,7 +177,8 @@ impl RaftNetwork<TypeConfig> for Connection {
     }
 }
 
-/// All is tried again after a pause: an address may be wrong for a while, a process may start.
+/// Every error is retried after a back-off: an address may be wrong temporarily, or a process may
+/// be starting.
 fn unreachable(error: &CallError) -> RPCError<u64, BasicNode, RaftError<u64>> {
     Unreachable::new(error).into()
 }

@@ -1,6 +1,7 @@
-//! Tells a member what has been committed. Openraft would do so at once, with a call of its own for each
-//! commit, and sends the next entries only after its answer. They tell the same in passing; so the call waits a
-//! moment for them, unless somebody at another member waits for this very commit.
+//! Commit notifications. Openraft would send one RPC per commit immediately, and send the next
+//! entries only after its response. Those entries carry the commit index anyway, so the
+//! notification is delayed briefly to piggyback on them, unless a writer on another member is
+//! waiting for this commit.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -15,17 +16,17 @@ use crate::types::TypeConfig;
 
 type Append = AppendEntriesRequest<TypeConfig>;
 
-/// How long entries may take to come.
+/// How long a notification waits for entries to piggyback on.
 const PAUSE: Duration = Duration::from_millis(2);
-/// A member that has not answered for this long is asked at once: it may be gone.
+/// A member that has not responded for this long is contacted immediately: it may be gone.
 const RECENT: Duration = Duration::from_millis(100);
 const PATIENCE: Duration = Duration::from_millis(350);
 
-/// How many writers wait at other members until their commit has come there.
+/// The number of writers on other members that wait for their commit to be applied there.
 #[derive(Default)]
 pub struct Awaited(AtomicUsize);
 
-/// One of them; no more when dropped.
+/// A guard that counts one such writer until it is dropped.
 pub struct Waits<'a>(&'a Awaited);
 
 impl Awaited {
@@ -45,7 +46,7 @@ impl Drop for Waits<'_> {
     }
 }
 
-/// What one member has yet to be told.
+/// The pending commit notification for one member.
 pub struct News {
     peers: Arc<dyn Peers>,
     heard: Arc<Heard>,
@@ -70,7 +71,7 @@ impl News {
         Arc::new(Self { peers, heard, awaited, peer, late: Mutex::default() })
     }
 
-    /// Whether what this says may be told in passing. Then it will be.
+    /// Whether this RPC can be deferred. If it can, this schedules it.
     pub fn can_wait(self: &Arc<Self>, rpc: &Append) -> bool {
         let recent = self.heard.within(self.peer.number, RECENT);
         if !rpc.entries.is_empty() || !recent || !self.awaited.is_none() {
@@ -98,7 +99,7 @@ impl News {
         let Some(Ok(message)) = news.map(|news| encode(&Request::Append(news), &[])) else {
             return;
         };
-        // If it has another leader by now, it says so to the next entries or heartbeat.
+        // If the member has a new leader, its response to the next append or heartbeat says so.
         let Ok(answer) = self.peers.call(&self.peer, message, PATIENCE).await else { return };
         let answer = decode::<AppendAnswer>(&answer);
         if answer.is_ok_and(|(answer, _)| matches!(answer, Ok(AppendEntriesResponse::Success))) {

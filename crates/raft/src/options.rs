@@ -1,32 +1,33 @@
-//! What can be tuned; the defaults are right for a real node.
+//! Tuning options; the defaults suit a real node.
 
 use std::time::Duration;
 
-/// How the store uses its disk.
+/// The store's Raft timing and disk usage.
 #[derive(Debug, Clone)]
 pub struct Options {
     /// This member's number in the cluster.
     pub node: u64,
-    /// An empty store begins a cluster of its own; otherwise it waits to be taken into one.
+    /// Whether an empty store bootstraps a new cluster; otherwise it waits to be added to one.
     pub found: bool,
-    /// How often a leader makes itself heard, and how long a follower may take to answer it; a disk
-    /// that syncs slowly must not look like one that is gone.
+    /// The heartbeat interval, which is also a follower's response timeout. It must be long enough
+    /// that a follower with a slow disk does not look dead.
     pub heartbeat: Duration,
-    /// A follower that has heard no leader for this long stands for election,
+    /// The minimum election timeout: how long a follower waits without hearing from a leader.
     pub election: Duration,
-    /// or up to this much later, by chance, so that not all stand at once. Before that openraft waits
-    /// for both together, in which the former leader may still be followed; nodes must find the next
-    /// one before their leases end.
+    /// The maximum random time added to `election`, to avoid split votes. Openraft first waits for
+    /// the sum of both, during which the previous leader may still be followed. Nodes must find the
+    /// next leader before their leases expire.
     pub election_spread: Duration,
-    /// Size of a log segment in bytes; segments are zero-filled ahead.
+    /// Size of a log segment in bytes; segments are zero-filled in advance.
     pub segment_bytes: u64,
-    /// A snapshot is due after this many log entries,
+    /// A snapshot is due after this many log entries.
     pub snapshot_entries: u64,
-    /// or after this many bytes of log, or as many as the last snapshot has if those are more.
+    /// A snapshot is also due after this many bytes of log, or the size of the last snapshot if
+    /// that is larger.
     pub snapshot_bytes: u64,
-    /// Size in bytes of the file that keeps space for deletions.
+    /// Size in bytes of the file that reserves space for deletions.
     pub reserve_bytes: u64,
-    /// The disk counts as full when fewer bytes than these are free beside the reserve.
+    /// The disk counts as full when fewer bytes than this are free, excluding the reserve.
     pub low_water_bytes: u64,
 }
 

@@ -1,5 +1,5 @@
-//! The seam to the other members: one request, one answer. `wire` is the real one; tests put a
-//! network behind it that loses, delays and cuts.
+//! The transport abstraction between members: one request, one response. `wire` is the real
+//! implementation; tests substitute a network that drops, delays and partitions.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
-/// Another member, as the members' list knows it.
+/// Another member, as listed in the membership.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Peer {
     /// Its number in the cluster.
@@ -17,19 +17,18 @@ pub struct Peer {
     pub address: String,
 }
 
-/// Why there is no answer.
+/// Why a call got no response.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// The request has not left this node: nothing came of it.
+    /// The request never left this node, so it had no effect.
     #[error("{0}")]
     NotSent(String),
-    /// The request may have had its effect.
+    /// The request may have taken effect.
     #[error("{0}")]
     NoAnswer(String),
 }
 
-/// Carries requests of one member to others. What a request says is the business of
-/// [`crate::RaftStore::answer`] at the other end.
+/// Sends one member's requests to others, where [`crate::RaftStore::answer`] handles them.
 pub trait Peers: Send + Sync + 'static {
     fn call<'a>(
         &'a self,
@@ -38,11 +37,11 @@ pub trait Peers: Send + Sync + 'static {
         within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>>;
 
-    /// Returns once another member's process has certainly ended; a line that is cut proves nothing.
+    /// Returns once another member's process has certainly exited; a broken connection is no proof.
     fn ended<'a>(&'a self, who: &'a Peer) -> BoxFuture<'a, ()>;
 }
 
-/// The way out of a node that is alone.
+/// The transport of a standalone node; every call fails.
 #[derive(Debug, Clone, Copy)]
 pub struct NoPeers;
 
@@ -53,7 +52,7 @@ impl Peers for NoPeers {
         _request: Vec<u8>,
         _within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
-        let refused = CallError::NotSent(format!("this node is alone and cannot reach {to}"));
+        let refused = CallError::NotSent(format!("this node is standalone and cannot reach {to}"));
         async move { Err(refused) }.boxed()
     }
 

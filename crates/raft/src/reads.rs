@@ -1,15 +1,15 @@
-//! Whether this member still leads, asked of the other voters: one question serves all who want to know at
-//! that moment.
+//! Leadership confirmation for linearizable reads. One round of requests to the other voters serves
+//! all callers that are waiting.
 //!
 //! ```text
-//!  confirm ─▶ waiting ──round──▶ "is your vote still mine?" ─▶ a majority says yes ─▶ all who waited
-//!               ▲                                                    │
-//!               └───────────────── the next round ───────────────────┘
+//!  confirm ─▶ waiting ──round──▶ "do you still hold my vote?" ─▶ quorum ─▶ all waiting callers
+//!               ▲                                                  │
+//!               └───────────────── the next round ─────────────────┘
 //! ```
 //!
-//! A voter answers from what its log says, without Raft's core: it tells a candidate of its vote only after
-//! the log has it. So as long as a majority has the leader's vote nobody else was elected, and what this
-//! member has applied is the newest there is (Ongaro, 2014, section 6.4).
+//! A voter responds from the vote in its log, bypassing the Raft core; it grants a vote only after
+//! the log has stored it. So while a majority holds the leader's vote, no other leader was elected,
+//! and this member's applied state is the newest (Ongaro, 2014, section 6.4).
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -26,11 +26,11 @@ use crate::network::Heard;
 use crate::peers::{Peer, Peers};
 use crate::types::{Raft, Vote};
 
-/// How long a voter may take.
+/// Timeout for a voter's response.
 const PATIENCE: Duration = Duration::from_millis(350);
-/// As many are asked as are needed; the others, too, if those have not answered after this.
+/// At first only enough voters for a quorum are asked; the rest are asked after this delay.
 const FEW_PATIENCE: Duration = Duration::from_millis(10);
-/// Who has answered anything within this time is asked first.
+/// Voters that have responded to anything within this time are asked first.
 const RECENT: Duration = Duration::from_secs(2);
 
 pub struct Reads {
@@ -43,7 +43,7 @@ pub struct Reads {
 
 #[derive(Default)]
 struct Waiting {
-    /// Who has come since the last round began.
+    /// Callers that arrived since the last round began.
     next: Vec<oneshot::Sender<Option<Vote>>>,
     asking: bool,
 }
@@ -53,7 +53,7 @@ impl Reads {
         Arc::new(Self { raft, log, peers, heard, waiting: Mutex::default() })
     }
 
-    /// The vote by which this member leads, confirmed by a majority after this was called.
+    /// This member's leader vote, confirmed by a majority after the call began.
     pub async fn confirm(self: &Arc<Self>) -> Option<Vote> {
         let (answer, answered) = oneshot::channel();
         let first = {
@@ -62,13 +62,13 @@ impl Reads {
             !std::mem::replace(&mut waiting.asking, true)
         };
         if first {
-            // By itself: whoever came first may go away.
+            // Use a separate task, because the first caller may be cancelled.
             tokio::spawn(self.clone().ask());
         }
         answered.await.ok().flatten()
     }
 
-    /// Asks as long as somebody wants to know.
+    /// Runs rounds while callers are waiting.
     async fn ask(self: Arc<Self>) {
         loop {
             let asked = {
@@ -112,14 +112,14 @@ impl Reads {
         Some(vote)
     }
 
-    /// The number of a voter, if it still has the vote.
+    /// The voter's number, if it still holds the vote.
     async fn has(&self, peer: &Peer, question: &[u8]) -> Option<u64> {
         let answer = self.peers.call(peer, question.to_vec(), PATIENCE).await.ok()?;
         let (has, _) = decode::<ConfirmAnswer>(&answer).ok()?;
         has.then_some(peer.number)
     }
 
-    /// The sets of voters of which a majority each is needed, and all in them but this member.
+    /// The voter sets that each need a majority, and all their members except this one.
     fn voters(&self) -> (Vec<BTreeSet<u64>>, Vec<Peer>) {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();

@@ -1,4 +1,4 @@
-//! A transaction's way to the leader, wherever it is taken in.
+//! Routes a transaction to the leader from whichever member receives it.
 //!
 //! ```text
 //!  commit ─┬─ this node leads ─▶ batch
@@ -6,7 +6,7 @@
 //!          └─ nobody leads ───▶ wait for an election, up to a deadline
 //! ```
 //!
-//! A transaction is sent again only while it is certain that nothing came of it.
+//! A transaction is retried only when it certainly had no effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,14 +20,14 @@ use crate::message::{CommitAnswer, Sent, decode, encode};
 use crate::peers::{CallError, Peer, Peers};
 use crate::types::{Proposal, Raft};
 
-/// How long a transaction waits for somebody to lead.
+/// How long a transaction waits for a leader to be elected.
 const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
-/// How long the leader may take over a transaction.
+/// Timeout for the leader to commit a transaction.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(15);
-/// Pause before a leader is looked for again, if no election ends it earlier.
+/// Delay before the leader is looked up again; an election ends it early.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What a commit needs on its way.
+/// The components that routing a commit needs.
 pub struct Route<'a> {
     pub raft: &'a Raft,
     pub pipeline: &'a Arc<Pipeline>,
@@ -35,7 +35,7 @@ pub struct Route<'a> {
     pub peers: &'a dyn Peers,
 }
 
-/// Who leads, from where this node stands.
+/// The leader, as this node sees it.
 pub enum Leader {
     Here,
     There(Peer),
@@ -47,7 +47,7 @@ impl Route<'_> {
         let deadline = Instant::now() + ELECTION_PATIENCE;
         let mut news = self.raft.server_metrics();
         loop {
-            // Before the leader is looked for, so that no election is missed.
+            // Reset before the lookup, so that no election is missed.
             news.mark_unchanged();
             match self.leader() {
                 Leader::Here => match self.pipeline.commit(proposal).await {
@@ -68,12 +68,12 @@ impl Route<'_> {
                 return Err(CommitError::NoLeader);
             }
             let election = async {
-                // A store that has stopped has no more news.
+                // A stopped store sends no more updates.
                 if news.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
-            // Either way the leader is looked for again.
+            // Either way, look up the leader again.
             let _ = tokio::time::timeout(PAUSE, election).await;
         }
     }
@@ -93,7 +93,7 @@ impl Route<'_> {
         }
     }
 
-    /// Lets another member commit; `None`: nothing came of it.
+    /// Forwards the transaction to another member; `None` if it had no effect.
     async fn ask(&self, peer: &Peer, proposal: &Proposal) -> Option<Result<Revision, CommitError>> {
         let message = match encode(&Sent::Commit(proposal), &[]) {
             Ok(message) => message,
@@ -112,8 +112,8 @@ impl Route<'_> {
         }
     }
 
-    /// What was committed must show in this node's snapshots before its writer hears of it; and who
-    /// was refused must not decide again on the state on which that happened.
+    /// Waits until this node has applied `revision`. A commit must be visible locally before its
+    /// writer is told, and a rejected writer must not retry on the same stale state.
     async fn here_too(
         &self,
         outcome: Result<Revision, CommitError>,
@@ -124,7 +124,7 @@ impl Route<'_> {
         match (outcome, here) {
             (Ok(committed), Ok(true)) => Ok(committed),
             (Ok(_), _) => {
-                let why = "it was committed, but this node has not heard of it yet";
+                let why = "it was committed, but this node has not applied it yet";
                 Err(CommitError::Unknown(why.to_owned()))
             }
             (refused, _) => refused,

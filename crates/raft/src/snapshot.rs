@@ -1,4 +1,4 @@
-//! The snapshot file: the whole state in `chunks`, written aside and put in place by a rename.
+//! The snapshot file: the whole state as `chunks`, written to a temporary file and renamed.
 
 use std::io;
 use std::sync::Arc;
@@ -24,12 +24,12 @@ pub struct StoredSnapshot {
 }
 
 impl StoredSnapshot {
-    /// The file that is the store's snapshot.
+    /// The store's current snapshot file.
     pub fn current(disk: Arc<dyn Disk>) -> Self {
         Self { disk, name: SNAPSHOT.to_owned() }
     }
 
-    /// One that has come from another member.
+    /// A snapshot received from another member.
     pub fn received(disk: Arc<dyn Disk>) -> Self {
         Self { disk, name: RECEIVED.to_owned() }
     }
@@ -55,7 +55,7 @@ pub struct Loaded {
     pub bytes: u64,
 }
 
-/// Writes the snapshot and puts it in place; returns its size.
+/// Writes the snapshot and installs it atomically; returns its size in bytes.
 pub fn write(disk: &dyn Disk, meta: &SnapshotMeta, state: &State) -> io::Result<u64> {
     let written = write_aside(disk, meta, state);
     if written.is_err() {
@@ -79,7 +79,7 @@ fn write_aside(disk: &dyn Disk, meta: &SnapshotMeta, state: &State) -> io::Resul
     chunks::write(&head, state, &mut |chunk| {
         file.write_at(chunk, at)?;
         at += chunk.len() as u64;
-        // Piece by piece: commits would wait at the disk behind all of it.
+        // Sync each chunk, or commits would queue at the disk behind the whole file.
         file.sync()
     })?;
     Ok(at)

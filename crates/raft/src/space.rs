@@ -1,10 +1,10 @@
-//! Space on the store's disk: the next segment filled ahead, the reserve for the day when the disk
-//! is full, and the watch over what is free.
+//! Disk space management: preallocates the next segment, keeps a reserve for a full disk, and
+//! monitors free space.
 //!
 //! ```text
-//!  plenty ──free below the mark, or ENOSPC──▶ full: only deletions are taken,
-//!    ▲                                              the reserve shrinks as they need space
-//!    └──────free again, reserve whole again──────────┘
+//!  normal ──below low water, or ENOSPC──▶ full: only deletions are accepted,
+//!    ▲                                          the reserve shrinks as they need space
+//!    └──────space freed, reserve refilled───────┘
 //! ```
 
 use std::io;
@@ -20,12 +20,12 @@ use crate::disk::{Disk, DiskFile, is_full, read_all};
 const SPARE: &str = "log-spare";
 const SPARE_TEMPORARY: &str = "log-spare.new";
 const RESERVE: &str = "reserve";
-/// The smallest part of the reserve that is given away.
+/// The smallest amount of the reserve that is released, in bytes.
 const STEP: u64 = 16 << 10;
-/// How often free space is looked at.
+/// How often free space is checked.
 const PERIOD: Duration = Duration::from_secs(1);
 
-/// What is known about the space of the store's disk.
+/// The space accounting of the store's disk.
 pub struct Space {
     disk: Arc<dyn Disk>,
     segment_bytes: u64,
@@ -39,7 +39,7 @@ pub struct Space {
 struct Files {
     /// Whether the spare segment is ready.
     spare: bool,
-    /// Size of the reserve as it is.
+    /// The reserve's current size in bytes.
     reserve: u64,
     wake: Option<Sender<()>>,
 }
@@ -65,8 +65,8 @@ impl Space {
         Ok(Arc::new(space))
     }
 
-    /// Starts the thread that keeps the spare and the reserve; it ends after [`Space::stop`]. On a
-    /// simulated disk both are seen to when they are needed.
+    /// Starts the thread that maintains the spare segment and the reserve; it exits after
+    /// [`Space::stop`]. On a simulated disk both are maintained on demand.
     pub fn keep(self: &Arc<Self>) -> io::Result<Option<JoinHandle<()>>> {
         if self.disk.delay().is_some() {
             self.tend();
@@ -96,18 +96,18 @@ impl Space {
         self.full.load(Ordering::Relaxed)
     }
 
-    /// Bytes free beside the reserve, as last looked at.
+    /// Free bytes excluding the reserve, as last measured.
     pub fn free_bytes(&self) -> u64 {
         self.free.load(Ordering::Relaxed)
     }
 
-    /// Whether deletions can still be taken: what the log itself will need is left.
+    /// Whether deletions can still be accepted, because the log's share of the reserve is intact.
     pub fn can_free(&self) -> bool {
         let files = self.lock();
         !self.is_full() || files.reserve >= self.log_share(files.spare)
     }
 
-    /// How much of the reserve the log may yet need: to begin a segment, and for `meta`.
+    /// The part of the reserve that the log may need for a new segment and for `meta`.
     fn log_share(&self, has_spare: bool) -> u64 {
         if has_spare { STEP } else { STEP + self.segment_bytes }
     }
@@ -123,7 +123,7 @@ impl Space {
         Ok((self.disk.open(SPARE)?, bytes))
     }
 
-    /// Gives the file of [`Space::next_segment`] its name, durably.
+    /// Durably renames the file from [`Space::next_segment`].
     pub fn name_segment(&self, name: &str) -> io::Result<()> {
         let mut files = self.lock();
         self.disk.rename(SPARE, name)?;
@@ -135,23 +135,22 @@ impl Space {
         Ok(())
     }
 
-    /// Gives a little of the reserve back to the disk, for the log; `false` if nothing is left.
+    /// Releases a little of the reserve for the log; `false` if nothing is left.
     pub fn release(&self) -> bool {
         self.shrink(&mut self.lock(), STEP, 0)
     }
 
-    /// Gives a part of the reserve back to the disk, for a snapshot; `false` if what is left
-    /// belongs to the log.
+    /// Releases part of the reserve for a snapshot; `false` if only the log's share is left.
     pub fn lend(&self) -> bool {
         let mut files = self.lock();
         let keep = self.log_share(false) + self.segment_bytes;
         self.shrink(&mut files, self.segment_bytes, keep)
     }
 
-    /// Looks again at what is free: something has been removed.
+    /// Measures free space again, after files were removed.
     pub fn look(&self) {
         if let Err(error) = self.measure(&mut self.lock()) {
-            tracing::warn!(%error, "the store cannot see how much space is free");
+            tracing::warn!(%error, "the store cannot measure free disk space");
         }
     }
 
@@ -160,13 +159,13 @@ impl Space {
         if !files.spare
             && let Err(error) = self.make_spare(&mut files, self.segment_bytes)
         {
-            tracing::warn!(%error, "the store cannot make its next log segment");
+            tracing::warn!(%error, "the store cannot create its next log segment");
         }
         drop(files);
         self.look();
     }
 
-    /// Looks at what is free, fills the reserve up with it, and decides.
+    /// Measures free space, refills the reserve, and updates the full flag.
     fn measure(&self, files: &mut Files) -> io::Result<()> {
         let free = self.disk.free_bytes()?;
         let taken = self.refill(files, free)?;
@@ -177,7 +176,7 @@ impl Space {
         Ok(())
     }
 
-    /// Gives the reserve what it lacks, as far as there is space; returns what it took.
+    /// Refills the reserve as far as space allows; returns the bytes added.
     fn refill(&self, files: &mut Files, free: u64) -> io::Result<u64> {
         let missing = self.reserve_bytes.saturating_sub(files.reserve);
         let more = if missing <= free { missing } else { free / STEP * STEP };
@@ -198,7 +197,7 @@ impl Space {
 
     fn set_full(&self, full: bool, free: u64) {
         match (self.full.swap(full, Ordering::Relaxed), full) {
-            (false, true) => tracing::warn!(free, "the store's disk is full: only deletions"),
+            (false, true) => tracing::warn!(free, "store disk is full: accepting only deletions"),
             (true, false) => tracing::info!(free, "the store's disk has space again"),
             _ => {}
         }
@@ -244,8 +243,8 @@ impl Space {
     }
 }
 
-/// Creates a file of zeros that are really on the disk, so that writing over them later cannot run
-/// out of space and need not change metadata. A failure leaves no file.
+/// Creates a file with zeros physically written, so that later overwrites cannot run out of space
+/// and need no metadata update. A failure leaves no file.
 pub fn create_zeroed(disk: &dyn Disk, name: &str, bytes: u64) -> io::Result<Arc<dyn DiskFile>> {
     const CHUNK: u64 = 256 << 10;
     let zeros = vec![0; usize::try_from(CHUNK.min(bytes)).unwrap_or(0)];
@@ -256,7 +255,7 @@ pub fn create_zeroed(disk: &dyn Disk, name: &str, bytes: u64) -> io::Result<Arc<
             let len = zeros.len().min(usize::try_from(bytes - at).unwrap_or(usize::MAX));
             file.write_at(&zeros[..len], at)?;
             at += len as u64;
-            // Piece by piece: commits would wait at the disk behind all of it.
+            // Sync each chunk, or commits would queue at the disk behind the whole file.
             file.sync()?;
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! [`RaftStore`]: opens the pieces in the right order, and is the [`Store`] that the rest of the
-//! house sees.
+//! [`RaftStore`]: starts the components in the right order and implements [`Store`] for the rest of
+//! the daemon.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -32,11 +32,11 @@ use crate::succession::succeed;
 use crate::types::{Proposal, Raft};
 use crate::{OpenError, Options};
 
-/// How long a member may take to apply what has been committed.
+/// Timeout for a member to apply committed entries.
 const CATCH_UP_PATIENCE: Duration = Duration::from_secs(30);
-/// How long a member may take to show that it is there.
+/// Timeout for a member to respond to a reachability check.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
-/// How long the leader may take to say who the members are.
+/// Timeout for a query to the leader.
 const ASK_PATIENCE: Duration = Duration::from_secs(3);
 
 /// The durable store of one member of the cluster.
@@ -51,31 +51,31 @@ pub struct RaftStore {
     awaited: Arc<Awaited>,
     incoming: Arc<Incoming>,
     leader: watch::Sender<Option<u64>>,
-    /// Ask for snapshots, tell who leads, end Raft with the log, and look after the leader.
+    /// Background tasks: trigger snapshots, publish the leader, stop Raft when the log fails, and
+    /// watch the leader's process.
     tasks: [AbortHandle; 4],
     threads: Mutex<Vec<JoinHandle<()>>>,
 }
 
-/// Whether the store can do its work.
+/// The store's health.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Health {
-    /// Why nothing can be committed any more until the process is started again.
+    /// Why commits fail until the process is restarted.
     pub failed: Option<String>,
-    /// Only the reserve is left on the disk: nothing but deletions is taken.
+    /// Only the reserve is left on the disk, so only deletions are accepted.
     pub full: bool,
-    /// Bytes free beside the reserve.
+    /// Free bytes, excluding the reserve.
     pub free_bytes: u64,
 }
 
 impl RaftStore {
-    /// Opens the store of a node that is alone, or makes an empty one. Returns once it can read
-    /// and write.
+    /// Opens or creates the store of a standalone node. Returns once it can read and write.
     pub async fn open(dir: &Path, options: Options) -> Result<Arc<Self>, OpenError> {
         Self::open_member(dir, options, Arc::new(NoPeers)).await
     }
 
-    /// Opens the store of a node that has others. A store with a single voter, this one, is ready
-    /// when this returns; any other one once [`RaftStore::leader`] names somebody.
+    /// Opens the store of a cluster member. If this member is the only voter, the store is ready on
+    /// return; otherwise once [`RaftStore::leader`] names a leader.
     pub async fn open_member(
         dir: &Path,
         options: Options,
@@ -149,11 +149,12 @@ impl RaftStore {
         }))
     }
 
-    /// Answers what was taken, takes nothing more, ends all watches, and lets go of the directory.
+    /// Finishes accepted transactions, rejects new ones, ends all watches, and unlocks the
+    /// directory.
     pub async fn shutdown(&self) {
         self.pipeline.drain("the store is shutting down").await;
         self.shared.stop().await;
-        // openraft reports here how its task ended; it ends either way.
+        // The result only says how openraft's task ended; it stops either way.
         let _ = self.raft.shutdown().await;
         self.shared.space.stop();
         self.shared.hub.close();
@@ -168,9 +169,9 @@ impl RaftStore {
         self.shared.disk.unlock();
     }
 
-    /// Waits until nothing can be written any more, and says why.
+    /// Waits until the store can no longer write, and returns the reason.
     pub async fn failed(&self) -> String {
-        // Its sender goes with Raft's core, and says little until then.
+        // This channel closes when the Raft core stops, and rarely changes before that.
         let mut core = self.raft.server_metrics();
         tokio::select! {
             () = self.log.failed() => {}
@@ -186,7 +187,7 @@ impl RaftStore {
         Health { failed, full: space.is_full(), free_bytes: space.free_bytes() }
     }
 
-    /// Answers a request of another member, as [`Peers::call`] brought it here.
+    /// Handles a request that another member sent with [`Peers::call`].
     pub async fn answer(&self, request: &[u8]) -> std::io::Result<Vec<u8>> {
         let (request, body) = decode::<Request>(request)?;
         match request {
@@ -194,7 +195,8 @@ impl RaftStore {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
                 let answer: message::AppendAnswer = self.raft.append_entries(rpc).await;
                 if let Some(last) = last {
-                    // It may have these entries from when it led itself, and not on its disk yet.
+                    // This member may have appended these entries as leader, and not synced them
+                    // yet.
                     self.log.upto(last.index).await?;
                 }
                 encode(&answer, &[])
@@ -206,7 +208,7 @@ impl RaftStore {
             Request::Snapshot(part) => {
                 let (incoming, raft) = (self.incoming.clone(), self.raft.clone());
                 let (disk, body) = (self.shared.disk.clone(), body.to_vec());
-                // Goes on by itself: whoever sent it may go away in the middle of an installation.
+                // Use a separate task, because the sender may disconnect during the installation.
                 let taken =
                     tokio::spawn(async move { incoming.take(&raft, &disk, part, body).await });
                 encode(&taken.await.map_err(std::io::Error::other)?, &[])
@@ -216,7 +218,7 @@ impl RaftStore {
                 encode(&self.commit_here(proposal.txn).await, &[])
             }
             Request::Confirm(vote) => {
-                // One that it has just elected has not told it yet that it leads.
+                // Compare only leader ids: a new leader may not have announced its win yet.
                 let has = self.log.vote().is_some_and(|own| own.leader_id == vote.leader_id);
                 encode(&has, &[])
             }
@@ -231,8 +233,8 @@ impl RaftStore {
         }
     }
 
-    /// Commits as the leader, and never by way of another: whoever led once must not decide any
-    /// more. `None`: this member does not lead.
+    /// Commits only as the leader and never forwards, because a deposed leader must not make
+    /// decisions. Returns `None` if this member is not the leader.
     pub async fn commit_leading(&self, txn: Txn) -> Option<Result<Revision, CommitError>> {
         match self.commit_here(txn).await {
             CommitAnswer::Done { outcome, .. } => Some(outcome),
@@ -248,7 +250,7 @@ impl RaftStore {
         if let Err(refused) = self.admit(&txn) {
             return done(Err(refused));
         }
-        // As it came it has no stored form yet, of which the limits speak.
+        // A received transaction has no serialised form yet, and the size limits apply to that.
         let proposal = match Proposal::new(txn) {
             Ok(proposal) => proposal,
             Err(error) => return done(Err(CommitError::Unknown(error.to_string()))),
@@ -259,7 +261,7 @@ impl RaftStore {
         }
     }
 
-    /// The number of the member that leads, as far as this one knows; changes with each election.
+    /// The leader's member number, as far as this member knows; changes with each election.
     pub fn leader(&self) -> watch::Receiver<Option<u64>> {
         self.leader.subscribe()
     }
@@ -269,8 +271,8 @@ impl RaftStore {
         self.raft.metrics().borrow().id
     }
 
-    /// The members as the leader sees them. While there is none that answers: those that this
-    /// member knows of, and whether they answer it.
+    /// The members as the leader sees them. If no leader responds: the members that this one knows,
+    /// and whether it can reach them.
     pub async fn members(&self) -> Vec<Member> {
         let seen = match self.route().leader() {
             Leader::Here => self.seen(),
@@ -311,7 +313,7 @@ impl RaftStore {
         members::seen(&self.raft.metrics().borrow(), &self.heard)
     }
 
-    /// Who belongs to the cluster, as far as this member has been told.
+    /// The cluster's members, as far as this member knows.
     pub fn known_members(&self) -> Vec<Peer> {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -322,7 +324,7 @@ impl RaftStore {
         now.membership_config.membership().nodes().map(peer).collect()
     }
 
-    /// Whether a member of this number is known, or none at all.
+    /// Whether this number is a known member, or no members are known yet.
     pub fn may_be_member(&self, number: u64) -> bool {
         let metrics = self.raft.metrics();
         let now = metrics.borrow();
@@ -330,18 +332,18 @@ impl RaftStore {
         membership.get_node(&number).is_some() || membership.nodes().next().is_none()
     }
 
-    /// The numbers of those who vote, as far as this member has been told.
+    /// The voters' numbers, as far as this member knows.
     pub fn known_voters(&self) -> BTreeSet<u64> {
         let metrics = self.raft.metrics();
         metrics.borrow().membership_config.membership().voter_ids().collect()
     }
 
-    /// Raised with every election.
+    /// The current Raft term, which increases with every election.
     pub fn term(&self) -> u64 {
         self.raft.metrics().borrow().current_term
     }
 
-    /// Waits until this member has what the cluster had committed when this was called; `false`:
+    /// Waits until this member has applied everything committed before the call. Returns `false` if
     /// the leader could not be asked.
     pub async fn catch_up(&self) -> bool {
         let index = match self.route().leader() {
@@ -357,21 +359,21 @@ impl RaftStore {
         waiting.applied_index_at_least(index, "read").await.is_ok()
     }
 
-    /// Whether this member leads, confirmed by a majority after this was called.
+    /// Whether this member is the leader, confirmed by a majority after the call began.
     pub async fn confirm_leading(&self) -> bool {
         self.read_index().await.is_some()
     }
 
-    /// What has been committed, confirmed by a majority to be the newest; `None`: this node does
-    /// not lead. The inner `None`: nothing at all.
+    /// The commit index, confirmed by a majority to be the newest. `None` if this node is not the
+    /// leader; `Some(None)` if nothing is committed.
     async fn read_index(&self) -> message::ReadIndexAnswer {
         let vote = self.reads.confirm().await?;
         let applied = self.shared.applied();
         if let Some(applied) = applied.filter(|applied| applied.leader_id == vote.leader_id) {
-            // Others may have applied what is under way here still, and have shown it.
+            // Other members may have applied and served entries that are still pending here.
             return Some(Some(applied.index.max(self.log.told())));
         }
-        // Just elected: what its predecessors have committed may not be applied yet.
+        // A new leader may not have applied its predecessors' commits yet.
         let confirmed = self.raft.get_read_log_id().await.ok()?;
         Some(confirmed.0.map(|id| id.index))
     }
@@ -382,8 +384,8 @@ impl RaftStore {
         decode::<message::ReadIndexAnswer>(&answer).ok()?.0
     }
 
-    /// Takes one step from the members that are to those that are wanted, if this node leads and a
-    /// step is due; returns whether it did.
+    /// Applies one change towards the desired membership, if this node is the leader and a change
+    /// is due; returns whether it did.
     pub async fn step_towards(&self, wanted: &Wanted) -> Result<bool, String> {
         members::step(&self.raft, &self.heard, wanted).await
     }
@@ -432,7 +434,7 @@ impl Store for RaftStore {
     }
 }
 
-/// Reads what is on disk.
+/// Loads the log and the snapshot from disk.
 fn read(
     disk: &Arc<dyn Disk>,
     options: &Options,
@@ -459,7 +461,7 @@ fn read(
     Ok((recovered, loaded, space))
 }
 
-/// Starts openraft. A single voter leads and has applied its log when this returns.
+/// Starts openraft. A single voter is the leader and has applied its log when this returns.
 async fn start(
     options: &Options,
     network: Network,
@@ -515,7 +517,7 @@ fn config(options: &Options) -> Config {
     }
 }
 
-/// Tells who leads whenever that changes.
+/// Publishes the leader whenever it changes.
 async fn follow_leader(raft: Raft, leader: watch::Sender<Option<u64>>, log: Durable) {
     let mut changes = raft.server_metrics();
     loop {
@@ -531,10 +533,10 @@ async fn follow_leader(raft: Raft, leader: watch::Sender<Option<u64>>, log: Dura
     }
 }
 
-/// A member that cannot write must not lead, nor vote.
+/// Stops Raft when the log fails: a member that cannot write must neither lead nor vote.
 async fn end_with_log(raft: Raft, log: Durable) {
     log.failed().await;
-    // openraft reports here how its task ended; it ends either way.
+    // The result only says how openraft's task ended; it stops either way.
     let _ = raft.shutdown().await;
 }
 

@@ -1,9 +1,9 @@
-//! Who leads next when the leader's process has ended: nobody need wait for timers then, which are meant for
-//! machines that are busy and for lines that are cut.
+//! Fast failover when the leader's process has exited. There is then no need to wait for the
+//! election timeout, which is meant for busy machines and network partitions.
 //!
-//! All other voters stand for election at once. So none of them is bound to the former leader any more, and
-//! of those with the longest log the highest number wins. Where a higher number lacks entries, nobody does:
-//! they stand again, one after the other, each time in another order.
+//! All other voters start an election at once. That releases each of them from the previous leader,
+//! and among those with the longest log the highest member number wins. If a higher number lacks
+//! entries, nobody wins; they then retry one at a time, in a different order each round.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,14 +14,14 @@ use openraft::metrics::RaftServerMetrics;
 use crate::peers::{Peer, Peers};
 use crate::types::Raft;
 
-/// Between two elections; a vote must be on the disk of both ends within this time.
+/// Delay between two elections; both sides must be able to sync a vote within this time.
 const PAUSE: Duration = Duration::from_millis(150);
-/// After so many the timers decide.
+/// After this many attempts, the normal election timeouts take over.
 const ELECTIONS: usize = 4;
 
 type News = RaftServerMetrics<u64, BasicNode>;
 
-/// Looks after the leader as long as the store is open.
+/// Watches the leader's process for as long as the store is open.
 pub async fn succeed(raft: Raft, peers: Arc<dyn Peers>) {
     let mut news = raft.server_metrics();
     loop {
@@ -36,7 +36,7 @@ pub async fn succeed(raft: Raft, peers: Arc<dyn Peers>) {
             changed = news.changed() => if changed.is_err() { return },
             () = ended => {
                 stand(&raft, leader.as_ref()).await;
-                // Whatever comes of it is news.
+                // Wait for the outcome, which shows as a change of the metrics.
                 if news.changed().await.is_err() {
                     return;
                 }

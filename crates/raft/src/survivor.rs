@@ -1,14 +1,14 @@
-//! What one member still knows when the majority of the voters is lost for good, and how a store begins
-//! from it of which that member is the only voter.
+//! Recovery from a permanent loss of quorum: reads one surviving member's store and creates a new
+//! store in which that member is the only voter.
 //!
 //! ```text
 //!  snapshot | log, to its last entry ─▶ state ─▶ snapshot of a new store, far ahead of the old one
 //! ```
 //!
-//! Also entries count that the lost ones may never have seen: a leader that is gone may have told a
-//! writer of its success, and nobody is there to ask. The new store's terms, log indexes and revisions
-//! begin where no former member has been. So those who come back find that they are behind, and take
-//! everything over from it.
+//! Entries that the lost members may never have seen are applied too: the lost leader may have
+//! acknowledged them to a writer, and nobody is left to ask. The new store's terms, log indexes and
+//! revisions start beyond those of any former member. So members that return find themselves behind
+//! and take the whole state from it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -23,11 +23,12 @@ use crate::snapshot::{self, Loaded, SNAPSHOT};
 use crate::types::{LogId, Membership, SnapshotMeta, Vote};
 use crate::{OpenError, Options};
 
-/// Elections and entries that nobody has got to between the loss and the recovery.
+/// The jump in terms and log indexes: more than any member can reach between the loss and the
+/// recovery.
 const TERMS: u64 = 1_000_000;
 const ENTRIES: u64 = 1_000_000_000;
 
-/// A store that nobody has open.
+/// The content of a surviving member's store, read while no process has it open.
 pub struct Survivor {
     state: State,
     last: LogId,
@@ -45,7 +46,7 @@ impl Survivor {
     }
 
     fn read_on(disk: &RealDisk) -> Result<Self, OpenError> {
-        // Else it would be made.
+        // Check first, or `recover` would create an empty store.
         if Meta::read(disk)?.is_none() {
             return Err(OpenError::Missing { file: disk.path(META) });
         }
@@ -65,7 +66,7 @@ impl Survivor {
                 EntryPayload::Membership(new) => members = Membership::new(last, new),
                 EntryPayload::Normal(batch) => {
                     for proposal in &*batch.txns {
-                        // What was refused then is refused now.
+                        // A transaction that was rejected originally is rejected again.
                         let _ = state.apply(&proposal.txn);
                     }
                 }
@@ -87,12 +88,12 @@ impl Survivor {
         Snapshot::new(Arc::new(self.state.clone()))
     }
 
-    /// The numbers of those who voted.
+    /// The member numbers of the former voters.
     pub fn voters(&self) -> &BTreeSet<u64> {
         &self.voters
     }
 
-    /// Makes the new store in a directory that has none; `first` is applied to the state before.
+    /// Creates the new store in a directory that has none, after applying `first` to the state.
     pub fn begin_anew(self, dir: &Path, options: &Options, first: &Txn) -> Result<(), OpenError> {
         let refused = |error: &dyn std::fmt::Display| OpenError::Raft(error.to_string());
         let revision = self.state.revision() + crate::backup::LEAP;

@@ -1,4 +1,4 @@
-//! The types that openraft is made of here, and what a log entry carries.
+//! The openraft type configuration, and the payload of a log entry.
 
 use std::fmt;
 use std::sync::Arc;
@@ -25,14 +25,14 @@ pub type StorageError = openraft::StorageError<u64>;
 pub type StorageIOError = openraft::StorageIOError<u64>;
 pub type Raft = openraft::Raft<TypeConfig>;
 
-/// The transactions that ride in one entry, in the order in which they are applied.
+/// The transactions of one log entry, in the order in which they are applied.
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub struct Batch {
     pub txns: Arc<[Proposal]>,
 }
 
 impl Batch {
-    /// Roughly what it takes in the log.
+    /// The approximate size in the log, in bytes.
     pub fn bytes(&self) -> u64 {
         let values = self.txns.iter().flat_map(|proposal| &proposal.txn.puts);
         values.map(|put| put.value.get().len() as u64 + 96).sum::<u64>() + 64
@@ -45,11 +45,11 @@ impl fmt::Debug for Batch {
     }
 }
 
-/// What became of each transaction of a batch; empty for entries that carry none.
+/// The result of each transaction of a batch; empty for entries without transactions.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Outcomes(pub Vec<Result<Revision, CommitError>>);
 
-/// A transaction with its stored form, which its writer has made on its own time.
+/// A transaction with its serialised form, which the writer's task computes in advance.
 pub struct Proposal {
     pub txn: Txn,
     json: Option<Box<RawValue>>,

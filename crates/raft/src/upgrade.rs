@@ -1,5 +1,5 @@
-//! Before a newer version converts a store, a copy of it as it was is put aside: with it, the older
-//! version can go on from where it stood.
+//! Copies a store before a newer version converts it, so that the older version can resume from the
+//! copy.
 
 use std::fs::{self, File};
 use std::io;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use crate::OpenError;
 use crate::log::{META, Meta};
 
-/// Files of a store that hold nothing of the state.
+/// Store files that hold no state and are not copied.
 const EMPTY: [&str; 4] = ["lock", "reserve", "log-spare", "log-spare.new"];
 
 /// The format of the store in `dir`, if opening it would convert it.
@@ -24,8 +24,8 @@ pub fn needed(dir: &Path) -> Result<Option<u32>, OpenError> {
     Ok(meta.is_old().then_some(meta.format))
 }
 
-/// Copies the store in `dir`, and `key` beside it, into the folder `to/NAME`; whole or not at all.
-/// A copy of that name which is the same already stays.
+/// Atomically copies the store in `dir` and the file `key` into the directory `to/NAME`. An
+/// identical existing copy of that name is reused.
 pub fn copy(dir: &Path, key: &Path, to: &Path, name: &str) -> io::Result<PathBuf> {
     fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     let part = to.join(format!("{name}.part"));
@@ -43,7 +43,7 @@ fn fill(dir: &Path, key: &Path, part: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
         let name = entry.file_name();
-        // A folder is none of ours: `lost+found` of a file system of its own, say.
+        // The store has no subdirectories; one here may be a file system's `lost+found`.
         let is_file = entry.file_type()?.is_file();
         if is_file && !EMPTY.iter().any(|empty| name == *empty) {
             copy_file(&entry.path(), &store.join(name))?;
@@ -59,7 +59,7 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
     File::open(to)?.sync_all()
 }
 
-/// Gives the copy its name, or a number behind it if another copy has that.
+/// Renames the copy to its final name, with a numeric suffix if a different copy has that name.
 fn settle(part: &Path, to: &Path, name: &str) -> io::Result<PathBuf> {
     let numbered = |number: u32| match number {
         1 => to.join(name),

@@ -1,13 +1,13 @@
-//! The wire between members: TLS in which both ends show the certificate of a member.
+//! The transport between members: mutual TLS with member certificates.
 //!
 //! ```text
 //!  Links ─┬─ line: calls ───▶ serve ─▶ RaftStore::answer
 //!         └─ HTTP/2 ────────▶ serve ─▶ Handler
 //! ```
 //!
-//! What Raft says has a connection of its own, and frames instead of HTTP: `line`. Another one carries
-//! whatever else one member asks of another. `links` is the near end, `serve` the far one; what a request
-//! means is the [`Handler`]'s business.
+//! Raft traffic has its own connection with a framed protocol instead of HTTP (`line`). A second
+//! connection carries all other requests between members. `links` is the client and `serve` the
+//! server; the [`Handler`] interprets the requests.
 
 mod line;
 mod links;
@@ -22,10 +22,10 @@ use hyper::body::Frame;
 pub use links::{Links, Tunnel, connect_pinned};
 pub use serve::{Caller, Handler, refuse, serve};
 
-/// What [`Links::pipe`] speaks: after its `CONNECT` there are no frames.
+/// The ALPN protocol of [`Links::pipe`]: after its `CONNECT`, the stream is unframed.
 const PIPE: &[u8] = b"http/1.1";
 
-/// Whom a tunnel leads to: the port that its request names, and nothing that anybody listens on.
+/// A tunnel's destination, encoded as the port in its request. Nothing listens on these ports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Service {
     /// The member's API.
@@ -35,7 +35,7 @@ pub enum Service {
 }
 
 impl Service {
-    /// Of the request that a tunnel begins with.
+    /// The service that a tunnel's opening request names.
     pub fn asked_for<T>(request: &hyper::Request<T>) -> Option<Self> {
         let port = request.uri().port_u16()?;
         [Self::Api, Self::Agent].into_iter().find(|service| *service as u16 == port)
@@ -45,14 +45,14 @@ impl Service {
 pub type BoxError = Box<dyn std::error::Error + Send + Sync>;
 pub type Body = UnsyncBoxBody<Bytes, BoxError>;
 
-/// A body that comes piece by piece.
+/// A streaming body.
 pub fn streamed<E: Into<BoxError>>(
     pieces: impl Stream<Item = Result<Bytes, E>> + Send + 'static,
 ) -> Body {
     StreamBody::new(pieces.map(|piece| piece.map(Frame::data).map_err(Into::into))).boxed_unsync()
 }
 
-/// A body that is all there.
+/// A body that is fully in memory.
 pub fn full(bytes: impl Into<Bytes>) -> Body {
     Full::new(bytes.into()).map_err(|never| match never {}).boxed_unsync()
 }

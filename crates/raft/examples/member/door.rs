@@ -1,5 +1,5 @@
-//! The few calls of etcd's API (v3, over gRPC) that a comparison needs: `Put`, a linearizable `Range` of one key,
-//! and `Status`. Values are JSON, as all that the store holds.
+//! The subset of etcd's API (v3, over gRPC) that a benchmark comparison needs: `Put`, a
+//! linearizable `Range` of one key, and `Status`. Values are JSON, like all values in the store.
 
 use std::convert::Infallible;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ use novacron_store::{Put, Store, Txn};
 use serde_json::value::RawValue;
 use tokio::net::TcpStream;
 
-/// Before each message: not compressed, and its length.
+/// The gRPC message prefix: the compression flag and the length.
 const PREFIX: usize = 5;
 const CALLS_AT_ONCE: u32 = 4096;
 const UNAVAILABLE: HeaderValue = HeaderValue::from_static("14");
@@ -31,7 +31,7 @@ pub async fn serve(stream: TcpStream, store: Arc<RaftStore>) {
     });
     let mut http = http2::Builder::new(TokioExecutor::new());
     http.max_concurrent_streams(CALLS_AT_ONCE);
-    // However the connection ends, its client knows.
+    // The client sees how the connection ended.
     let _ = http.serve_connection(TokioIo::new(stream), service).await;
 }
 
@@ -79,13 +79,13 @@ fn status(store: &RaftStore) -> Vec<u8> {
     [bytes(1, &number(2, store.number())), number(4, leader)].concat()
 }
 
-/// The message with what gRPC puts before it.
+/// Adds the gRPC prefix to a message.
 fn framed(message: &[u8]) -> Bytes {
     let length = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
     [&[0], length.as_slice(), message].concat().into()
 }
 
-/// A field of text, in protobuf's form.
+/// Encodes a protobuf string field.
 fn text(mut rest: &[u8], wanted: u8) -> Option<&str> {
     loop {
         let (tag, behind) = rest.split_first()?;
@@ -127,7 +127,7 @@ fn varint(mut value: u64) -> Vec<u8> {
     out
 }
 
-/// A message and the status behind it.
+/// A message followed by its gRPC status.
 struct Message {
     data: Option<Bytes>,
     status: Option<HeaderValue>,

@@ -1,8 +1,8 @@
-//! One member of a cluster as a process, without the rest of NovaCron, to be measured.
+//! Runs one cluster member as a process, without the rest of NovaCron, for benchmarks.
 //!
-//! `member DIR NUMBER CLIENTS MEMBER…`: keeps its files under `DIR`, which all members share; takes calls at the
-//! address `CLIENTS`, and those of other members at the address of its `NUMBER`, counted from 1. The
-//! first one founds the cluster, all vote.
+//! `member DIR NUMBER CLIENTS MEMBER…`: stores its files under `DIR`, which all members share. It
+//! serves clients at the address `CLIENTS`, and other members at the `MEMBER` address with its
+//! `NUMBER`, counted from 1. The first member bootstraps the cluster; all are voters.
 
 mod door;
 
@@ -33,7 +33,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const LASTS: Duration = Duration::from_hours(24);
 const LOOK_EVERY: Duration = Duration::from_millis(10);
 
-/// Answers other members, once the store is open.
+/// Handles other members' calls once the store is open.
 #[derive(Default)]
 struct Door(OnceLock<Arc<RaftStore>>);
 
@@ -53,7 +53,7 @@ impl Handler for Door {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    // Nobody listens, as in a daemon that logs what is worth waking for; else each span is written down.
+    // Discard spans, as a daemon that logs only important events does; otherwise each is recorded.
     tracing::subscriber::set_global_default(NoSubscriber::default())?;
     let args: Vec<String> = std::env::args().skip(1).collect();
     let [dir, number, clients, members @ ..] = &args[..] else {
@@ -71,19 +71,19 @@ async fn main() -> Result<()> {
     let options = Options { node: number, found: number == 1, ..Options::default() };
     let links = Arc::new(Links::new(identity.client()?));
     let store = RaftStore::open_member(&own.join("store"), options, links).await?;
-    // Given once, here.
+    // Set only once, here.
     let _ = door.0.set(store.clone());
     let members: BTreeMap<u64, String> = (1..).zip(members.iter().cloned()).collect();
     let wanted = Wanted { voters: members.keys().copied().collect(), members };
     while store.known_voters() != wanted.voters {
-        // Only the leader takes steps; another one may lead soon.
+        // Only the leader applies changes, and the leader may change.
         let _ = store.step_towards(&wanted).await;
         tokio::time::sleep(LOOK_EVERY).await;
     }
     serve_clients(clients, store).await
 }
 
-/// The first member makes the CA, the others wait for it.
+/// The first member creates the CA; the others wait for it.
 async fn identity(dir: &Path, own: &Path, number: u64) -> Result<Identity> {
     let dir = dir.join("ca");
     let ca = loop {

@@ -1,4 +1,4 @@
-//! The real file system, and the lock that keeps a second process out.
+//! The real file system, with a lock that excludes other processes.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -21,7 +21,7 @@ pub struct RealDisk {
 }
 
 impl RealDisk {
-    /// Makes the directory if need be and locks it.
+    /// Creates the directory if needed and locks it.
     pub fn open(dir: &Path) -> Result<Self, OpenError> {
         let shown = dir.display().to_string();
         let failed = |source| OpenError::io(shown.clone(), source);
@@ -41,8 +41,8 @@ impl RealDisk {
     }
 }
 
-/// After a write that has failed the kernel goes on showing what never reached the disk. Whoever starts anew is
-/// to find what is there.
+/// Drops the page cache of the store's files. After a failed write, the kernel keeps serving data
+/// that never reached the disk, and a restart must see what is really there.
 fn forget_cached(dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
@@ -102,7 +102,7 @@ impl Disk for RealDisk {
     }
 }
 
-/// Opens a file outside any store, to be read.
+/// Opens a file outside any store, read-only.
 pub(crate) fn open_to_read(path: &Path) -> io::Result<Arc<dyn DiskFile>> {
     Ok(Arc::new(RealFile(File::open(path)?)))
 }
@@ -137,7 +137,7 @@ impl DiskFile for RealFile {
 
     fn allocate(&self, len: u64) -> io::Result<()> {
         match rustix::fs::fallocate(&self.0, FallocateFlags::empty(), 0, len) {
-            // Not every file system can; then the writes that follow find out what is free.
+            // Without fallocate, later writes find out whether there is enough space.
             Err(rustix::io::Errno::OPNOTSUPP | rustix::io::Errno::NOSYS) => self.0.set_len(len),
             other => Ok(other?),
         }

@@ -1,9 +1,9 @@
-//! How much of the log is on this member's disk, for those who must wait for it.
+//! Tracks how much of the log is durable on this member, and lets callers wait for it.
 //!
-//! A leader says that it has its own entries as soon as they are on their way to the disk, so that the
-//! others write them at the same time. Three things then wait here, else a crash could take back what
-//! somebody has heard of: nothing is applied, no other member is told of a commit, and no other leader is
-//! told that an entry is here, before it is on this disk.
+//! A leader acknowledges its own entries as soon as their write is queued, so that followers write
+//! in parallel. Three actions must therefore wait here until an entry is on the local disk, or a
+//! crash could undo something already visible: applying the entry, telling another member that it
+//! is committed, and acknowledging it to another leader.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -11,12 +11,12 @@ use std::sync::{Arc, Mutex};
 use super::index::{self, Index};
 use crate::types::Vote;
 
-/// Clones look at the same log.
+/// A handle to the log's durability state; clones share it.
 #[derive(Clone)]
 pub struct Durable(pub(super) Arc<Mutex<Index>>);
 
 impl Durable {
-    /// Waits until no entry up to this index is on its way to the disk any more.
+    /// Waits until no entry up to this index has a pending write.
     pub async fn upto(&self, index: u64) -> io::Result<()> {
         self.wait(|log| {
             if !log.is_under_way(index) {
@@ -27,13 +27,13 @@ impl Durable {
         .await
     }
 
-    /// Others hear from here on that all up to this index is committed.
+    /// Records that other members are being told that this index is committed.
     pub fn tell(&self, index: u64) {
         let mut log = index::lock(&self.0);
         log.told = log.told.max(index);
     }
 
-    /// Up to which index others know what is committed, as far as they have it from this member.
+    /// The highest commit index that this member has sent to others.
     pub fn told(&self) -> u64 {
         index::lock(&self.0).told
     }
@@ -43,18 +43,18 @@ impl Durable {
         index::lock(&self.0).vote
     }
 
-    /// The vote by which this member leads, as far as it knows.
+    /// The vote under which this member believes it is the leader.
     pub fn leading(&self) -> Option<Vote> {
         let log = index::lock(&self.0);
         log.leading().filter(|_| log.failure().is_none())
     }
 
-    /// Waits until nothing can be written any more.
+    /// Waits until the log has failed and can no longer be written.
     pub async fn failed(&self) {
         self.wait(|log| log.failure().map(drop)).await;
     }
 
-    /// Whether others vote beside this member: alone it has nobody to write at the same time with.
+    /// Sets whether there are other voters; a single voter has nobody to write in parallel with.
     pub fn has_others(&self, others: bool) {
         index::lock(&self.0).has_others = others;
     }
@@ -63,7 +63,7 @@ impl Durable {
         let progress = index::lock(&self.0).progress();
         loop {
             let mut progress = std::pin::pin!(progress.notified());
-            // Before looking, so that nothing is missed in between.
+            // Register before checking, so that no notification is missed.
             progress.as_mut().enable();
             if let Some(seen) = look(&index::lock(&self.0)) {
                 return seen;

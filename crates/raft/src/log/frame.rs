@@ -1,4 +1,4 @@
-//! The format of a segment: frames, one behind the other, each on a multiple of 32 bytes.
+//! The segment format: consecutive frames, each aligned to 32 bytes.
 //!
 //! ```text
 //!   0  crc32 of the payload       16  segment number            24  kind
@@ -8,13 +8,13 @@
 //!                                     frame was written         32  payload: JSON
 //! ```
 //!
-//! Two things let a reader tell a torn write from damage. A segment is all zero, durably, before
-//! it is written, a header lies within one 512-byte sector, and JSON has no zero byte: so a sector
-//! that did not reach the disk shows. And what lies before the `durable` of any later frame had
-//! reached the disk, whatever it looks like now.
+//! Two properties let a reader distinguish a torn write from corruption. First, an unwritten sector
+//! is recognisable: a segment is durably zeroed before use, a header never crosses a 512-byte
+//! sector, and JSON has no zero bytes. Second, everything before the `durable` offset of any later
+//! frame had been synced, whatever it looks like now.
 
 pub const HEADER: usize = 32;
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically, in bytes.
 pub const SECTOR: usize = 512;
 /// The format that this version writes, and the only one that it reads.
 pub const FORMAT: u8 = 1;
@@ -26,7 +26,7 @@ pub enum Kind {
     Entry = 2,
     /// Everything up to `index` is committed; the payload is the log id.
     Committed = 3,
-    /// Entries from `index` on no longer count.
+    /// Entries from `index` on are discarded.
     Truncate = 4,
 }
 
@@ -50,7 +50,7 @@ pub struct Header {
 }
 
 impl Frame {
-    /// Bytes that it takes in a segment.
+    /// The frame's size in a segment, in bytes.
     pub fn size(&self) -> usize {
         size(self.payload.len())
     }
@@ -71,13 +71,13 @@ impl Frame {
     }
 }
 
-/// Bytes that a frame with a payload of `len` takes.
+/// The size in bytes of a frame with a payload of `len` bytes.
 pub fn size(len: usize) -> usize {
     (HEADER + len).next_multiple_of(HEADER)
 }
 
 impl Header {
-    /// `None`: this is no header.
+    /// Parses a header; `None` if the bytes are not a valid one.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEADER] = bytes.first_chunk()?;
         let word = |at: usize| bytes[at..].first_chunk().map(|word| u32::from_le_bytes(*word));

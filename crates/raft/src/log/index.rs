@@ -1,4 +1,4 @@
-//! What is known in memory about the log: where each entry lies, and the last few entries.
+//! The log's in-memory index: the location of each entry, and a cache of the last few entries.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use crate::types::{Entry, LogId, Vote};
 /// How many entries stay in memory.
 const KEEP: usize = 64;
 
-/// Where an entry's payload lies.
+/// The location of an entry's payload on disk.
 #[derive(Debug, Clone, Copy)]
 pub struct Place {
     pub segment: u32,
@@ -23,29 +23,29 @@ pub struct Place {
 pub struct Index {
     /// This member's number.
     node: u64,
-    /// Whether others vote, too.
+    /// Whether there are other voters.
     pub has_others: bool,
     pub vote: Option<Vote>,
     pub committed: Option<LogId>,
-    /// The newest index of which this member has told others that it is committed.
+    /// The highest commit index that this member has sent to others.
     pub told: u64,
     /// The newest committed log id that a frame already carries.
     written_committed: Option<LogId>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// Log index of the first place.
+    /// The log index of the first element of `places`.
     first: u64,
-    /// Of entries that are durable.
+    /// The locations of durable entries.
     places: VecDeque<Place>,
     /// The newest entries, durable or not.
     recent: VecDeque<Entry>,
-    /// Why nothing can be written any more.
+    /// Why the log can no longer be written.
     failure: Option<String>,
-    /// Told whenever more is durable, and of a failure.
+    /// Notified when more entries become durable, and on failure.
     progress: Arc<Notify>,
 }
 
-/// Entries of a range: the older ones must be read.
+/// The entries of a range; the older ones must be read from disk.
 #[derive(Debug, Default)]
 pub struct Found {
     pub on_disk: Vec<Place>,
@@ -57,7 +57,7 @@ pub fn lock(index: &Mutex<Index>) -> MutexGuard<'_, Index> {
 }
 
 impl Index {
-    /// The log as it was found on disk; `places` begin behind `purged`.
+    /// The index of a recovered log; `places` starts after `purged`.
     pub fn recovered(
         purged: Option<LogId>,
         last: Option<LogId>,
@@ -96,8 +96,9 @@ impl Index {
         self.progress.notify_waiters();
     }
 
-    /// Goes on as member `node` with its vote. If it led when it ended, it may have sent entries to others
-    /// that were not on its disk yet. Their ids must not be given again: it never leads in that term any more.
+    /// Resumes as member `node` with its stored vote. If it was the leader when it stopped, it may
+    /// have replicated entries that were not on its own disk yet. Their ids must not be reused, so
+    /// it never leads in that term again.
     pub fn go_on(&mut self, node: u64, vote: Option<Vote>) {
         self.node = node;
         self.vote = vote.map(|vote| Vote {
@@ -106,7 +107,8 @@ impl Index {
         });
     }
 
-    /// Whether these are transactions that this member proposes to others as their leader.
+    /// Whether these entries are transactions that this member replicates to other voters as
+    /// leader.
     pub fn is_led(&self, entries: &[Entry]) -> bool {
         let Some(vote) = self.leading().filter(|_| self.has_others) else { return false };
         entries.iter().all(|entry| {
@@ -115,12 +117,12 @@ impl Index {
         })
     }
 
-    /// The vote by which this member leads.
+    /// The vote under which this member is the leader.
     pub fn leading(&self) -> Option<Vote> {
         self.vote.filter(|vote| vote.committed && vote.leader_id.node_id == self.node)
     }
 
-    /// Whether the entry is here, but not yet on the disk.
+    /// Whether the entry is appended but not yet durable.
     pub fn is_under_way(&self, index: u64) -> bool {
         let durable = self.first + self.places.len() as u64;
         index >= durable && self.recent.back().is_some_and(|last| last.log_id.index >= durable)
@@ -148,7 +150,7 @@ impl Index {
         self.places.get(position).copied()
     }
 
-    /// Takes entries that are about to be written, and lets older durable ones go.
+    /// Caches entries that are about to be written, and evicts older durable ones.
     pub fn remember(&mut self, entries: Vec<Entry>) {
         let durable = self.first + self.places.len() as u64;
         while self.recent.len() + entries.len() > KEEP
@@ -162,7 +164,7 @@ impl Index {
         self.recent.extend(entries);
     }
 
-    /// The entries from `first` on have become durable at these places.
+    /// Records that the entries from `first` on are durable at these locations.
     pub fn placed(&mut self, first: Option<u64>, places: Vec<Place>) {
         if let Some(first) = first.filter(|_| self.places.is_empty()) {
             self.first = first;
@@ -171,7 +173,7 @@ impl Index {
         self.progress.notify_waiters();
     }
 
-    /// Forgets entries from `from` on; `last` is what is then the last.
+    /// Removes entries from `from` on; `last` is the new last log id.
     pub fn truncate(&mut self, from: u64, last: Option<LogId>) {
         self.recent.retain(|entry| entry.log_id.index < from);
         let keep = usize::try_from(from.saturating_sub(self.first)).unwrap_or(usize::MAX);
@@ -179,7 +181,7 @@ impl Index {
         self.last = last.max(self.purged);
     }
 
-    /// Forgets entries up to `upto`.
+    /// Removes entries up to and including `upto`.
     pub fn purge(&mut self, upto: LogId) {
         if self.purged >= Some(upto) {
             return;

@@ -1,6 +1,6 @@
-//! The file `meta`: the vote, what was purged, which segments there are. One line of JSON behind
-//! its checksum, replaced as a whole. Its format number stands for the whole store: it is read
-//! first, and an older store becomes one of today's format when `meta` is replaced.
+//! The `meta` file: the vote, the last purged entry, and the range of segments. It is a checksum
+//! followed by one line of JSON, and is replaced atomically. Its format number applies to the whole
+//! store: it is read first, and replacing `meta` completes the conversion of an older store.
 //!
 //! | format | since | differs from the one before |
 //! |---|---|---|
@@ -25,9 +25,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Meta {
-    /// As it was read; [`Meta::convert`] brings it up to [`FORMAT`].
+    /// The format as read; [`Meta::convert`] upgrades it to [`FORMAT`].
     pub format: u32,
-    /// The version of NovaCron that wrote it; formats before 2 do not say.
+    /// The version of NovaCron that wrote it; empty in formats before 2.
     #[serde(default)]
     pub version: String,
     pub vote: Option<Vote>,
@@ -61,7 +61,7 @@ impl Meta {
         Self::parse(&bytes, &disk.path(META)).map(Some)
     }
 
-    /// Reads the content of the file that is called `shown`.
+    /// Parses the file's content; `shown` is its name for error messages.
     pub fn parse(bytes: &[u8], shown: &str) -> Result<Self, OpenError> {
         let damaged =
             || OpenError::Damaged { file: shown.to_owned(), at: 0, why: "checksum".to_owned() };
@@ -83,9 +83,9 @@ impl Meta {
         self.format < FORMAT
     }
 
-    /// Makes a store of an older format one of today's. Nothing but `meta` differs up to now.
+    /// Converts an older store to the current format. So far, only `meta` differs between formats.
     pub fn convert(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        tracing::info!(from = self.format, to = FORMAT, "the store is converted");
+        tracing::info!(from = self.format, to = FORMAT, "converting the store");
         (self.format, self.version) = (FORMAT, VERSION.to_owned());
         self.write(disk)
     }

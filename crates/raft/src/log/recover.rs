@@ -1,5 +1,5 @@
-//! Opens the log: reads what is there, refuses what is damaged, cleans up what a crash left half
-//! done. Nothing is changed before everything has been found good.
+//! Log recovery: reads the segments, rejects corruption, and cleans up after a crash. Nothing is
+//! modified until everything has been validated.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,15 +16,15 @@ use crate::space::create_zeroed;
 use crate::types::{Entry, LogId, Vote};
 use crate::{OpenError, Options};
 
-/// The log as it lies on disk.
+/// The log as recovered from disk.
 pub struct Recovered {
     pub meta: Meta,
     pub index: Index,
     pub active: Segment,
 }
 
-/// Opens the log, or makes an empty one where there is no store. `has_snapshot`: the directory
-/// holds a snapshot, so a store there is.
+/// Opens the log, or creates an empty one if there is no store. `has_snapshot` says that the
+/// directory holds a snapshot, and therefore a store.
 pub fn recover(
     disk: &dyn Disk,
     options: &Options,
@@ -59,7 +59,7 @@ fn segment_number(name: &str) -> Option<u32> {
     name.strip_prefix("log-")?.parse().ok()
 }
 
-/// Whether nothing but its start was ever written to a segment.
+/// Whether a segment contains at most its start frame.
 fn is_unused(disk: &dyn Disk, number: u32) -> bool {
     let bytes = disk.open(&segment_name(number)).and_then(|file| read_all(&*file));
     let Ok(bytes) = bytes else { return false };
@@ -71,7 +71,7 @@ fn create(disk: &dyn Disk, options: &Options) -> io::Result<Recovered> {
     begin(disk, options, Meta::new())
 }
 
-/// Makes the empty log of a store that continues from a snapshot of `last`.
+/// Creates the empty log of a store that continues from a snapshot of `last`.
 pub fn continue_from(
     disk: &dyn Disk,
     options: &Options,
@@ -141,7 +141,7 @@ impl Reading<'_> {
         let first = found.frames.first().filter(|frame| frame.kind == Kind::Start);
         let start = first
             .and_then(|first| serde_json::from_slice::<Start>(&bytes[first.payload.clone()]).ok());
-        let Some(start) = start else { return Err(self.damaged(number, 0, "no start")) };
+        let Some(start) = start else { return Err(self.damaged(number, 0, "no start frame")) };
         if start.bytes != bytes.len() as u64 {
             let why = format!("the file should have {} bytes", start.bytes);
             return Err(self.damaged(number, bytes.len(), &why));
@@ -155,7 +155,7 @@ impl Reading<'_> {
             Kind::Start => {}
             Kind::Entry => {
                 let purged_next = self.meta.purged.map_or(0, |purged| purged.index + 1);
-                // A snapshot from elsewhere purges beyond the last entry: the log goes on there.
+                // A received snapshot purges beyond the last entry, and the log continues after it.
                 let leapt = frame.index <= purged_next && self.next < Some(frame.index);
                 if !leapt && self.next != Some(frame.index) {
                     return Err(self.damaged(number, at, "entries are missing before it"));
@@ -215,14 +215,14 @@ impl Reading<'_> {
     }
 }
 
-/// Puts zeros where a write was torn, durably, before anything is written there again.
+/// Durably zeroes a torn write before that area is reused.
 fn clear(file: &dyn DiskFile, bytes: &[u8], from: usize) -> io::Result<()> {
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(from, |last| last + 1);
     file.write_at(&vec![0; used.saturating_sub(from)], from as u64)?;
     file.sync()
 }
 
-/// Reads entries from their places.
+/// Reads entries from their locations on disk.
 pub fn read_entries(disk: &dyn Disk, places: &[Place]) -> io::Result<Vec<Entry>> {
     let mut open: Option<(u32, Arc<dyn DiskFile>)> = None;
     let mut entries = Vec::with_capacity(places.len());

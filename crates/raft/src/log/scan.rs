@@ -1,5 +1,5 @@
-//! Reads the frames of one segment and judges what ends them: the unused rest, a torn write, or
-//! damage. Pure; the bytes are a whole segment file.
+//! Reads the frames of one segment and classifies what follows them: unused space, a torn write, or
+//! corruption. Pure; the input is a whole segment file.
 
 use std::ops::Range;
 
@@ -11,7 +11,7 @@ pub struct Scan {
     pub frames: Vec<Found>,
     /// Where the next frame goes.
     pub end: usize,
-    /// Behind `end` lie pieces of a write that never finished; they must be zeroed.
+    /// Parts of an unfinished write follow `end`; they must be zeroed.
     pub torn: bool,
 }
 
@@ -52,10 +52,10 @@ pub fn scan(bytes: &[u8], number: u32, is_last: bool) -> Result<Scan, Fault> {
     }
 }
 
-/// Why there is no frame.
+/// Why there is no valid frame at an offset.
 struct Bad {
     why: &'static str,
-    /// The bytes that are not what was written: the header, or else the payload.
+    /// The invalid bytes: the header, or else the payload.
     extent: Range<usize>,
 }
 
@@ -75,7 +75,7 @@ fn frame_at(bytes: &[u8], at: usize, number: u32) -> Result<Header, Bad> {
     Ok(header)
 }
 
-/// Judges what lies behind the last good frame: `false` for nothing, `true` for a torn write.
+/// Classifies the bytes after the last valid frame: `false` if unused, `true` if a torn write.
 fn is_torn(bytes: &[u8], at: usize, bad: &Bad, number: u32, is_last: bool) -> Result<bool, Fault> {
     let rest = bytes.get(at..).unwrap_or_default();
     if is_zero(rest) {
@@ -88,7 +88,7 @@ fn is_torn(bytes: &[u8], at: usize, bad: &Bad, number: u32, is_last: bool) -> Re
     Ok(true)
 }
 
-/// Whether a later frame says that what lies at `at` had been synced.
+/// Whether a later frame proves that the bytes at `at` had been synced.
 fn was_durable(bytes: &[u8], at: usize, number: u32) -> bool {
     let later = (at + HEADER..bytes.len()).step_by(HEADER);
     later
@@ -106,7 +106,7 @@ fn has_hole(bytes: &[u8], extent: &Range<usize>) -> bool {
         let sector_end = (start / SECTOR + 1) * SECTOR;
         let sector = &bytes[start..sector_end.min(bytes.len())];
         let zeros = sector.iter().rev().take_while(|byte| **byte == 0).count();
-        // Zeros behind the extent's end prove nothing about it.
+        // Zeros after the extent's end prove nothing about it.
         let behind = (start + sector.len()).saturating_sub(extent.end);
         let ours = zeros.saturating_sub(behind);
         let whole = start.is_multiple_of(SECTOR) && zeros == sector.len();

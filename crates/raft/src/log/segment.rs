@@ -1,4 +1,4 @@
-//! The segment that is written now: frames go in at its end, a group at a time.
+//! The active segment: frames are appended to it in groups.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use crate::disk::DiskFile;
 /// Payload of a segment's first frame.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Start {
-    /// Size of the file, which never changes: a shorter one has been cut off.
+    /// The file's size, which never changes; a shorter file was truncated.
     pub bytes: u64,
 }
 
@@ -33,19 +33,19 @@ pub struct Segment {
 }
 
 impl Segment {
-    /// Begins a zero-filled file as segment `number`; durable once `file` has been synced.
+    /// Initialises a zero-filled file as segment `number`; durable once `file` has been synced.
     pub fn begin(file: Arc<dyn DiskFile>, number: u32, bytes: u64) -> io::Result<Self> {
         let mut segment = Self { file, number, end: 0, bytes };
         segment.write(&[Start::frame(bytes)?], &mut Vec::new())?;
         Ok(segment)
     }
 
-    /// Whether frames of this size in sum fit.
+    /// Whether frames with this total size fit.
     pub fn has_room(&self, size: usize) -> bool {
         (self.end + size) as u64 <= self.bytes
     }
 
-    /// Writes a group of frames and makes it durable; returns the places of its entries.
+    /// Writes a group of frames and syncs it; returns the locations of its entries.
     pub fn write(&mut self, frames: &[Frame], buffer: &mut Vec<u8>) -> io::Result<Vec<Place>> {
         buffer.clear();
         let start = position(self.end)?;

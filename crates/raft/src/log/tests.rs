@@ -1,4 +1,4 @@
-//! The log by itself: openraft's own suite for log stores, and segments that end in torn writes.
+//! Tests of the log alone: openraft's log store suite, and segments that end in torn writes.
 
 use std::sync::Arc;
 
@@ -158,8 +158,8 @@ fn any_groups() -> impl Strategy<Value = Vec<Vec<usize>>> {
 }
 
 proptest! {
-    /// Whatever part of the last, unsynced write reached the disk: what was synced is read, and
-    /// nothing is made up.
+    /// Whichever part of the last, unsynced write reached the disk, all synced frames are read and
+    /// no frame is invented.
     #[test]
     fn a_power_loss_in_the_last_group_is_never_damage(
         groups in any_groups(),

@@ -1,8 +1,8 @@
-//! What writes the log: one command after the other, each durable before it is answered. After a write or a
-//! sync has failed nothing more is written: what reached the disk is then unknown.
+//! The log writer: runs commands in order and makes each durable before it responds. After a failed
+//! write or sync it writes nothing more, because the disk's content is then unknown.
 //!
-//! It does so on a thread of its own, unless the store is opened on a runtime that has just one: that one
-//! waits for the disk then, which spares each commit the way to another thread and back.
+//! It runs on its own thread, unless the store is opened on a single-threaded runtime. That runtime
+//! then blocks on the disk, which saves each commit two thread switches.
 
 use std::io;
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -24,7 +24,7 @@ use crate::space::Space;
 use crate::types::{LogId, TypeConfig, Vote};
 
 pub enum Command {
-    /// Without a callback where nobody waits for just this.
+    /// Appends frames; there is no callback if the append was already acknowledged.
     Append {
         frames: Vec<Frame>,
         callback: Option<LogFlushed<TypeConfig>>,
@@ -48,17 +48,18 @@ type Done = oneshot::Sender<io::Result<()>>;
 /// Where to send commands.
 #[derive(Clone)]
 pub enum Writer {
-    /// The thread ends with the last clone,
+    /// A dedicated thread, which exits when the last clone is dropped.
     Thread(Sender<Command>),
-    /// and so does the task.
+    /// A task on the current runtime, which exits when the last clone is dropped.
     Task(mpsc::UnboundedSender<Command>),
 }
 
-/// A writer, the index of what it writes, and its thread if it has one.
+/// A writer, the log's index, and the writer's thread if it has one.
 type Started = (Writer, Arc<Mutex<Index>>, Option<JoinHandle<()>>);
 
 impl Writer {
-    /// Goes on with a recovered log. `failed` is told why, once, when it can write no more.
+    /// Starts a writer for a recovered log. `failed` is called once, with the reason, when the log
+    /// can no longer be written.
     pub fn start(
         disk: Arc<dyn Disk>,
         space: Arc<Space>,
@@ -97,7 +98,7 @@ impl Writer {
     }
 }
 
-/// What holds the pen.
+/// The writer's state; it executes the commands.
 struct Hand {
     disk: Arc<dyn Disk>,
     space: Arc<Space>,
@@ -105,7 +106,7 @@ struct Hand {
     meta: Meta,
     active: Segment,
     buffer: Vec<u8>,
-    /// Is told the failure before anybody else.
+    /// Called on failure, before any waiter is notified.
     failed: Box<dyn Fn(&str) + Send>,
 }
 
@@ -119,7 +120,7 @@ impl Hand {
     async fn run_here(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         while let Some(command) = commands.recv().await {
             match self.disk.delay() {
-                // What others should write at the same time leaves first.
+                // Yield first, so that replication requests go out and followers write in parallel.
                 None => tokio::task::yield_now().await,
                 Some(delay) => tokio::time::sleep(delay).await,
             }
@@ -169,12 +170,12 @@ impl Hand {
         let entries = frames.iter().filter(|frame| frame.kind == Kind::Entry);
         let first = entries.map(|frame| frame.index).next();
         index::lock(&self.index).placed(first, places);
-        // One large batch must not hold its memory for ever.
+        // One large batch must not keep its buffer allocated forever.
         self.buffer.shrink_to(1 << 20);
         Ok(())
     }
 
-    /// Begins the next segment, with room for at least `size`.
+    /// Starts the next segment, with space for at least `size` bytes.
     fn roll(&mut self, size: usize) -> io::Result<()> {
         let number = self.active.number + 1;
         let needed = size + Start::frame(u64::MAX)?.size();
@@ -192,7 +193,7 @@ impl Hand {
         self.write_meta()
     }
 
-    /// Writes `meta`, if need be with space from the reserve.
+    /// Writes `meta`, using the reserve if the disk is full.
     fn write_meta(&self) -> io::Result<()> {
         loop {
             match self.meta.write(&*self.disk) {

@@ -1,12 +1,12 @@
-//! A line for calls between two members: messages in frames, many under way at a time, answered as they are
-//! ready. What Raft says is short and frequent, and each commit waits for it; with nothing between it and TLS
-//! a call costs two members a fraction of what a request over HTTP/2 does.
+//! The RPC protocol between two members: framed messages, multiplexed on one connection, with
+//! responses in any order. Raft messages are short and frequent, and each commit waits for them.
+//! Directly on TLS, a call costs both members a fraction of an HTTP/2 request.
 //!
 //! ```text
 //!  frame := length of the rest (u32) | number of the call (u32) | message      little endian
 //! ```
 //!
-//! Call 0 asks for a sign of life without a message, and gives one with a message.
+//! Call 0 is the keep-alive: a ping if its message is empty, otherwise a pong.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,21 +19,22 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How both ends name this in TLS (RFC 7301).
+/// The ALPN protocol name (RFC 7301).
 pub const PROTOCOL: &[u8] = b"novacron-calls/1";
 const HEAD: usize = 8;
-/// A longer message ends the line. Entries of the log are the longest; `log` keeps them below.
+/// A longer message closes the connection. Log entries are the longest messages, and `log` keeps
+/// them below this limit.
 const BYTES_MAX: usize = 64 << 20;
-/// Where nothing comes for this long a sign of life is asked for,
+/// A ping is sent after this long without incoming data.
 const SILENCE: Duration = Duration::from_secs(3);
-/// and after so many silences in a row the line is given up.
+/// The connection is closed after this many unanswered pings in a row.
 const SILENCES: u32 = 3;
 const SIGN_OF_LIFE: u32 = 0;
-/// Room for what is read at once, and what must be left of it before more is made.
+/// The read buffer grows by `READ` bytes when fewer than `READ_LEAST` are free.
 const READ: usize = 64 << 10;
 const READ_LEAST: usize = 4 << 10;
 
-/// What waits to be written.
+/// Frames that are waiting to be written.
 #[derive(Default)]
 struct Outbox {
     frames: Mutex<Vec<u8>>,
@@ -43,7 +44,7 @@ struct Outbox {
 impl Outbox {
     fn put(&self, call: u32, message: &[u8]) {
         let mut frames = lock(&self.frames);
-        // Longer ones are refused before.
+        // Longer messages were rejected earlier.
         let length = u32::try_from(message.len() + 4).unwrap_or(u32::MAX);
         frames.reserve(HEAD + message.len());
         frames.extend(length.to_le_bytes());
@@ -54,33 +55,33 @@ impl Outbox {
     }
 }
 
-/// The end that calls. Clones share it.
+/// The client end of an RPC connection. Clones share it.
 #[derive(Clone)]
 pub struct Line {
     outbox: Arc<Outbox>,
     open: Arc<Mutex<Open>>,
-    /// Cancelled when it is over.
+    /// Cancelled when the connection closes.
     pub over: CancellationToken,
-    /// Ends it with the last clone.
+    /// Closes the connection when the last clone is dropped.
     _held: Arc<DropGuard>,
 }
 
-/// Calls that wait for their answer.
+/// Calls that are waiting for a response.
 #[derive(Default)]
 struct Open {
     last: u32,
     calls: BTreeMap<u32, oneshot::Sender<Bytes>>,
 }
 
-/// Why there is no answer.
+/// Why a call got no response.
 pub enum Failure {
-    /// The message has not left.
+    /// The message was not sent.
     NotSent,
     NoAnswer,
 }
 
 impl Line {
-    /// Speaks over a stream until that breaks, or nobody has the line any more.
+    /// Runs the protocol on a stream until the stream breaks or the last clone is dropped.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
         let (outbox, open) = (Arc::<Outbox>::default(), Arc::<Mutex<Open>>::default());
         let (over, unheld) = (CancellationToken::new(), CancellationToken::new());
@@ -93,13 +94,13 @@ impl Line {
         tokio::spawn(async move {
             let answered = |call, answer| {
                 if let Some(waits) = lock(&open).calls.remove(&call) {
-                    // Who called may have gone away.
+                    // The caller may have been cancelled.
                     let _ = waits.send(answer);
                 }
             };
             let spoken = unheld.run_until_cancelled(speak(stream, &outbox, answered)).await;
             if let Some(Err(error)) = spoken {
-                tracing::debug!(%error, "a line to another member is over");
+                tracing::debug!(%error, "connection to another member closed");
             }
             over.cancel();
             lock(&open).calls.clear();
@@ -123,7 +124,7 @@ impl Line {
     }
 }
 
-/// The end that answers; `None` for an answer ends the line.
+/// The server end. If `answer` returns `None`, the connection is closed.
 pub async fn serve(
     stream: impl AsyncRead + AsyncWrite + Send + 'static,
     answer: impl Fn(Bytes) -> BoxFuture<'static, Option<Vec<u8>>>,
@@ -143,7 +144,7 @@ pub async fn serve(
     spoken.unwrap_or_else(|| Err(io::Error::other("a call was refused")))
 }
 
-/// Writes what is put into the outbox and hands on what comes, until the stream breaks.
+/// Writes the outbox's frames and passes incoming ones to `take`, until the stream breaks.
 async fn speak(
     stream: impl AsyncRead + AsyncWrite,
     outbox: &Outbox,
@@ -197,14 +198,14 @@ async fn listen(
     }
 }
 
-/// Takes a whole frame from the front.
+/// Removes a complete frame from the front of the buffer.
 fn next_frame(input: &mut BytesMut) -> io::Result<Option<(u32, Bytes)>> {
     let Some(head) = input.first_chunk::<HEAD>() else { return Ok(None) };
     let [length, call] =
         [0, 4].map(|at| head[at..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word)));
     let length = usize::try_from(length).map_err(io::Error::other)?;
     if !(4..=BYTES_MAX + 4).contains(&length) {
-        return Err(io::Error::other("a frame of that length is refused"));
+        return Err(io::Error::other("invalid frame length"));
     }
     if input.len() < 4 + length {
         return Ok(None);

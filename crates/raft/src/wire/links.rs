@@ -1,4 +1,4 @@
-//! Connections to other members: made when needed, kept, made anew when they break.
+//! Client connections to other members: opened on demand, cached, and reopened when they break.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -31,37 +31,38 @@ use super::line::{self, Failure, Line};
 use super::{Body, BoxError, PIPE, Service, full};
 use crate::peers::{CallError, Peer, Peers};
 
-/// How long a connection may take to come about.
+/// Timeout for establishing a connection.
 const CONNECT: Duration = Duration::from_secs(3);
-/// A connection on which nothing moves is asked for a sign of life this often,
+/// The keep-alive ping interval of an idle connection.
 const KEEP_ALIVE: Duration = Duration::from_secs(3);
-/// and given up without one after this long.
+/// The connection is closed if a ping is not answered within this time.
 const KEEP_ALIVE_PATIENCE: Duration = Duration::from_secs(5);
-/// A member whose line is over is looked for after this pause, for its process may just be ending,
+/// The first delay between probes of a disconnected member; short, because its process may be
+/// exiting.
 const LOOK_FIRST: Duration = Duration::from_millis(5);
-/// then after longer ones, up to this.
+/// The maximum delay between probes.
 const LOOK_LAST: Duration = Duration::from_secs(1);
-/// How much may be on its way to or from one member before it is read.
+/// The HTTP/2 flow-control window per member, in bytes.
 const WINDOW_BYTES: u32 = 8 << 20;
-/// Large pieces cost less: disks come this way.
+/// The maximum HTTP/2 frame size. Disks are sent this way, and large frames cost less.
 pub(super) const FRAME_BYTES: u32 = 1 << 20;
-/// Encrypted before any of it is written to a pipe.
+/// The TLS buffer of a pipe: bytes encrypted before any are written.
 const PIPE_BYTES: usize = 512 << 10;
-/// Of a refusal no more is read.
+/// The maximum bytes read from an error response.
 const REFUSAL_BYTES_MAX: usize = 4 << 10;
 
-/// A member's connections to the others: one for calls, one for whatever else it asks.
+/// A member's connections to each other member: one for Raft calls, one for all other requests.
 pub struct Links {
     tls: TlsConnector,
     calls: TlsConnector,
     pipes: TlsConnector,
     open: Mutex<BTreeMap<u64, To<SendRequest<Body>>>>,
     lines: Mutex<BTreeMap<u64, To<Line>>>,
-    /// Held by whoever makes the line to a member.
+    /// Per-member locks, held while the Raft connection is being opened.
     connecting: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
 }
 
-/// A connection, and where it leads.
+/// A connection and its remote address.
 #[derive(Clone)]
 struct To<T> {
     address: String,
@@ -69,7 +70,7 @@ struct To<T> {
 }
 
 impl Links {
-    /// Connects as the member whose TLS this is.
+    /// Creates a client that connects with this member's TLS identity.
     pub fn new(tls: ClientConfig) -> Self {
         let speaking = |protocol: &[u8]| {
             let mut tls = tls.clone();
@@ -87,7 +88,7 @@ impl Links {
         connecting.entry(to.number).or_default().clone()
     }
 
-    /// Sends a request to another member; the answer's body comes as the member sends it.
+    /// Sends a request to another member; the response body is streamed.
     pub async fn request(
         &self,
         to: &Peer,
@@ -104,8 +105,8 @@ impl Links {
         })
     }
 
-    /// A stream of bytes to another member. It has a connection of its own: a reader who takes his
-    /// time must not hold up what Raft says.
+    /// Opens a byte stream to another member. It has its own connection, so that a slow reader
+    /// cannot delay Raft traffic.
     pub async fn tunnel(&self, to: &Peer, service: Service) -> Result<Tunnel, CallError> {
         let opened = async {
             let mut sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
@@ -115,22 +116,22 @@ impl Links {
         opened.await.map_err(|error: BoxError| not_sent(to, &error))
     }
 
-    /// A tunnel with nothing between its bytes and TLS, which saves copies of each. Nobody asks for signs of life on
-    /// it: whoever uses it finds out otherwise that the other side is gone.
+    /// Opens a tunnel directly on TLS, which avoids copying the data. It has no keep-alive, so the
+    /// caller must detect a dead peer by other means.
     pub async fn pipe(&self, to: &Peer, service: Service) -> Result<TokioIo<Upgraded>, CallError> {
         let opened = async {
             let mut stream = reach(&self.pipes, &to.address, member_name(to.number)).await?;
             stream.get_mut().1.set_buffer_limit(Some(PIPE_BYTES));
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-            // It ends with the answer.
+            // The task ends with the response.
             tokio::spawn(connection.with_upgrades());
             upgraded(sender.send_request(opening(to, service)?).await?).await
         };
         opened.await.map_err(|error| not_sent(to, &error))
     }
 
-    /// What another member has under a path, as it sends it: an error at the end says that there is more.
-    /// It has a connection of its own, like [`Links::tunnel`].
+    /// Streams the content at a path of another member; a final error means that it is incomplete.
+    /// It has its own connection, like [`Links::tunnel`].
     pub async fn download(
         &self,
         to: &Peer,
@@ -150,7 +151,7 @@ impl Links {
             return Err(CallError::NoAnswer(why.unwrap_or_else(|_| status.to_string())));
         }
         let pieces = answer.into_body().into_data_stream().map(move |piece| {
-            // The connection lives as long as somebody might send requests on it.
+            // The connection stays open only while its sender exists.
             let _open = &sender;
             piece.map_err(io::Error::other)
         });
@@ -173,7 +174,7 @@ impl Links {
         if let Some(known) = known() {
             return Ok(known);
         }
-        // Whoever comes meanwhile waits for this one.
+        // Concurrent callers wait for this connection attempt.
         let connecting = self.connecting(to);
         let _connecting = connecting.lock().await;
         if let Some(known) = known() {
@@ -195,7 +196,7 @@ impl Peers for Links {
         let call = async move {
             let line = self.line(to).await.map_err(|error| not_sent(to, &error))?;
             line.call(&request).await.map_err(|failure| match failure {
-                Failure::NotSent => not_sent(to, &"the connection is over"),
+                Failure::NotSent => not_sent(to, &"the connection is closed"),
                 Failure::NoAnswer => CallError::NoAnswer(format!("{to} has not answered")),
             })
         };
@@ -206,7 +207,7 @@ impl Peers for Links {
         .boxed()
     }
 
-    /// Its connection is over, and its machine says that nobody listens there any more.
+    /// A process has exited if its connection closed and its host now refuses new ones.
     fn ended<'a>(&'a self, who: &'a Peer) -> BoxFuture<'a, ()> {
         async move {
             let (mut pause, mut stood) = (LOOK_FIRST, false);
@@ -221,7 +222,8 @@ impl Peers for Links {
                 }
                 let looked = tokio::time::timeout(CONNECT, TcpStream::connect(&who.address)).await;
                 let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
-                // One that was never reached may have another address, or a firewall before it.
+                // A member that was never reached may have another address, or be behind a
+                // firewall.
                 if stood && looked.is_ok_and(|looked| looked.as_ref().is_err_and(refused)) {
                     return;
                 }
@@ -233,10 +235,10 @@ impl Peers for Links {
     }
 }
 
-/// A stream of bytes to another member.
+/// A byte stream to another member.
 pub struct Tunnel {
     stream: TokioIo<Upgraded>,
-    /// The connection lives as long as somebody might send requests on it.
+    /// The connection stays open only while its sender exists.
     _connection: SendRequest<Body>,
 }
 
@@ -275,7 +277,7 @@ fn opening(to: &Peer, service: Service) -> Result<Request<Body>, BoxError> {
 
 async fn upgraded(answer: Response<Incoming>) -> Result<TokioIo<Upgraded>, BoxError> {
     if !answer.status().is_success() {
-        return Err(format!("it answers {}", answer.status()).into());
+        return Err(format!("it responded with {}", answer.status()).into());
     }
     Ok(TokioIo::new(hyper::upgrade::on(answer).await?))
 }
@@ -330,7 +332,7 @@ async fn connect(tls: &TlsConnector, address: &str, name: String) -> io::Result<
             .handshake(TokioIo::new(stream))
             .await
             .map_err(io::Error::other)?;
-        // It ends with its senders, or says through them why it broke.
+        // The task ends when its senders are dropped, and reports errors through them.
         tokio::spawn(connection);
         Ok(sender)
     };
@@ -338,5 +340,5 @@ async fn connect(tls: &TlsConnector, address: &str, name: String) -> io::Result<
 }
 
 fn late(_: tokio::time::error::Elapsed) -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "no connection in time")
+    io::Error::new(io::ErrorKind::TimedOut, "the connection timed out")
 }

@@ -1,4 +1,4 @@
-//! The far end: takes connections, finds out which member is calling, hands requests on.
+//! The server: accepts connections, identifies the calling member, and dispatches requests.
 
 use std::io;
 use std::sync::Arc;
@@ -23,29 +23,31 @@ use super::links::FRAME_BYTES;
 use super::{Body, PIPE, full, line};
 use crate::RaftStore;
 
-/// How long a caller may take to show who it is.
+/// Timeout for a caller to complete the handshake.
 const HANDSHAKE: Duration = Duration::from_secs(10);
-/// Pause after a connection that could not be taken, for want of descriptors for example.
+/// Delay after a failed accept, for example when file descriptors run out.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Connections at once, of all, if the process may have that many files open, and of those who are no members.
+/// Limits on concurrent connections: in total (further capped by the open file limit), and from
+/// non-members.
 const CONNECTIONS_MAX: usize = 8192;
 const STRANGERS_MAX: usize = 32;
-/// How long somebody who asks to join may take over it, the decision included.
+/// Timeout for a join request, including the decision.
 const STRANGER_PATIENCE: Duration = Duration::from_secs(30);
 const WINDOW_BYTES: u32 = 8 << 20;
-/// A connection that shows no sign of life is given up.
+/// The keep-alive interval; an unresponsive connection is closed.
 const KEEP_ALIVE: Duration = Duration::from_secs(10);
 
-/// Who calls.
+/// The caller's identity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Caller {
-    /// It holds a certificate for this number. Whether it still is a member is not known here.
+    /// The caller has a certificate for this member number. Its current membership is not checked
+    /// here.
     Member(u64),
-    /// Somebody without a certificate, who may only ask to join.
+    /// A caller without a certificate, which may only ask to join.
     Stranger,
 }
 
-/// Answers what members, and those who want to be, ask.
+/// Handles requests from members and from nodes that want to join.
 pub trait Handler: Send + Sync + 'static {
     fn handle(
         self: Arc<Self>,
@@ -53,18 +55,18 @@ pub trait Handler: Send + Sync + 'static {
         request: Request<Incoming>,
     ) -> BoxFuture<'static, Response<Body>>;
 
-    /// The store that answers calls of this member; `None`: none of his.
+    /// The store that handles this member's Raft calls; `None` rejects them.
     fn store(&self, member: u64) -> Option<Arc<RaftStore>>;
 }
 
-/// A refusal in plain words.
+/// An error response with a plain-text body.
 pub fn refuse(status: StatusCode, why: impl Into<Bytes>) -> Response<Body> {
     let mut answer = Response::new(full(why));
     *answer.status_mut() = status;
     answer
 }
 
-/// Serves until `end`.
+/// Serves connections until `end` is cancelled.
 pub async fn serve(
     listener: TcpListener,
     mut tls: ServerConfig,
@@ -94,14 +96,15 @@ pub async fn serve(
                 });
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection between members was not taken");
+                tracing::warn!(%error, "cannot accept a connection from a member");
                 tokio::time::sleep(PAUSE).await;
             }
         }
     }
 }
 
-/// How many connections there may be at once: who holds many must not keep the store from its log.
+/// Connection limits. A client with many connections must not use up the file descriptors that the
+/// log needs.
 struct Room {
     all: Arc<Semaphore>,
     strangers: Arc<Semaphore>,
@@ -116,7 +119,7 @@ impl Room {
     }
 }
 
-/// Answers what [`super::Links`] sends as [`crate::Peers`].
+/// Handles the calls that [`super::Links`] sends as [`crate::Peers`].
 fn answer(store: Option<Arc<RaftStore>>, call: Bytes) -> BoxFuture<'static, Option<Vec<u8>>> {
     async move {
         let answer = store?.answer(&call).await;
@@ -132,7 +135,7 @@ async fn converse(
     strangers: Arc<Semaphore>,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the other side takes too long");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the peer timed out");
     let stream = tokio::time::timeout(HANDSHAKE, tls.accept(stream)).await.map_err(late)??;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let has_copy = shown.is_some_and(speaks_for_cluster);
@@ -142,9 +145,9 @@ async fn converse(
         Some(None) => return Err(io::Error::other("the certificate names no member")),
     };
     if stream.get_ref().1.alpn_protocol() == Some(line::PROTOCOL) {
-        // A worker has no part in Raft, and nothing to say even to a member that knows of nobody yet.
+        // Workers take no part in Raft, so even a member that knows no peers yet rejects them.
         let (Caller::Member(member), true) = (caller, has_copy) else {
-            return Err(io::Error::other("only for members with a copy of the state"));
+            return Err(io::Error::other("only members with a replica may make Raft calls"));
         };
         return line::serve(stream, |call| answer(handler.store(member), call)).await;
     }
@@ -165,7 +168,7 @@ async fn converse(
         let served = http.serve_connection(TokioIo::new(stream), service);
         return served.await.map_err(io::Error::other);
     }
-    let full = |_| io::Error::other("too many ask to join at once");
+    let full = |_| io::Error::other("too many concurrent join requests");
     let _place = strangers.try_acquire_owned().map_err(full)?;
     http.max_concurrent_streams(1);
     let served = http.serve_connection(TokioIo::new(stream), service);

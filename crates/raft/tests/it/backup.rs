@@ -1,5 +1,5 @@
-//! Backups: whole, checked, and good for a store elsewhere. Stores of the format before: copied,
-//! then converted.
+//! Backups are complete, checksummed and restorable elsewhere. Stores in the previous format are
+//! copied, then converted.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -146,7 +146,7 @@ async fn a_damaged_older_store_is_not_converted() {
     assert_eq!(fs::read(store.join("meta")).expect("reads"), meta);
 }
 
-/// Makes the store one of format 1, as the version before wrote it.
+/// Rewrites the store in format 1, as the previous version wrote it.
 fn age(store: &Path) {
     let path = store.join("meta");
     let text = fs::read_to_string(&path).expect("reads");

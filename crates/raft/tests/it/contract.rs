@@ -1,4 +1,4 @@
-//! `RaftStore` keeps the contract.
+//! `RaftStore` passes the `Store` contract suite.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Damaged files: refused with the file's name and what to do, never a silent reset.
+//! Damaged files are rejected with the file's name and a remedy, and never silently reset.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,7 +30,7 @@ async fn filled() -> (tempfile::TempDir, Ledger) {
     (dir, ledger)
 }
 
-/// The files that hold what was committed.
+/// The files that hold committed data.
 fn files(dir: &Path) -> Vec<PathBuf> {
     let mut files: Vec<_> = fs::read_dir(dir)
         .expect("reads")
@@ -69,7 +69,7 @@ async fn a_flipped_bit_anywhere_is_refused_by_name() {
             let refused = refusal(dir.path()).await;
             let refused = refused.unwrap_or_else(|| panic!("{} byte {at}: opened", path.display()));
             let named = refused.contains(&path.display().to_string());
-            assert!(named && refused.contains("restore a copy"), "byte {at}: {refused}");
+            assert!(named && refused.contains("restore a backup"), "byte {at}: {refused}");
             assert_eq!(fs::read(&path).expect("reads"), bad, "a refused store is not touched");
         }
         fs::write(&path, &good).expect("writes");
@@ -90,7 +90,7 @@ async fn a_file_cut_anywhere_is_refused_by_name() {
             let refused = refusal(dir.path()).await;
             let refused = refused.unwrap_or_else(|| panic!("{} cut at {len}", path.display()));
             let named = refused.contains(&path.display().to_string());
-            assert!(named && refused.contains("restore a copy"), "cut at {len}: {refused}");
+            assert!(named && refused.contains("restore a backup"), "cut at {len}: {refused}");
         }
         fs::write(&path, &good).expect("writes");
     }

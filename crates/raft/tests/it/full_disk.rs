@@ -1,4 +1,4 @@
-//! The disk runs full: clear refusals, deletions that still work, recovery by itself.
+//! On a full disk, writes are clearly rejected, deletions still work, and recovery is automatic.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,8 +19,8 @@ pub async fn until(what: &str, holds: impl Fn() -> bool) {
 }
 
 async fn open(disk: &SimDisk) -> Arc<RaftStore> {
-    // The mark lies above all that the store has: what it frees by compacting its log, at a time of
-    // its own, does not end the shortage.
+    // The low-water mark exceeds the store's whole size, so a log compaction at any time cannot end
+    // the shortage.
     let options = Options { reserve_bytes: 256 << 10, low_water_bytes: 4 << 20, ..small() };
     RaftStore::open_on(Arc::new(disk.clone()), options, Arc::new(NoPeers)).await.expect("opens")
 }
@@ -38,7 +38,7 @@ async fn a_full_disk_takes_deletions_only_and_recovers() {
     assert!(ledger.write(&store, 50).await.is_empty());
     assert!(!store.health().full);
 
-    // Somebody else fills the disk: nothing is left beside what the store has.
+    // Another process fills the disk, leaving only the store's own files.
     disk.set_capacity(disk.used_bytes());
     until("the disk is seen to be full", || store.health().full).await;
     let refused = ledger.write(&store, 1).await;

@@ -1,4 +1,4 @@
-//! SIGKILL in a loop: a child process writes, says what was acknowledged, and is killed.
+//! SIGKILL in a loop: a child process writes, prints the acknowledged commits, and is killed.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -51,7 +51,7 @@ fn run_and_kill(dir: &Path, ledger: &mut Ledger, lines: u64) -> u64 {
     let output = BufReader::new(child.stdout.take().expect("is piped"));
     let mut acknowledged = 0;
     for line in output.lines().map_while(Result::ok) {
-        // `asked WRITER N` and `done WRITER N`; the test harness says other things too.
+        // Lines are `asked WRITER N` or `done WRITER N`; the test harness prints others too.
         let words: Vec<&str> = line.split(' ').collect();
         let [what @ ("asked" | "done"), writer, n] = words[..] else { continue };
         let (Ok(writer), Ok(n)) = (writer.parse(), n.parse()) else { continue };
@@ -91,7 +91,7 @@ async fn a_child_that_writes() {
             }
         })
     });
-    // Ends with the process; a limit only so that a broken test leaves nothing behind.
+    // The process is killed first; the limit only stops a broken test from leaking it.
     let all = futures::future::join_all(writers);
     let _ = tokio::time::timeout(Duration::from_mins(2), all).await;
 }

@@ -1,6 +1,6 @@
-//! The oracle: writers who count, and a ledger of what was acknowledged to them. Each transaction
-//! raises its writer's record, a counter and a stream together, so a lost, doubled or halved one
-//! shows.
+//! The test oracle: counting writers, and a ledger of their acknowledged commits. Each transaction
+//! advances its writer's record, a counter and a stream together, so a lost, duplicated or partial
+//! one is detected.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use serde_json::value::RawValue;
 const TOTAL: &str = "total";
 const STREAM: &str = "events";
 
-/// For each writer: what was acknowledged last, and what was asked for last.
+/// The last acknowledged and the last requested value of each writer.
 #[derive(Debug, Clone)]
 pub struct Ledger {
     acknowledged: Vec<u64>,
@@ -52,7 +52,7 @@ impl Ledger {
         self.acknowledged[writer] = n;
     }
 
-    /// Lets all writers count at once, each until it has made `count` steps or is refused.
+    /// Runs all writers concurrently, each until it has made `count` commits or is rejected.
     pub async fn write(&mut self, store: &Arc<RaftStore>, count: u64) -> Vec<CommitError> {
         let starts = stored(store, self.writers());
         let writers = starts.into_iter().enumerate().map(|(writer, start)| {
@@ -80,8 +80,8 @@ impl Ledger {
         errors
     }
 
-    /// Whether the store holds what it must: all that was acknowledged, nothing that was not asked
-    /// for, nothing by halves.
+    /// Checks that the store has every acknowledged commit, none that was not requested, and no
+    /// partial one.
     pub fn check(&self, store: &RaftStore) -> Result<(), String> {
         let stored = stored(store, self.writers());
         for (writer, n) in stored.iter().enumerate() {
@@ -101,8 +101,8 @@ impl Ledger {
     }
 }
 
-/// Nothing was written since: a step whose outcome was unknown and which comes after all cannot
-/// be doubled by the one that takes its place.
+/// Requires that nothing was written since, so that a commit with an unknown outcome that lands
+/// late cannot be duplicated by its retry.
 fn after(writer: usize, at: Option<Revision>) -> Precondition {
     let key = format!("writer/{writer}").into();
     match at {
@@ -115,7 +115,7 @@ fn written_at(store: &RaftStore, writer: usize) -> Option<Revision> {
     Some(store.snapshot().get(&format!("writer/{writer}"))?.revision)
 }
 
-/// What each writer's record says.
+/// The value of each writer's record.
 fn stored(store: &RaftStore, writers: usize) -> Vec<u64> {
     let at = store.snapshot();
     let n = |writer| {

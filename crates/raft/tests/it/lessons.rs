@@ -1,5 +1,5 @@
-//! What got through the tests of other replicated stores, above all of etcd, until their users found it: each has a
-//! test of its own here, besides the days on which all of it may happen at once.
+//! Regression tests for bugs that users found in other replicated stores, mainly etcd. Each has its
+//! own test here, in addition to the simulations that combine all faults.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 
 use crate::ledger::{Ledger, raise};
 
-/// All lose their power at the same moment, again and again, while writers write.
+/// All members repeatedly lose power at the same moment while writers are active.
 async fn live_through_power_cuts(members: u64, seed: u64) {
     let mut chance = Chance::new(seed);
     let mut cluster = Cluster::simulated(members, seed, quick()).await;
@@ -32,7 +32,7 @@ async fn live_through_power_cuts(members: u64, seed: u64) {
             cluster.start(member).await;
         }
         for store in cluster.members.values() {
-            // Until somebody leads, nobody knows what was committed last.
+            // The last commit is unknown until a leader is elected.
             cluster.until("a leader", || store.catch_up()).await;
             let kept = ledger.check(store);
             assert_eq!(kept, Ok(()), "{members} members, seed {seed}, cut {cut}");
@@ -41,7 +41,7 @@ async fn live_through_power_cuts(members: u64, seed: u64) {
     cluster.shutdown().await;
 }
 
-/// A store of one member said that a write was done while it was on its way to the disk.
+/// The bug: a single-member store acknowledged a write before it was durable.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_one_member_has_acknowledged_outlives_a_power_cut() {
     for seed in 0..20 {
@@ -49,7 +49,7 @@ async fn a_write_that_one_member_has_acknowledged_outlives_a_power_cut() {
     }
 }
 
-/// Where members write at the same time, the leader may be the last one to have it.
+/// When members write in parallel, the leader may be the last to persist an entry.
 #[tokio::test(start_paused = true)]
 async fn a_write_that_was_acknowledged_outlives_a_power_cut_of_all_members() {
     for seed in 0..20 {
@@ -67,7 +67,7 @@ async fn next(watch: &mut Watch) -> Result<Vec<Revision>, Compacted> {
     Ok(changes.iter().map(Change::revision).collect())
 }
 
-/// A member that was brought up by a snapshot told its watchers once more what they had heard long ago.
+/// The bug: a member that caught up from a snapshot sent old events to its watchers again.
 #[tokio::test(start_paused = true)]
 async fn a_watch_does_not_go_back_when_its_member_is_brought_up_by_a_snapshot() {
     let options = Options { snapshot_entries: 20, ..quick() };
@@ -87,7 +87,7 @@ async fn a_watch_does_not_go_back_when_its_member_is_brought_up_by_a_snapshot() 
     cluster.shutdown().await;
 }
 
-/// A client that went on at a member which was behind was told there what it had heard elsewhere.
+/// The bug: a client that resumed on a lagging member received events it had already seen.
 #[tokio::test(start_paused = true)]
 async fn a_watch_that_goes_on_at_a_member_that_is_behind_hears_only_what_is_new() {
     let cluster = Cluster::simulated(3, 1, quick()).await;
@@ -111,8 +111,8 @@ async fn a_watch_that_goes_on_at_a_member_that_is_behind_hears_only_what_is_new(
     cluster.shutdown().await;
 }
 
-/// A store that was restored from a backup counted on from there, so that clients took what they knew of the lost
-/// time for the present.
+/// The bug: a store restored from a backup reused revisions, so clients treated their stale data as
+/// current.
 #[tokio::test(start_paused = true)]
 async fn nobody_takes_what_a_restored_store_has_lost_for_the_present() {
     let dir = tempfile::tempdir().expect("makes a directory");

@@ -1,4 +1,4 @@
-//! `RaftStore`: the contract, and what must survive bad days.
+//! Tests of `RaftStore`: the `Store` contract, and durability under faults.
 
 mod backup;
 mod contract;

@@ -1,4 +1,4 @@
-//! Several members: what one commits all have, whoever leads, goes, comes back or is cut off.
+//! Commits replicate to all members across leader changes, restarts and partitions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use novacron_store::{CommitError, Put, Store, Txn};
 
 use crate::ledger::{Ledger, raise};
 
-/// A follower keeps the contract of every store.
+/// A follower passes the `Store` contract suite.
 struct Follower {
     store: Arc<RaftStore>,
     cluster: Cluster,
@@ -31,7 +31,7 @@ impl Fixture for Follower {
     }
 }
 
-/// For members whose first leader is to stay, however busy the machine is.
+/// Options that keep the first leader in place, however busy the machine is.
 pub fn loyal() -> Options {
     Options { election: Duration::from_mins(1), ..quick() }
 }
@@ -131,7 +131,7 @@ async fn without_a_majority_nothing_is_done_and_it_is_said() {
     let follower = cluster.follower().await;
     let mut others: Vec<u64> =
         cluster.members.keys().copied().filter(|number| *number != follower).collect();
-    // The leader last: two would elect another.
+    // The leader goes last, or the other two would elect a new one.
     let leader = cluster.leader().await;
     others.sort_by_key(|number| *number == leader);
     for other in others {
@@ -203,7 +203,7 @@ async fn watches_go_on_across_a_change_of_leaders() {
     cluster.shutdown().await;
 }
 
-/// A record that makes a snapshot travel in several parts.
+/// A record large enough that a snapshot is sent in several parts.
 fn bulky(number: usize) -> Txn {
     let value = serde_json::value::to_raw_value(&"x".repeat(256 << 10)).expect("is JSON");
     let put = Put { key: format!("bulk/{number}").into(), value, index: Vec::new() };
@@ -231,7 +231,7 @@ async fn a_snapshot_of_several_parts_arrives_whole() {
     cluster.shutdown().await;
 }
 
-/// Members stop, start and are cut off while writers write through all of them.
+/// Members stop, start and are partitioned while writers write through all of them.
 async fn storm(seed: u64) {
     let mut chance = Chance::new(seed);
     let mut cluster = Cluster::of(3, Options { snapshot_entries: 40, ..quick() }).await;

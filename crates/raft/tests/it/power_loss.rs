@@ -1,5 +1,5 @@
-//! Power cuts at any operation, on a simulated disk; failing syncs; and the proof that the oracle
-//! sees a store that does not sync.
+//! Power cuts at any operation and failing syncs, on a simulated disk. Also checks that the oracle
+//! detects a store that does not sync.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ pub fn small() -> Options {
     }
 }
 
-/// Lets writers write while the power is cut again and again. `Err` says what was lost.
+/// Runs writers while the power is cut repeatedly. `Err` describes the lost data.
 async fn live_through_power_cuts(seed: u64, cuts: u64, ignore_syncs: bool) -> Result<(), String> {
     let mut chance = Chance::new(seed);
     let mut disk = SimDisk::new(seed);
@@ -58,7 +58,7 @@ async fn power_cuts_lose_nothing_that_was_acknowledged() {
     }
 }
 
-/// Planted fault: without syncs the oracle must cry.
+/// A planted bug: without syncs, the oracle must report a loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_ignores_syncs_is_caught() {
     for seed in 0..20 {
@@ -79,7 +79,7 @@ async fn a_failed_sync_stops_the_store_for_good() {
     assert!(ledger.write(&store, 20).await.is_empty());
     assert_eq!(store.health().failed, None);
 
-    // Else the sync that fails may be one of the spare, which is made in the background.
+    // Otherwise the failing sync may be the spare segment's, which is created in the background.
     until("the spare is made", || disk.open("log-spare").is_ok()).await;
     disk.set_faults(Faults { fail_sync_after: Some(3), ..Faults::default() });
     let errors = ledger.write(&store, 1000).await;
@@ -89,7 +89,7 @@ async fn a_failed_sync_stops_the_store_for_good() {
     let failed = store.health().failed.expect("is reported");
     assert!(failed.contains("sim/log-000001"), "{failed}");
 
-    // The disk works again, but what it holds is not known: nothing more is written.
+    // The disk works again, but its content is unknown, so nothing more is written.
     let again = store.commit(raise(0, 1)).await;
     assert!(again.as_ref().is_err_and(is_unknown), "{again:?}");
     store.shutdown().await;

@@ -1,4 +1,4 @@
-//! What was committed is there after a restart, with and without snapshots in between.
+//! Committed data survives a restart, with and without snapshots.
 
 use novacron_raft::{OpenError, Options, RaftStore};
 use novacron_store::{CounterAdd, Put, Store, Txn};

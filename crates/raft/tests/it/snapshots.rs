@@ -1,4 +1,4 @@
-//! Snapshots that do not come into their place on the disk.
+//! Snapshots that fail to be installed on disk.
 
 use std::time::Duration;
 
@@ -9,8 +9,8 @@ use tokio::time::timeout;
 
 use crate::ledger::raise;
 
-/// A follower's disk takes no snapshot, while the leader writes enough for some. `away`: it hears nothing of that
-/// until the leader's log has moved on.
+/// A follower's disk rejects snapshots while the leader writes enough to trigger some. With `away`,
+/// the follower is partitioned until the leader's log has moved on.
 async fn without_snapshots(away: bool) -> (Cluster, u64) {
     let cluster = Cluster::simulated(3, 1, Options { snapshot_entries: 20, ..quick() }).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);

@@ -1,4 +1,4 @@
-//! The leader is lost, in simulated time.
+//! Leader failover, in simulated time.
 
 use novacron_raft_sim::{Cluster, quick};
 use novacron_store::Store;
@@ -37,7 +37,7 @@ async fn a_leader_that_is_cut_off_is_given_its_time() {
     cluster.shutdown().await;
 }
 
-/// The follower that had it, too, is not asked: what counts is what the leader itself had written.
+/// The follower that also had the entry is not consulted; only the leader's own disk counts.
 #[tokio::test(start_paused = true)]
 async fn what_a_leader_acknowledges_is_on_its_own_disk() {
     for seed in 0..40 {

@@ -1,5 +1,5 @@
-//! A majority is lost for good: one member goes on from what it knows, and the others, should they come
-//! back after all, follow it.
+//! After a permanent loss of quorum, one member continues from its own store, and the others follow
+//! it if they return.
 
 use std::collections::BTreeSet;
 
@@ -39,7 +39,7 @@ async fn the_survivors_state_wins_over_what_the_lost_ones_did_since() {
     let revision = cluster.members[&3].snapshot().revision();
     assert!(revision > before + 1_000_000, "no watch of before goes on");
 
-    // They could be a majority of their own, and are told otherwise.
+    // They could form a majority of their own, but must follow the recovered member.
     cluster.start(1).await;
     cluster.start(2).await;
     cluster.want(&[1, 2, 3]).await;
