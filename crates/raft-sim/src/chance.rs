@@ -1,6 +1,6 @@
-//! Numbers that follow from a seed.
+//! A seeded pseudo-random number generator.
 
-/// Repeatable chance.
+/// A deterministic random number generator.
 #[derive(Clone)]
 pub struct Chance(u64);
 
@@ -18,7 +18,7 @@ impl Chance {
         (z ^ (z >> 31)) % bound
     }
 
-    /// One of these, which must not be none.
+    /// A random element of a slice, which must not be empty.
     pub fn pick<T: Clone>(&mut self, of: &[T]) -> T {
         of[usize::try_from(self.below(of.len() as u64)).expect("fits")].clone()
     }

@@ -1,6 +1,6 @@
-//! Several members in one process, on real or simulated disks, and a network between them that
-//! loses, delays, cuts and heals. Members have no use for the time of day: what their clocks do wrong is to run
-//! too fast or too slow, to stand still with them, and to leap.
+//! A cluster of members in one process, on real or simulated disks, with a network that drops,
+//! delays, partitions and heals. Members do not use wall-clock time, so the clock faults are
+//! running fast or slow, pausing with the member, and jumping ahead.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::{Faults, SimDisk, Switchboard};
 
-/// What a member's store lies on.
+/// The storage behind a member's store.
 enum Ground {
     Folder(TempDir),
     Memory(SimDisk),
@@ -24,12 +24,12 @@ pub struct Cluster {
     pub board: Switchboard,
     grounds: BTreeMap<u64, Ground>,
     pub members: BTreeMap<u64, Arc<RaftStore>>,
-    /// Clocks of members that are started from now on run by up to so many hundredths too fast or too slow.
+    /// The maximum clock rate error, in percent, of members started from now on.
     pub skew: u64,
     options: Options,
 }
 
-/// Timers short enough for tests and long enough for a machine that does other things too.
+/// Timeouts that are short enough for tests and long enough for a loaded machine.
 pub fn quick() -> Options {
     Options {
         heartbeat: Duration::from_millis(60),
@@ -43,13 +43,13 @@ pub fn quick() -> Options {
 }
 
 impl Cluster {
-    /// Founded by member 1, joined by the others; all of them vote.
+    /// A cluster of `count` voters, bootstrapped by member 1.
     pub async fn of(count: u64, options: Options) -> Self {
         let folder = |_| Ground::Folder(tempfile::tempdir().expect("makes"));
         Self::on(count, 7, folder, options).await
     }
 
-    /// Likewise, on disks in memory.
+    /// Like `of`, on in-memory disks.
     pub async fn simulated(count: u64, seed: u64, options: Options) -> Self {
         let memory = |number| Ground::Memory(SimDisk::simulated(seed * 10 + number));
         Self::on(count, seed, memory, options).await
@@ -70,7 +70,7 @@ impl Cluster {
         cluster
     }
 
-    /// Gives a member that is still to be started an empty disk in memory.
+    /// Gives a member that has not started yet an empty in-memory disk.
     pub fn add_disk(&mut self, number: u64) {
         let disk = SimDisk::simulated(self.board.below(u64::MAX));
         self.grounds.insert(number, Ground::Memory(disk));
@@ -81,9 +81,9 @@ impl Cluster {
         self.try_start(number).await.expect("opens");
     }
 
-    /// Likewise, where a disk may have lost what it promised to keep.
+    /// Like `start`, but returns the error, for disks that may have lost synced data.
     pub async fn try_start(&mut self, number: u64) -> Result<(), OpenError> {
-        // In a simulation the timers are all that chance decides elsewhere: each has its own.
+        // Openraft's random timeouts are not seeded, so each simulated member gets a fixed one.
         let election = self.options.election + Duration::from_millis(number * 70);
         let options = Options { node: number, found: number == 1, ..self.options.clone() };
         self.board.unplug(number);
@@ -109,7 +109,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a member; what it was about to say is not heard.
+    /// Stops a member; it takes no more requests while it shuts down.
     pub async fn stop(&mut self, number: u64) {
         self.board.close(number);
         let store = self.members.remove(&number).expect("runs");
@@ -123,12 +123,12 @@ impl Cluster {
             *disk = disk.power_cycle();
         }
         if let Some(store) = self.members.remove(&number) {
-            // What is left in memory finds a disk that is off, and a line that is dead.
+            // The old instance shuts down with its disk powered off and its network disconnected.
             tokio::spawn(async move { store.shutdown().await });
         }
     }
 
-    /// A member with a simulated disk stands still for that long, as a machine does that is frozen.
+    /// Freezes a member with a simulated disk for this long, like a paused machine.
     pub fn pause(&self, number: u64, time: Duration) {
         let until = Instant::now() + time;
         self.board.pause(number, until);
@@ -137,14 +137,14 @@ impl Cluster {
         }
     }
 
-    /// Of a member's simulated disk, until its power is cut.
+    /// Sets the faults of a member's simulated disk, until its power is cut.
     pub fn set_faults(&self, number: u64, faults: Faults) {
         if let Some(Ground::Memory(disk)) = self.grounds.get(&number) {
             disk.set_faults(faults);
         }
     }
 
-    /// Makes a member that does not run the only voter, from what it knows.
+    /// Recovers a stopped member as the only voter, from its own store.
     pub fn recover(&mut self, number: u64) -> BTreeSet<u64> {
         let Ground::Folder(old) = &self.grounds[&number] else { panic!("it has no folder") };
         let survivor = Survivor::read(old.path()).expect("reads");
@@ -156,7 +156,7 @@ impl Cluster {
         voters
     }
 
-    /// Brings about that these are the members, all of them voters.
+    /// Changes the membership to these members, all of them voters.
     pub async fn want(&self, numbers: &[u64]) {
         let wanted = Wanted {
             members: numbers.iter().map(|number| (*number, format!("m{number}"))).collect(),
@@ -168,7 +168,7 @@ impl Cluster {
         };
         self.until("the members are those wanted", || async {
             for store in self.members.values() {
-                // Only the leader takes steps, and it may lose its place in the middle of one.
+                // Only the leader applies changes, and it may lose leadership during one.
                 let _ = store.step_towards(&wanted).await;
             }
             let members = self.any().members().await;
@@ -182,7 +182,7 @@ impl Cluster {
         self.members.values().next().expect("a member runs")
     }
 
-    /// The member that leads, according to most of those that run.
+    /// The leader, according to a majority of the running members.
     pub async fn leader(&self) -> u64 {
         let mut leads = 0;
         self.until("somebody leads", || {
@@ -202,13 +202,13 @@ impl Cluster {
         leads
     }
 
-    /// A member that runs and does not lead.
+    /// A running member that is not the leader.
     pub async fn follower(&self) -> u64 {
         let leader = self.leader().await;
         *self.members.keys().find(|number| **number != leader).expect("more than one runs")
     }
 
-    /// Waits until all that run have applied what any of them has.
+    /// Waits until all running members have applied the same revision.
     pub async fn level(&self) -> Revision {
         let mut level = 0;
         self.until("all members are level", || {

@@ -1,5 +1,5 @@
-//! A disk in memory that can run full, fail, be cut off, and lose power. What was not synced
-//! reaches the platter sector by sector, as chance has it; names likewise up to the last sync.
+//! An in-memory disk that can fill up, fail, and lose power. On power loss, each unsynced sector
+//! survives at random, and so does a random prefix of the unsynced directory changes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,23 +12,23 @@ use tokio::time::Instant;
 use crate::Chance;
 
 const SECTOR: usize = 512;
-/// Milliseconds that a simulated write may take, this one excluded.
+/// The exclusive upper bound of a simulated write's latency, in milliseconds.
 const DELAY: u64 = 12;
 
-/// What the disk does wrong.
+/// The faults that the disk injects.
 #[derive(Clone, Copy, Default)]
 pub struct Faults {
     /// The power is cut at this many operations from now.
     pub power_off_after: Option<u64>,
     /// The n-th sync from now fails, once.
     pub fail_sync_after: Option<u64>,
-    /// No file can be given this name.
+    /// Renaming a file to this name fails.
     pub refuse_name: Option<&'static str>,
-    /// Writes of the log take up to so many milliseconds more.
+    /// The maximum extra latency of log writes, in milliseconds.
     pub slow: u64,
-    /// Nothing that was not synced outlives a power cut, so that no damage tells of the loss.
+    /// No unsynced data survives a power cut, so no torn write reveals the loss.
     pub forget: bool,
-    /// Planted: syncs report success and do nothing.
+    /// A planted bug: syncs report success and do nothing.
     pub ignore_syncs: bool,
 }
 
@@ -39,14 +39,14 @@ pub struct SimDisk(Arc<Mutex<Inner>>);
 struct Inner {
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
-    /// Changes of names since they were last synced.
+    /// Directory changes since the last directory sync.
     unsynced_names: Vec<(String, Option<usize>)>,
     files: Vec<Content>,
     capacity: u64,
     faults: Faults,
     off: bool,
     simulated: bool,
-    /// Nothing is written before then.
+    /// Log writes are stalled until this time.
     still_until: Option<Instant>,
     chance: Chance,
 }
@@ -75,7 +75,7 @@ impl SimDisk {
         })))
     }
 
-    /// Of a simulation: its log takes some simulated time to be durable.
+    /// A disk for simulated time, on which log writes have a simulated latency.
     pub fn simulated(seed: u64) -> Self {
         let disk = Self::new(seed);
         disk.lock().simulated = true;
@@ -86,7 +86,7 @@ impl SimDisk {
         self.lock().faults = faults;
     }
 
-    /// Of a simulation: its log waits until then.
+    /// Stalls log writes until this time; for simulated disks.
     pub fn stand_still(&self, until: Instant) {
         self.lock().still_until = Some(until);
     }

@@ -1,6 +1,8 @@
-//! Real members of the replicated store in one process, on disks and lines that do wrong what a test tells them to.
+//! Runs real members of the replicated store in one process, on disks and networks with injectable
+//! faults.
 //!
-//! It stands behind the two seams of `novacron_raft`, and knows nothing of nodes and VMs. For tests only.
+//! It implements the `Disk` and `Peers` traits of `novacron_raft`, and knows nothing about nodes or
+//! VMs. For tests only.
 
 mod chance;
 mod cluster;

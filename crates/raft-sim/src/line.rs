@@ -1,4 +1,5 @@
-//! A request's way to another member, and the answer's way back, through all that the [`Switchboard`] says is wrong.
+//! The simulated transport: delivers a request and its response, subject to the faults set on the
+//! [`Switchboard`].
 
 use std::io;
 use std::sync::Arc;
@@ -13,10 +14,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use crate::Switchboard;
 
-/// How often it is looked whether a member's process has ended.
+/// Interval for polling whether a member's process has exited.
 const LOOK: Duration = Duration::from_millis(10);
 
-/// One member's way out, in one of its lives.
+/// The transport of one incarnation of a member.
 #[derive(Clone)]
 pub struct Line {
     pub(crate) from: u64,
@@ -25,7 +26,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Has another member do something, and brings what it says.
+    /// Runs `work` on another member and returns its result.
     pub async fn carry<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         to: u64,
@@ -38,7 +39,7 @@ impl Line {
         if self.board.request_is_lost(from, to) {
             return Err(self.miss(until, no_way()).await);
         }
-        // What is slow arrives all the same, when nobody waits for the answer any more.
+        // A slow request is still delivered after the caller has timed out.
         let answer = tokio::spawn(self.board.line(to).serve(from, work(member)));
         let answer = timeout_at(until, answer).await.map_err(|_| too_slow())?;
         match answer.expect("no panic") {
@@ -47,7 +48,7 @@ impl Line {
         }
     }
 
-    /// The member's process ends by itself.
+    /// Simulates the member's process exiting by itself.
     pub fn hang_up(&self) {
         if self.lives() {
             self.board.unplug(self.from);
@@ -58,7 +59,7 @@ impl Line {
         self.board.life(self.from) == self.life
     }
 
-    /// How a caller finds out about a loss.
+    /// The caller's error for a lost message: immediate, or a timeout if losses are silent.
     async fn miss(&self, until: Instant, loss: CallError) -> CallError {
         if !self.board.is_silent() {
             return loss;
@@ -67,7 +68,7 @@ impl Line {
         too_slow()
     }
 
-    /// The far end; `None`: it has ended before it could answer.
+    /// The server side; `None` if the member exited before it could respond.
     async fn serve<T>(self, caller: u64, work: impl Future<Output = T>) -> Option<T> {
         let board = &self.board;
         board.awake(caller).await;
@@ -118,7 +119,7 @@ impl Peers for Line {
     }
 }
 
-/// The answer to a request for a vote, made into a yes; others as they are.
+/// Rewrites the response to a vote request as granted; other responses are unchanged.
 fn granted(request: &[u8], answer: Vec<u8>) -> Vec<u8> {
     let head = |message: &[u8]| serde_json::from_slice::<Value>(&message[4..]).ok();
     let (Some(asked), Some(mut said)) = (head(request), head(&answer)) else { return answer };

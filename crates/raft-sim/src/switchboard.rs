@@ -1,4 +1,5 @@
-//! Which members run, and what is wrong between them. What that does to a request is [`Line`]'s.
+//! The simulated network's state: which members run, and the faults between them. [`Line`] applies
+//! the faults to requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -9,32 +10,32 @@ use tokio::time::Instant;
 
 use crate::{Chance, Line};
 
-/// Whether a member listens to the one with this number.
+/// Decides whether a member accepts requests from the member with this number.
 type Door = fn(&RaftStore, u64) -> bool;
 
-/// Who is connected with whom. Clones share it.
+/// The simulated network between members. Clones share it.
 #[derive(Clone)]
 pub struct Switchboard(Arc<Mutex<Lines>>);
 
 struct Lines {
     members: BTreeMap<u64, Weak<RaftStore>>,
-    /// Which start of a member is heard; what an earlier one still says is not.
+    /// Each member's current incarnation; messages from earlier ones are dropped.
     lives: BTreeMap<u64, u64>,
     /// Requests from the first do not reach the second.
     cut: BTreeSet<(u64, u64)>,
-    /// Requests of the first reach the second, whose answers get lost.
+    /// Requests from the first reach the second, but the responses are lost.
     mute: BTreeSet<(u64, u64)>,
-    /// One in so many requests, and as many answers, gets lost; zero: none.
+    /// One in this many requests and responses is lost; zero disables loss.
     loss: u64,
-    /// Requests, and answers, take up to so many milliseconds.
+    /// The maximum latency of requests and responses, in milliseconds.
     delay: u64,
-    /// Until when members stand still.
+    /// The time until which each member is paused.
     paused: BTreeMap<u64, Instant>,
-    /// Members whose clocks have just leapt ahead.
+    /// Members whose clocks have just jumped ahead.
     leapt: BTreeSet<u64>,
-    /// Planted: whoever stands for election is told that he has the vote.
+    /// A planted bug: every candidate is told that its vote was granted.
     perjury: bool,
-    /// Nobody is told that something was lost.
+    /// Lost messages cause timeouts instead of immediate errors.
     silent: bool,
     door: Door,
     chance: Chance,
@@ -58,7 +59,7 @@ impl Switchboard {
         })))
     }
 
-    /// A member's way out, for as long as its present life lasts.
+    /// The transport of a member's current incarnation.
     pub fn line(&self, from: u64) -> Line {
         Line { from, life: self.life(from), board: self.clone() }
     }
@@ -76,7 +77,7 @@ impl Switchboard {
         self.lock().members.remove(&number);
     }
 
-    /// The member's process has ended: nothing of this life is heard any more.
+    /// Marks the member's process as exited; all further messages of this incarnation are dropped.
     pub(crate) fn unplug(&self, number: u64) {
         let mut lines = self.lock();
         lines.members.remove(&number);
@@ -92,17 +93,17 @@ impl Switchboard {
         self.lock().chance.below(bound)
     }
 
-    /// All members that run.
+    /// All running members.
     pub fn members(&self) -> Vec<Arc<RaftStore>> {
         self.lock().members.values().filter_map(Weak::upgrade).collect()
     }
 
-    /// A member that runs.
+    /// The member with this number, if it is running.
     pub fn member(&self, number: u64) -> Option<Arc<RaftStore>> {
         self.lock().members.get(&number)?.upgrade()
     }
 
-    /// Any of the members that run.
+    /// A random running member.
     pub fn any(&self, chance: &mut Chance) -> Option<Arc<RaftStore>> {
         let lines = self.lock();
         let count = u64::try_from(lines.members.len()).ok().filter(|count| *count > 0)?;
@@ -114,7 +115,7 @@ impl Switchboard {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Lets no request pass between a member and all others, in either direction.
+    /// Partitions a member from all others, in both directions.
     pub fn isolate(&self, number: u64) {
         let mut lines = self.lock();
         let others: Vec<u64> = lines.lives.keys().copied().collect();
@@ -123,12 +124,12 @@ impl Switchboard {
         }
     }
 
-    /// Lets no request pass in one direction.
+    /// Drops all requests in one direction.
     pub fn cut(&self, from: u64, to: u64) {
         self.lock().cut.insert((from, to));
     }
 
-    /// Lets requests of the first pass to the second, but no answer to them.
+    /// Delivers requests from `from` to `to`, but drops their responses.
     pub fn mute(&self, from: u64, to: u64) {
         self.lock().mute.insert((from, to));
     }
@@ -141,17 +142,17 @@ impl Switchboard {
         self.lock().delay = upto_ms;
     }
 
-    /// The member's clock leaps ahead: it takes the leader for gone, which was heard a moment ago.
+    /// Makes the member's clock jump ahead, so that it considers a live leader dead.
     pub fn leap(&self, number: u64) {
         self.lock().leapt.insert(number);
     }
 
-    /// From now on whoever has lost something waits for it as long as he is willing to.
+    /// From now on, a caller whose message is lost waits for its full timeout.
     pub fn lose_silently(&self) {
         self.lock().silent = true;
     }
 
-    /// From now on members answer only those whom this lets in.
+    /// From now on, members respond only to callers that `door` accepts.
     pub fn guard(&self, door: Door) {
         self.lock().door = door;
     }
@@ -167,7 +168,7 @@ impl Switchboard {
         (lines.loss, lines.delay) = (0, 0);
     }
 
-    /// Nothing leaves a member that stands still, and what comes there waits.
+    /// Waits while a member is paused: it sends nothing, and incoming messages wait.
     pub async fn awake(&self, number: u64) {
         let until =
             self.lock().paused.get(&number).copied().filter(|until| *until > Instant::now());
@@ -176,7 +177,7 @@ impl Switchboard {
         }
     }
 
-    /// Takes the time of one way.
+    /// Sleeps for a random one-way latency.
     pub async fn travel(&self) {
         let time = {
             let mut lines = self.lock();
@@ -188,7 +189,7 @@ impl Switchboard {
         }
     }
 
-    /// Whether nothing passes between two members, in one direction at least.
+    /// Whether two members are partitioned in at least one direction.
     pub fn is_cut(&self, one: u64, other: u64) -> bool {
         let lines = self.lock();
         lines.cut.contains(&(one, other)) || lines.cut.contains(&(other, one))
@@ -211,7 +212,7 @@ impl Switchboard {
         self.lock().door
     }
 
-    /// Whether one member sees that the other's process is not there.
+    /// Whether member `from` sees that the process of member `who` has exited.
     pub(crate) fn has_ended(&self, from: u64, who: u64) -> bool {
         let is_cut = self.is_cut(from, who);
         let mut lines = self.lock();
