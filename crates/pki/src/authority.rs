@@ -1,4 +1,4 @@
-//! The CA: made once, kept on voters, signs for a time.
+//! The cluster CA: created once and stored on voters. It issues time-limited certificates.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +16,7 @@ use sha2::{Digest, Sha256};
 use crate::broken;
 use crate::files::{self, Access};
 
-/// Clocks of a cluster may differ by this much: a new certificate is valid from so long ago.
+/// The tolerated clock skew in a cluster: new certificates are backdated by this much.
 const SKEW: Duration = Duration::from_hours(24);
 
 /// What a certificate may be used for.
@@ -36,7 +36,7 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// The CA in a directory: `ca.pem` and `ca.key`; made at the first call.
+    /// Loads the CA from `ca.pem` and `ca.key` in a directory, or creates it on the first call.
     pub fn load_or_make(directory: &Path) -> Result<Self> {
         if let Some(there) = Self::load(directory)? {
             return Ok(there);
@@ -61,8 +61,8 @@ impl Authority {
         Self::new(pem, KeyPair::from_pem(&key).map_err(|error| failed(&error))?).map(Some)
     }
 
-    /// Puts a CA that another member has made into a directory; the key comes first, so that a
-    /// certificate never stands there without it.
+    /// Stores a CA that another member created. The key is written first, so that the certificate
+    /// never exists without it.
     pub fn store(directory: &Path, pem: &str, key_pem: &str) -> Result<()> {
         let (pem_path, key_path) = paths(directory);
         fs::create_dir_all(directory)
@@ -86,7 +86,7 @@ impl Authority {
         &self.certificate
     }
 
-    /// The secret half, for another voter.
+    /// The private key, for transfer to another voter.
     pub fn key_pem(&self) -> String {
         self.key.serialize_pem()
     }
@@ -96,7 +96,7 @@ impl Authority {
         fingerprint(&self.certificate)
     }
 
-    /// Signs a certificate for the holder of a key, valid from now for this long.
+    /// Issues a certificate for the holder of a key, valid from now for `lasts`.
     pub fn issue(
         &self,
         holder: &impl PublicKeyData,
@@ -125,7 +125,7 @@ fn paths(directory: &Path) -> (PathBuf, PathBuf) {
     (directory.join("ca.pem"), directory.join("ca.key"))
 }
 
-/// The same each time, so that the issuer's name stands for the stored certificate.
+/// The CA's parameters. They are constant, so that the issuer name matches the stored certificate.
 fn ca_params() -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name.push(DnType::CommonName, "NovaCron cluster CA");

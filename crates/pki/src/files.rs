@@ -1,4 +1,4 @@
-//! Keys and certificates as files, each whole or not there.
+//! Atomic writes of key and certificate files.
 
 use std::fs;
 use std::io::{self, Write};
@@ -8,12 +8,12 @@ use std::path::Path;
 /// Who may read a file.
 #[derive(Debug, Clone, Copy)]
 pub enum Access {
-    /// The daemon's user alone.
+    /// Only the daemon's user.
     Private,
     Public,
 }
 
-/// Written beside its place and renamed, so that a crash leaves no half of a key.
+/// Writes a temporary file and renames it, so that a crash never leaves a partial key.
 pub fn write(path: &Path, text: &str, access: Access) -> io::Result<()> {
     let mode = match access {
         Access::Private => 0o600,

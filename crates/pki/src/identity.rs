@@ -1,5 +1,4 @@
-//! Who a member is to the others: a key of its own, and a certificate that the CA renews while the
-//! member runs.
+//! A member's identity: its own key, and a certificate that the CA renews while the member runs.
 
 use std::fs;
 use std::path::Path;
@@ -19,8 +18,8 @@ use crate::broken;
 use crate::files::{self, Access};
 
 const SUFFIX: &str = ".novacron.internal";
-/// The name that certificates of members with a copy of the state carry beside their own, for those who do not
-/// know yet whom they will meet.
+/// An additional name in the certificates of members with a replica of the state, for clients that
+/// do not know which member they will reach.
 pub const ANY_MEMBER: &str = "member.novacron.internal";
 
 /// The name of a member in its certificate.
@@ -35,8 +34,8 @@ pub fn member_of(certificate: &CertificateDer<'_>) -> Option<u64> {
     certificate.valid_dns_names().find_map(number)
 }
 
-/// Whether the member whose certificate this is speaks for the cluster, as workers do not. The certificate must have
-/// been verified.
+/// Whether the certificate belongs to a member that may act for the cluster, which a worker may
+/// not. The certificate must have been verified.
 pub fn speaks_for_cluster(certificate: &CertificateDer<'_>) -> bool {
     let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return false };
     certificate.valid_dns_names().any(|name| name == ANY_MEMBER)
@@ -46,7 +45,7 @@ pub fn speaks_for_cluster(certificate: &CertificateDer<'_>) -> bool {
 pub struct MemberKey(KeyPair);
 
 impl MemberKey {
-    /// The key in a file; made at the first call.
+    /// Loads the key from a file, or creates it on the first call.
     pub fn load_or_make(path: &Path) -> Result<Self> {
         let failed = |error: &dyn std::fmt::Display| {
             Error::internal(format!("the member's key {}: {error}", path.display()))
@@ -69,15 +68,15 @@ impl MemberKey {
     }
 }
 
-/// The public half of a member's key: a point on P-256, uncompressed.
+/// A member's public key: an uncompressed point on P-256.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PublicKey(Vec<u8>);
 
 impl PublicKey {
-    /// Takes what a node sent.
+    /// Parses a key that a node sent.
     pub fn new(point: &[u8]) -> Result<Self> {
         if point.len() != 65 || point.first() != Some(&4) {
-            return Err(Error::invalid("key", "the public key is no uncompressed point on P-256"));
+            return Err(Error::invalid("key", "the public key is not an uncompressed P-256 point"));
         }
         Ok(Self(point.to_vec()))
     }
@@ -103,8 +102,7 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-/// What a member shows on both ends of a connection. The certificate can be replaced while
-/// connections come and go.
+/// A member's TLS identity as both client and server. The certificate can be replaced at run time.
 pub struct Identity {
     ca: CertificateDer<'static>,
     shown: Arc<Shown>,
@@ -123,15 +121,15 @@ impl Identity {
         Ok(Self { ca, shown: Arc::new(Shown(RwLock::new(shown))) })
     }
 
-    /// Shows another certificate from now on.
+    /// Presents a new certificate from now on.
     pub fn renew(&self, key: &MemberKey, certificate: CertificateDer<'static>) -> Result<()> {
         let shown = certified(&self.ca, key, certificate)?;
         *self.shown.0.write().unwrap_or_else(PoisonError::into_inner) = shown;
         Ok(())
     }
 
-    /// For those who call: a member shows a certificate of the CA; who shows none may only ask to
-    /// join, which is up to the service behind.
+    /// The TLS server configuration. Members present a certificate from the CA. A client without
+    /// one may only ask to join, which the service must enforce.
     pub fn server(&self) -> Result<ServerConfig> {
         let verifier = WebPkiClientVerifier::builder_with_provider(
             Arc::new(self.roots()?),
@@ -147,7 +145,7 @@ impl Identity {
         Ok(config)
     }
 
-    /// For calls to other members.
+    /// The TLS client configuration for calls to other members.
     pub fn client(&self) -> Result<ClientConfig> {
         let mut config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_protocol_versions(&[&rustls::version::TLS13])
@@ -165,7 +163,8 @@ impl Identity {
     }
 }
 
-/// The chain ends in the CA itself, so that a node that knows only its fingerprint finds it there.
+/// The chain includes the CA certificate, so that a node that knows only its fingerprint can verify
+/// it.
 fn certified(
     ca: &CertificateDer<'static>,
     key: &MemberKey,
@@ -229,7 +228,7 @@ mod tests {
         Identity::new(ca.certificate().clone(), &key, signed).unwrap()
     }
 
-    /// Who the server takes the client for, once both have spoken; or why they do not speak.
+    /// Connects a client to a server; returns the member that the server identified, or the error.
     async fn meet(
         server: ServerConfig,
         client: ClientConfig,

@@ -1,4 +1,4 @@
-//! The cluster's certificates: its own CA, what it signs, and TLS in which both ends are members.
+//! The cluster's PKI: its CA, the certificates it issues, and mutual TLS between members.
 //!
 //! ```text
 //!  tls/ca.pem, ca.key ─▶ Authority ─┬─▶ the API's certificate, for browsers and the CLI
@@ -6,8 +6,8 @@
 //!                                          └─▶ Identity ─▶ rustls, both ways
 //! ```
 //!
-//! Who a member is stands in its certificate as a name; whether it still is one, the members' list
-//! says. A node that wants to join knows of the cluster only the fingerprint of its CA: `pinned`.
+//! A certificate names a member; the membership list decides whether it still is one. A joining
+//! node knows only the fingerprint of the cluster's CA: see `pinned`.
 
 mod authority;
 mod files;

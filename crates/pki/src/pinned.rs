@@ -1,4 +1,4 @@
-//! Trust in a CA of which only the fingerprint is known: it came with the join token.
+//! Certificate pinning: trusts a CA by the fingerprint that came with the join token.
 
 use std::sync::Arc;
 
