@@ -1,8 +1,9 @@
-//! How entries travel: from what has them to a database that lacks them.
+//! Copies entries from a source to a database that lacks them.
 //!
-//! Where the database ends, both sides are compared by hash. A hash stands for the whole past, so if it is the same,
-//! copying goes on from there. If not, the source has another past: the state was taken back to a backup, or is
-//! another cluster's. Then what follows the last common entry is put aside.
+//! Both sides are compared by hash at the database's last entry. A hash covers all earlier entries,
+//! so if it matches, copying continues from there. Otherwise the histories have diverged: the state
+//! was restored from a backup, or belongs to another cluster. The entries after the last common one
+//! are then marked as replaced.
 
 use std::future::Future;
 
@@ -13,10 +14,10 @@ use novacron_store::Snapshot;
 
 use crate::database::Database;
 
-/// Lines that are read and written at a time.
+/// Entries per read or write batch.
 pub(crate) const BATCH: usize = 1024;
 
-/// Whatever has entries.
+/// A source of stream entries.
 pub trait Source: Sync {
     /// Entries after a sequence number, oldest first.
     fn lines(
@@ -27,7 +28,7 @@ pub trait Source: Sync {
     ) -> impl Future<Output = Result<Vec<Line>>> + Send;
 }
 
-/// What a database follows.
+/// A source that a database can follow.
 pub trait Origin: Source {
     /// Sequence numbers of the oldest and the newest entry that it has.
     fn ends(&self, stream: Stream) -> impl Future<Output = Result<Option<(u64, u64)>>> + Send;
@@ -60,7 +61,7 @@ impl Origin for Database {
     }
 }
 
-/// Adds what a database lacks at the end of a stream; says how much that was.
+/// Appends the entries that a database lacks at the end of a stream; returns their count.
 pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) -> Result<usize> {
     let Some(ends) = from.ends(stream).await? else { return Ok(0) };
     let mut at = common(from, to, stream, ends, now).await?;
@@ -74,7 +75,7 @@ pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) 
                 name,
                 first,
                 last,
-                "the history lacks what was dropped before it came here"
+                "the history has a gap: entries were dropped before they were copied"
             );
         }
         at = last.sequence;
@@ -84,7 +85,7 @@ pub async fn copy(from: &impl Origin, to: &Database, stream: Stream, now: Time) 
     Ok(copied)
 }
 
-/// The newest entry of the database that belongs to the source's past, too.
+/// The database's newest entry that is also in the source's history.
 async fn common(
     from: &impl Source,
     to: &Database,
@@ -93,7 +94,7 @@ async fn common(
     now: Time,
 ) -> Result<u64> {
     let Some(own) = to.newest(stream).await? else { return Ok(0) };
-    // The source may only be behind, as a node is that does not know yet that it leads no more.
+    // The source may just be behind, like a deposed leader that does not know it yet.
     let last = own.sequence.min(newest);
     let pair = hash(from, stream, last).await?.zip(hash(to, stream, last).await?);
     if pair.is_none_or(|(theirs, ours)| theirs == ours) {
@@ -116,13 +117,13 @@ async fn common(
     tracing::warn!(
         name,
         after = same,
-        "the cluster's state is another: its former history is put aside"
+        "the cluster's state has diverged: marking its former history as replaced"
     );
     to.put_aside(stream, same + 1, now).await?;
     Ok(same)
 }
 
-/// Whether the source's oldest entry belongs behind one that only the database has.
+/// Whether the source's oldest entry chains to an entry that only the database has.
 async fn follows(from: &impl Source, to: &Database, stream: Stream, last: u64) -> Result<bool> {
     let first = from.lines(stream, last, 1).await?;
     let before = hash(to, stream, last).await?;

@@ -1,4 +1,4 @@
-//! A database of either kind, and what can go wrong with it.
+//! The connection to a SQLite or PostgreSQL database, and its errors.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -8,22 +8,24 @@ use novacron_model::{Error, Result};
 use sqlx::any::{AnyConnectOptions, AnyPoolOptions, install_default_drivers};
 use sqlx::{Any, AnyPool, Transaction};
 
-/// Readers beside the one who writes.
+/// The connection pool's size: one writer and concurrent readers.
 const CONNECTIONS: u32 = 4;
-/// How long a connection is waited for.
+/// Timeout for acquiring a connection.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Commits survive the process without being synced to disk one by one; those that a power cut takes are copied again.
+/// Commits survive a process crash without being synced one by one. Those lost in a power failure
+/// are copied again.
 const PRAGMAS: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = NORMAL;";
 
-/// Who migrates a PostgreSQL database holds this lock: any number, the same for all.
+/// The advisory lock held while migrating a PostgreSQL database. The key is arbitrary, but must be
+/// the same on all nodes.
 const MIGRATING: &str = "SELECT pg_advisory_xact_lock(7600760076007600)";
 
 #[derive(Debug, Clone)]
 pub struct Database {
     pub(crate) pool: AnyPool,
     pub(crate) engine: Engine,
-    /// As errors call it, without a password.
+    /// The database's name in error messages, without a password.
     called: String,
 }
 
@@ -34,13 +36,13 @@ pub(crate) enum Engine {
 }
 
 impl Database {
-    /// The embedded one; the file is made if need be.
+    /// Opens the embedded SQLite database, creating the file if needed.
     pub async fn file(path: &Path) -> Result<Self> {
         let called = path.display().to_string();
         Self::open(&format!("sqlite://{}?mode=rwc", encoded(path)), Engine::Sqlite, called).await
     }
 
-    /// `postgres://USER:PASSWORD@HOST/DATABASE`
+    /// Opens a PostgreSQL database: `postgres://USER:PASSWORD@HOST/DATABASE`.
     pub async fn url(url: &str) -> Result<Self> {
         if !url.starts_with("postgres://") && !url.starts_with("postgresql://") {
             let error =
@@ -77,17 +79,17 @@ impl Database {
         self.pool.close().await;
     }
 
-    /// A transaction that writes.
+    /// Begins a write transaction.
     pub(crate) async fn write(&self) -> Result<Transaction<'static, Any>> {
         let begin = match self.engine {
-            // One that began to read could not go on to write if another has written meanwhile.
+            // A transaction that starts as a reader cannot write once another has written.
             Engine::Sqlite => "BEGIN IMMEDIATE",
             Engine::Postgres => "BEGIN",
         };
         self.pool.begin_with(begin).await.map_err(|error| self.failed(&error))
     }
 
-    /// A transaction that nobody else's migration runs beside.
+    /// Begins a transaction that excludes other migrations.
     pub(crate) async fn migrate(&self) -> Result<Transaction<'static, Any>> {
         let mut all = self.write().await?;
         if self.engine == Engine::Postgres {
@@ -106,7 +108,7 @@ fn failed(called: &str, error: &dyn std::fmt::Display) -> Error {
     Error::unavailable(format!("the history in {called} cannot be used: {error}"))
 }
 
-/// A path as part of a URL.
+/// Percent-encodes a path for use in a URL.
 fn encoded(path: &Path) -> String {
     let mut url = String::new();
     for byte in path.as_os_str().as_encoded_bytes() {

@@ -1,4 +1,4 @@
-//! Entries in their table: written in order, read by place or by what they are found by.
+//! The `entries` table: entries are written in order, and read by sequence number or by filter.
 
 use novacron_model::chain::{Hash, Head, Line};
 use novacron_model::history::{Facts, Filter, Stream};
@@ -9,7 +9,7 @@ use sqlx::{Any, AssertSqlSafe, Row, Transaction};
 
 use crate::database::Database;
 
-/// Rows that one statement writes: a few sizes, so that few statements are prepared.
+/// Rows per insert statement. There are few sizes, so that few statements are prepared.
 const SIZES: [usize; 3] = [256, 16, 1];
 
 const COLUMNS: [&str; 13] = [
@@ -21,7 +21,7 @@ const COLUMNS: [&str; 13] = [
 const SWEEP: i64 = 10_000;
 
 impl Database {
-    /// Adds lines, all or none; those that are there already stay as they are.
+    /// Adds entries atomically; existing entries are left unchanged.
     pub async fn add(&self, stream: Stream, lines: &[Line]) -> Result<()> {
         let mut all = self.write().await?;
         let mut rest = lines;
@@ -58,7 +58,7 @@ impl Database {
         Ok(rows.iter().map(line).collect())
     }
 
-    /// Entries before a sequence number that a filter lets through, newest first.
+    /// Entries before a sequence number that match a filter, newest first.
     pub async fn found(
         &self,
         stream: Stream,
@@ -102,7 +102,8 @@ impl Database {
         Ok(rows.iter().map(line).collect())
     }
 
-    /// Where entries are missing: the last one before and the first one after, 0 before the first of all.
+    /// The gaps in a stream, as the sequence numbers before and after each. A gap at the start
+    /// begins at 0.
     pub(crate) async fn gaps(&self, stream: Stream) -> Result<Vec<(u64, u64)>> {
         let gaps = sqlx::query(
             "SELECT previous, sequence FROM ( \
@@ -115,9 +116,10 @@ impl Database {
         Ok(gaps.iter().map(|row| (number(row, 0), number(row, 1))).collect())
     }
 
-    /// Puts entries from a sequence number on aside: another state has taken the place of theirs.
+    /// Marks entries from a sequence number on as replaced, because another state superseded
+    /// theirs.
     pub(crate) async fn put_aside(&self, stream: Stream, from: u64, now: Time) -> Result<()> {
-        // Their key: also two that go at the same moment have different ones.
+        // `replaced` is part of the key, so two replacements at the same time get distinct values.
         let aside = sqlx::query(
             "UPDATE entries SET replaced = ( \
                  SELECT CASE WHEN max(replaced) >= $1 THEN max(replaced) + 1 ELSE $1 END \
@@ -128,8 +130,8 @@ impl Database {
         aside.execute(&self.pool).await.map(drop).map_err(|error| self.failed(&error))
     }
 
-    /// Deletes what is older, but for the newest of that: it says where the stream goes on, and proves that nothing
-    /// younger has gone with the others.
+    /// Deletes entries older than `before`, except the newest of them. That one marks where the
+    /// stream continues, and proves that no newer entry was deleted.
     pub async fn prune(&self, before: Time) -> Result<()> {
         for stream in Stream::ALL {
             self.prune_stream(stream, before.0).await.map_err(|error| self.failed(&error))?;
@@ -204,7 +206,8 @@ async fn insert(
     query.execute(&mut **all).await.map(drop)
 }
 
-/// Of `sequence, former, hash, entry`. What somebody has spoilt is still a line: one that proves nothing.
+/// Decodes a row of `sequence, former, hash, entry`. A corrupted row still yields an entry, which
+/// fails verification.
 pub(crate) fn line(row: &AnyRow) -> Line {
     let text: String = row.try_get(3).unwrap_or_default();
     let entry = RawValue::from_string(text.clone());
@@ -225,7 +228,7 @@ fn hash(row: &AnyRow, column: usize) -> Option<Hash> {
     row.try_get::<Option<String>, _>(column).ok()??.parse().ok()
 }
 
-/// SQL has no unsigned numbers; none of these come near its end.
+/// SQL has no unsigned integers; these values stay far below `i64::MAX`.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }

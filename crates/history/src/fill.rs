@@ -1,5 +1,5 @@
-//! Takes from another history what is missing here: before the first entry of a node that joined later, and in the
-//! midst, where a node was off for long.
+//! Backfills missing entries from another history: before the first entry of a node that joined
+//! later, and in gaps where a node was down for long.
 
 use novacron_model::history::{Facts, Stream};
 use novacron_model::{Result, Time};
@@ -7,8 +7,9 @@ use novacron_model::{Result, Time};
 use crate::copy::{BATCH, Source, hash};
 use crate::database::Database;
 
-/// Adds what `from` has of the entries that a stream lacks; says how much that was. A history with another past is
-/// left alone: behind each gap both must have the same entry. So is what is from before `oldest`: it was deleted here.
+/// Adds the entries that a stream lacks and `from` has; returns their count. A gap is filled only
+/// if both sides have the same entry after it, which rules out a diverged history. Entries from
+/// before `oldest` are skipped, because they were pruned here.
 pub async fn fill(
     from: &impl Source,
     to: &Database,
@@ -35,7 +36,7 @@ pub async fn fill(
                 .iter()
                 .take_while(|line| Facts::of(stream, line.entry.get()).time < oldest)
                 .count();
-            // In the midst of a history even old entries hold the chain together.
+            // In the middle of a history, even old entries are needed to keep the chain intact.
             if at_start {
                 too_old = lines.drain(..old).next_back().or(too_old);
                 at_start = lines.is_empty();
@@ -43,7 +44,7 @@ pub async fn fill(
             to.add(stream, &lines).await?;
             filled += lines.len();
         }
-        // As pruning leaves it.
+        // Keep the newest expired entry, as pruning does.
         to.add(stream, too_old.as_slice()).await?;
     }
     Ok(filled)

@@ -1,4 +1,4 @@
-//! Keeps a node's own history up with its store.
+//! Keeps a node's local history database in sync with its store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,11 +12,11 @@ use tokio::time::Instant;
 use crate::copy::copy;
 use crate::database::Database;
 
-/// What happens within this time is written together.
+/// Changes within this interval are written together.
 const PAUSE: Duration = Duration::from_millis(100);
 pub(crate) const PRUNE_EVERY: Duration = Duration::from_hours(1);
 
-/// From when on a history has everything that keeps entries this long; zero: for good.
+/// The start of the retention period `keep`; zero means forever.
 pub fn oldest(keep: Seconds, now: Time) -> Time {
     Time(if keep.0 == 0 { i64::MIN } else { now.0.saturating_sub(Time(0).plus(keep).0) })
 }
@@ -25,11 +25,11 @@ pub struct Keeper {
     pub database: Database,
     store: Arc<dyn Store>,
     now: fn() -> Time,
-    /// What is older goes; zero: nothing does.
+    /// The retention period; zero keeps everything.
     keep: Seconds,
-    /// One copies at a time.
+    /// Allows one copy at a time.
     turn: Mutex<()>,
-    /// Raised when something was written.
+    /// Signalled when entries were written.
     grown: watch::Sender<()>,
 }
 
@@ -44,7 +44,7 @@ impl Keeper {
         Arc::new(Self { database, store, now, keep, turn, grown })
     }
 
-    /// Returns once the history has all that the store had when this was called.
+    /// Returns once the history has every entry that the store had at the time of the call.
     pub async fn catch_up(&self, stream: Stream) -> Result<()> {
         let _turn = self.turn.lock().await;
         if copy(&self.store.snapshot(), &self.database, stream, self.now()).await? > 0 {
@@ -53,9 +53,9 @@ impl Keeper {
         Ok(())
     }
 
-    /// Follows the store until that shuts down.
+    /// Follows the store until it shuts down.
     pub async fn run(&self) {
-        // Of a stream that does not exist: it tells only that something has happened.
+        // Watch a stream that does not exist: this signals every commit without carrying data.
         let follow = || {
             let at = self.store.snapshot().revision();
             self.store.watch(Selection::Stream(String::new()), at)
@@ -68,7 +68,7 @@ impl Keeper {
                 prune = Instant::now() + PRUNE_EVERY;
             }
             match &done {
-                Err(error) if !fails => tracing::warn!(%error, "the history falls behind"),
+                Err(error) if !fails => tracing::warn!(%error, "the history is falling behind"),
                 Ok(()) if fails => tracing::info!("the history is up to date again"),
                 _ => {}
             }
@@ -82,7 +82,7 @@ impl Keeper {
         }
     }
 
-    /// Nothing from before this moment is kept.
+    /// The start of the retention period.
     pub fn oldest(&self) -> Time {
         oldest(self.keep, self.now())
     }
@@ -91,7 +91,7 @@ impl Keeper {
         (self.now)()
     }
 
-    /// Tells whoever copies on that there is more.
+    /// Notifies the mirror of new entries.
     pub(crate) fn grown(&self) -> watch::Receiver<()> {
         self.grown.subscribe()
     }

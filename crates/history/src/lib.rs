@@ -1,18 +1,19 @@
-//! History: what streams of the store have told, in SQL, for longer than the store keeps it.
+//! History: keeps the entries of the store's streams in SQL, for longer than the store does.
 //!
 //! ```text
-//!  store's streams ──copy──▶ Database: SQLite, on every node with a copy of the state ──copy──▶ Database: PostgreSQL
-//!                                 ▲                                                        (by the leader)
-//!                                 └── pages and exports of the API
+//!  store's streams ──copy──▶ Database: SQLite, on every replica ──copy──▶ Database: PostgreSQL
+//!                                 ▲                         (by the leader)
+//!                                 └── API queries and exports
 //! ```
 //!
-//! There is one way for entries to travel, [`copy`], and it remembers nothing: each time it looks at what the other
-//! side has. So it goes on after any crash, after a leader has changed, and after a database was taken back to an
-//! older dump. Entries stay text, with the hashes that prove their place; columns beside it are there to find them.
+//! Entries are replicated by [`copy`], which is stateless: it checks each time what the destination
+//! has. So it resumes after any crash, a leader change, or a restore of the database from an older
+//! dump. Entries are stored as text with their chain hashes; the other columns exist for searching.
 //!
-//! What the store had dropped before it came here, other nodes still have: [`fill`].
+//! [`fill`] backfills, from other nodes, entries that the store dropped before they were copied.
 //!
-//! What the cluster forgot when its state was taken back to a backup is put aside here, not deleted.
+//! Entries that the cluster lost when its state was restored from a backup are marked as replaced,
+//! not deleted.
 
 mod copy;
 mod database;

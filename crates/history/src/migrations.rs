@@ -1,5 +1,5 @@
-//! The schema, in steps that go up and down. Each run is one transaction: whoever dies in its midst has changed
-//! nothing, and of several who start at once one migrates.
+//! Reversible schema migrations. Each run is one transaction, so a crash midway changes nothing,
+//! and only one of several concurrent runs migrates.
 
 use novacron_model::{Code, Error, Result};
 use sqlx::migrate::{Migrate, MigrateError, Migration, MigrationType, Migrator};
@@ -7,7 +7,7 @@ use sqlx::{SqlSafeStr, SqlStr};
 
 use crate::database::{Database, Engine};
 
-/// sqlx keeps its record here.
+/// The table in which sqlx records applied migrations.
 const TABLE: &str = "_sqlx_migrations";
 
 struct Script {
@@ -33,18 +33,18 @@ macro_rules! script {
     };
 }
 
-/// In order; their versions count from 1. What was released is never changed.
+/// The migrations in order, with versions from 1. A released migration is never changed.
 static SCRIPTS: [Script; 2] = [script!("1_entries"), script!("2_view")];
 
-/// The newest version that this program knows.
+/// The newest schema version that this binary knows.
 const NEWEST: i64 = 2;
 
-/// How far a database's schema is.
+/// The migration status of a database.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Schema {
-    /// What it has; 0: nothing yet.
+    /// The database's schema version; 0 if it has no schema yet.
     pub version: i64,
-    /// What this program works with.
+    /// The schema version that this binary uses.
     pub wanted: i64,
     pub steps: Vec<Step>,
 }
@@ -57,7 +57,7 @@ pub struct Step {
 }
 
 impl Database {
-    /// Brings the schema to what this program works with. One that is newer is left alone.
+    /// Migrates the schema to this binary's version. A newer schema is left unchanged.
     pub async fn migrate_up(&self) -> Result<()> {
         let mut all = self.migrate().await?;
         let done = migrator(self.engine).run_direct(None, &mut *all, false).await;
@@ -65,7 +65,7 @@ impl Database {
         all.commit().await.map_err(|error| self.failed(&error))
     }
 
-    /// Takes back all steps above `version`. What they held is lost.
+    /// Reverts all migrations above `version`. Their data is lost.
     pub async fn migrate_down(&self, version: i64) -> Result<()> {
         let mut all = self.migrate().await?;
         let done = migrator(self.engine).undo(&mut *all, version).await;
@@ -73,7 +73,7 @@ impl Database {
         all.commit().await.map_err(|error| self.failed(&error))
     }
 
-    /// Looks, and leaves no trace.
+    /// Reads the migration status without changing the database.
     pub async fn schema(&self) -> Result<Schema> {
         let mut all = self.migrate().await?;
         let applied = async {
@@ -96,11 +96,12 @@ impl Database {
         match error {
             MigrateError::VersionMissing(version) => {
                 let message = format!(
-                    "{}: its schema has version {version}, and this program knows {NEWEST}",
+                    "{}: its schema has version {version}, but this binary supports only {NEWEST}",
                     failed.message.split(": ").next().unwrap_or_default()
                 );
                 Error::new(Code::Conflict, message).hint(format!(
-                    "use the newer program, or take the schema back with it: `novacron db revert --to {NEWEST}`"
+                    "run the newer binary, or use it to revert the schema: \
+                     `novacron db revert --to {NEWEST}`"
                 ))
             }
             _ => failed,
@@ -122,7 +123,7 @@ fn migrator(engine: Engine) -> Migrator {
         ]
     });
     let mut migrator = Migrator::with_migrations(steps.collect());
-    // Its transaction holds a lock that lasts longer.
+    // The caller's transaction already holds a lock for longer.
     migrator.set_locking(false);
     migrator
 }

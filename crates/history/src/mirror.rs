@@ -1,5 +1,5 @@
-//! Keeps a PostgreSQL database up with a node's own history, as long as the node leads. If the database is away,
-//! nobody waits for it.
+//! Mirrors a node's local history to PostgreSQL while the node is the leader. Nothing blocks if
+//! that database is unavailable.
 
 use std::time::Duration;
 
@@ -12,20 +12,20 @@ use crate::database::Database;
 use crate::fill::fill;
 use crate::keeper::{Keeper, PRUNE_EVERY};
 
-/// Pause before a database that failed is tried again.
+/// Delay before a failed database is retried.
 const PAUSE: Duration = Duration::from_secs(1);
-/// How often it is looked at when nothing happens: it may have been taken back to an older dump.
+/// Check interval when idle, because the database may have been restored from an older dump.
 const LOOK: Duration = Duration::from_mins(1);
 
-/// Whether the other database takes what it is given.
+/// A change in whether the mirror database accepts writes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Standing {
     Fails(String),
-    /// It has failed before.
+    /// It works again after a failure.
     Recovered,
 }
 
-/// Runs until it is dropped. Each change of the standing is told once.
+/// Runs until it is dropped, and calls `tell` once for each status change.
 pub async fn mirror(keeper: &Keeper, url: &str, tell: impl Fn(Standing) + Send) {
     let (mut grown, mut fails) = (keeper.grown(), false);
     let (mut other, mut tended) = (None, None);
@@ -44,16 +44,17 @@ pub async fn mirror(keeper: &Keeper, url: &str, tell: impl Fn(Standing) + Send) 
         let due = tended.is_none_or(|tended: Instant| tended.elapsed() > PRUNE_EVERY);
         if let Some(database) = other.as_ref().filter(|_| due) {
             if let Err(error) = tend(keeper, database).await {
-                tracing::debug!(%error, "the other history is tended the next time");
+                tracing::debug!(%error, "mirror maintenance failed; retrying next time");
             }
             tended = Some(Instant::now());
         }
-        // Whether something happened or the time is up: it is looked again.
+        // Check again on new entries and on timeout alike.
         let _ = timeout(LOOK, grown.changed()).await;
     }
 }
 
-/// Deletes what is too old, and adds what this node came to know only after it had copied on.
+/// Prunes expired entries, and backfills those that this node obtained after it had mirrored later
+/// ones.
 async fn tend(keeper: &Keeper, database: &Database) -> Result<()> {
     database.prune(keeper.oldest()).await?;
     for stream in Stream::ALL {
@@ -62,7 +63,7 @@ async fn tend(keeper: &Keeper, database: &Database) -> Result<()> {
     Ok(())
 }
 
-/// Copies what the other database lacks; one that fails is connected to anew.
+/// Copies the entries that the mirror lacks. After a failure, the next call reconnects.
 async fn bring(keeper: &Keeper, url: &str, other: &mut Option<Database>) -> Result<()> {
     let database = if let Some(database) = other.take() {
         database

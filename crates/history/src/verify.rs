@@ -1,4 +1,4 @@
-//! Whether a database has a stream as it was written: its chain, its beginning, and the columns that searches go by.
+//! Verifies a stream in a database: its hash chain, its start, and its search columns.
 
 use novacron_model::chain::{Hash, Head, Inspection, Verification};
 use novacron_model::history::{Facts, Stream};
@@ -10,7 +10,7 @@ use crate::database::Database;
 use crate::entries::{line, signed};
 
 impl Database {
-    /// `expected` must be found on the way, and so must everything from `oldest` on.
+    /// Verifies a stream, which must contain `expected` and every entry from `oldest` on.
     pub async fn verify(
         &self,
         stream: Stream,
@@ -35,7 +35,7 @@ impl Database {
                 if seen == 0 && facts.time >= oldest {
                     inspection.begins_late(&line);
                 }
-                // Of tasks, an older program may have understood less than this one.
+                // Skip tasks: an older version may have extracted fewer columns from them.
                 if stream != Stream::Tasks && !is_found_by(row, &facts) {
                     line.hash = Hash::default();
                 }
@@ -46,7 +46,8 @@ impl Database {
     }
 }
 
-/// A row with other columns is hidden from searches, although its text is whole.
+/// Whether a row's search columns match its text. A mismatch hides the row from searches although
+/// the text is intact.
 fn is_found_by(row: &AnyRow, facts: &Facts) -> bool {
     let object = facts.object.as_ref();
     let numbers = [("time", facts.time.0), ("level", facts.level as i64)];

@@ -1,4 +1,4 @@
-//! Both engines: SQLite in a folder, and a PostgreSQL server of the test's own.
+//! Tests of both engines: SQLite in a directory, and a PostgreSQL server that the test starts.
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 

@@ -1,4 +1,4 @@
-//! Schemas go up and down, once and whole.
+//! Schema migrations apply and revert exactly once, and atomically.
 
 use novacron_history::Database;
 use novacron_lab::Postgres;
@@ -7,7 +7,7 @@ use sqlx::any::AnyPoolOptions;
 
 use crate::state::{copy, embedded, file, lived, run, verify};
 
-/// Everything that holds for both engines. `again` opens the same database once more.
+/// The checks common to both engines. `again` reopens the same database.
 async fn goes_up_and_down(database: &Database, again: &Database) {
     assert_eq!(database.schema().await.unwrap().version, 0);
     let (one, other) = tokio::join!(database.migrate_up(), again.migrate_up());
@@ -46,12 +46,15 @@ async fn a_newer_schema_is_refused_and_left_alone() {
     let newer = "INSERT INTO _sqlx_migrations VALUES (99, 'later', '2030-01-01', TRUE, x'00', 1)";
     run(&file(&folder), newer).await;
     let refused = database.migrate_up().await.unwrap_err();
-    assert!(refused.message.contains("has version 99, and this program knows 2"), "{refused}");
+    assert!(
+        refused.message.contains("has version 99, but this binary supports only 2"),
+        "{refused}"
+    );
     assert!(refused.hint.unwrap().contains("db revert --to 2"));
     assert_eq!(database.schema().await.unwrap().version, 99);
 }
 
-/// The disk as it is when the process dies with everything done but the commit.
+/// Captures the files as a crash just before the commit would leave them.
 #[tokio::test]
 async fn a_migration_that_was_cut_off_has_not_happened() {
     let (before, after) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
@@ -59,7 +62,7 @@ async fn a_migration_that_was_cut_off_has_not_happened() {
     let url = format!("sqlite://{}", before.path().join("a").display());
     let dying = AnyPoolOptions::new().connect(&url).await.unwrap();
     let mut all = dying.begin_with("BEGIN IMMEDIATE").await.unwrap();
-    // Little room in memory: much of it is on disk before it is committed.
+    // With a small cache, much of the transaction reaches the disk before the commit.
     let script = include_str!("../../migrations/sqlite/1_entries.up.sql");
     sqlx::raw_sql("PRAGMA cache_size = 1").execute(&mut *all).await.unwrap();
     sqlx::raw_sql(script).execute(&mut *all).await.unwrap();

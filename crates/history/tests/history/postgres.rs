@@ -1,4 +1,4 @@
-//! A mirror that a real PostgreSQL server leaves alone now and then.
+//! Mirroring to a real PostgreSQL server that is sometimes unavailable.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ async fn a_mirror_catches_up_with_whatever_happens_to_its_server() {
     keeping.await.unwrap();
 }
 
-/// Waits until the server has as many entries.
+/// Waits until the server has this many entries.
 async fn reaches(server: &Postgres, count: u64) {
     loop {
         if let Ok(database) = Database::url(&server.url()).await {

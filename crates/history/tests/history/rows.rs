@@ -1,4 +1,4 @@
-//! Somebody who can write the file changes rows. The chain tells.
+//! The hash chain detects rows that were changed directly in the database file.
 
 use novacron_model::Time;
 use novacron_model::history::Stream;
@@ -6,7 +6,7 @@ use novacron_store::Store;
 
 use crate::state::{copy, embedded, file, lived, run, verify};
 
-/// What is found after a statement was run on the file of a whole history.
+/// The verification result after running a statement on the file of an intact history.
 async fn after(sql: &str) -> Vec<String> {
     let (folder, store) = (tempfile::tempdir().unwrap(), lived("ana", 9).await);
     let database = embedded(&folder).await;

@@ -1,4 +1,4 @@
-//! A store whose streams tests write, and the histories that are made of it.
+//! Fixtures: a store whose streams the tests write, and the histories copied from it.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use uuid::Uuid;
 
 pub const DAY: i64 = 24 * 60 * 60 * 1000;
 
-/// What somebody does with a VM on a day.
+/// An entry for an action on a VM on a given day.
 pub fn entry(actor: &str, action: &str, vm: &str, day: i64) -> AuditEntry {
     let project = Some(ProjectName::new("default").unwrap());
     let (kind, name, uid) = ("vm".to_owned(), vm.to_owned(), Uuid::nil());
@@ -38,7 +38,7 @@ pub fn entry(actor: &str, action: &str, vm: &str, day: i64) -> AuditEntry {
     }
 }
 
-/// Commits entries of `count` days, numbered on; `who` tells states apart.
+/// Commits entries for `count` further days; `who` distinguishes one state from another.
 pub async fn live(store: &MemStore, who: &str, count: i64, keep: u64) {
     let first = i64::try_from(store.snapshot().stream_next(audit::STREAM)).unwrap();
     let mut txn = Txn::new();
@@ -54,19 +54,19 @@ pub async fn lived(who: &str, count: i64) -> Arc<MemStore> {
     store
 }
 
-/// Where [`embedded`] puts its file: paths hold what URLs do not.
+/// The path of [`embedded`]'s file; it has characters that a URL must escape.
 pub fn file(folder: &TempDir) -> PathBuf {
     folder.path().join("so ä? 100%.sqlite")
 }
 
-/// A database in a file that goes with the folder.
+/// A database in a temporary directory.
 pub async fn embedded(folder: &TempDir) -> Database {
     let database = Database::file(&file(folder)).await.unwrap();
     database.migrate_up().await.unwrap();
     database
 }
 
-/// Runs SQL on a file as anybody could who may write it.
+/// Runs SQL directly on the file, as anyone with write access could.
 pub async fn run(file: &Path, sql: &str) {
     let name = file.display().to_string().replace('%', "%25").replace('?', "%3F");
     let pool = AnyPoolOptions::new().connect(&format!("sqlite://{name}")).await.unwrap();
@@ -78,12 +78,12 @@ pub async fn copy(at: &Snapshot, to: &Database) -> usize {
     novacron_history::copy(at, to, Stream::Audit, Time(7)).await.unwrap()
 }
 
-/// Looks at all that a database has, wherever that begins.
+/// Verifies all entries of a database, wherever they start.
 pub async fn verify(database: &Database) -> Verification {
     database.verify(Stream::Audit, Vec::new(), Time(i64::MAX)).await.unwrap()
 }
 
-/// Who did what is there, oldest first.
+/// The actors of the stored entries, oldest first.
 pub async fn actors(database: &Database) -> Vec<String> {
     let lines = database.after(Stream::Audit, 0, 100_000).await.unwrap();
     let read = |text: &str| serde_json::from_str::<AuditEntry>(text).unwrap();

@@ -1,4 +1,4 @@
-//! From the store into a database, and what happens when either goes back in time.
+//! Copying from the store to a database, including after either is restored to an older state.
 
 use novacron_history::fill;
 use novacron_model::history::{Filter, Stream};
@@ -15,7 +15,7 @@ async fn copying_goes_on_where_it_ended() {
     assert_eq!(copy(&store.snapshot(), &database).await, 0);
     live(&store, "ana", 3, 10_000).await;
     assert_eq!(copy(&store.snapshot(), &database).await, 3);
-    // One that is behind neither adds nor takes anything.
+    // A source that is behind neither adds nor removes entries.
     assert_eq!(copy(&lived("ana", 700).await.snapshot(), &database).await, 0);
     let seen = verify(&database).await;
     assert_eq!((seen.entries, seen.faults), (1503, Vec::new()));
@@ -33,7 +33,7 @@ async fn what_was_dropped_before_it_came_here_is_missed() {
     assert_eq!(faults[0].to_string(), "entries 6 to 11 are missing");
 }
 
-/// However old.
+/// A retention limit that keeps everything.
 const ALL: Time = Time(i64::MIN);
 
 #[tokio::test]
@@ -42,7 +42,7 @@ async fn another_history_has_what_is_missing() {
     let (whole, late) = (embedded(&folders[0]).await, embedded(&folders[1]).await);
     let store = lived("ana", 3000).await;
     copy(&store.snapshot(), &whole).await;
-    // It joins when the beginning is gone, and is off for a while.
+    // The node joins after the first entries were dropped, and is then down for a while.
     live(&store, "ana", 10, 50).await;
     copy(&store.snapshot(), &late).await;
     copy(&store.snapshot(), &whole).await;
@@ -77,7 +77,7 @@ async fn a_state_that_went_back_has_its_former_future_put_aside() {
     let now = actors(&database).await;
     assert_eq!((now.len(), &*now[11], &*now[12]), (15, "ana", "ben"));
     assert_eq!(verify(&database).await.faults, []);
-    // Another cluster altogether, which has dropped its beginning.
+    // A different cluster, which has dropped its first entries.
     let other = lived("eve", 30).await;
     live(&other, "eve", 1, 25).await;
     assert_eq!(copy(&other.snapshot(), &database).await, 25);
