@@ -1,4 +1,4 @@
-//! Nodes that exist in memory only, and their agents.
+//! Simulated in-memory nodes and their agents.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use uuid::Uuid;
 use crate::neighbours::Neighbourhood;
 use crate::pool::{SharedPools, SimPools};
 
-/// What each machine has.
+/// The resources of each machine.
 const CPUS: u32 = 16;
 const MEMORY: Bytes = Bytes::gib(64);
 
@@ -76,7 +76,7 @@ impl SimNode {
         node
     }
 
-    /// Another machine, which shares what this one does.
+    /// Another machine with the same shared options.
     pub fn beside(&self, name: Name) -> Self {
         Self::new(name, self.options.clone())
     }
@@ -86,13 +86,13 @@ impl SimNode {
         self.connected(Agent::start(self.config(), store.clone()))
     }
 
-    /// An agent that was started with this machine's config, and that others reach from now on.
+    /// Makes an agent that was started with this machine's config reachable by other nodes.
     pub fn connected(&self, agent: AgentHandle) -> AgentHandle {
         self.options.neighbours.connect(&self.name, &agent);
         agent
     }
 
-    /// What an agent of this machine starts from; tests may put another driver into it.
+    /// The config for an agent on this machine; tests may replace its driver.
     pub fn config(&self) -> AgentConfig {
         AgentConfig {
             node: self.name.clone(),
@@ -119,7 +119,7 @@ impl SimNode {
     }
 }
 
-/// The machine in equal parts, each as far from all others.
+/// Splits the machine into equal, equidistant NUMA cells.
 fn cells(count: u32) -> Vec<Cell> {
     let each = CPUS / count.max(1);
     let cell = |cell: u32| Cell {
@@ -152,7 +152,7 @@ pub struct SimCluster {
 }
 
 impl SimCluster {
-    /// Ends all agents; guests go with the process.
+    /// Stops all agents; simulated guests end with the process.
     pub async fn shutdown(&self) {
         for agent in &self.agents {
             agent.shutdown().await;

@@ -1,4 +1,4 @@
-//! A small world to look at: images and VMs in several states, for work on the console.
+//! Sample data for console development: images and VMs in several states.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use novacron_store::Store;
 
 use crate::hand::Hand;
 
-/// Makes what is missing; to be called once planners and agents run.
+/// Creates the missing sample objects; call it once planners and agents are running.
 pub async fn fixtures(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Result<()> {
     let hand = Hand { store, clock };
     let images = [

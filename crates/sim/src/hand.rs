@@ -1,4 +1,4 @@
-//! A user's hand: sends requests through admission into the store, as the API does.
+//! A simulated user: sends requests through admission into the store, as the API does.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use uuid::Uuid;
 
 const TRIES: usize = 50;
 
-/// Acts in the default project.
+/// A simulated user that acts in the default project.
 #[derive(Clone)]
 pub struct Hand {
     pub store: Arc<dyn Store>,
@@ -34,7 +34,7 @@ impl Hand {
         .await
     }
 
-    /// A verb on an object, admitted again as long as the world changes underneath.
+    /// Runs an action on an object, and retries admission when the state changes concurrently.
     pub async fn act<K: Kind>(
         &self,
         name: &str,
@@ -75,7 +75,7 @@ impl Hand {
                 Err(error) => return Err(refusal(&error)),
             }
         }
-        Err(Error::unavailable("the world changes too fast"))
+        Err(Error::unavailable("too many concurrent changes; try again"))
     }
 
     fn decide(

@@ -1,4 +1,5 @@
-//! The keeper of a simulated machine: outlives its agents, and ends guests with the lease.
+//! The fencing watchdog of a simulated machine. It outlives agents, and kills guests when the lease
+//! expires.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::time::{Instant, sleep};
 
 const LOOK: Duration = Duration::from_millis(20);
 
-/// Of one boot of a machine. Clones share it.
+/// The watchdog for one boot of a machine. Clones share it.
 #[derive(Clone)]
 pub struct SimKeeper(Arc<Shared>);
 
@@ -33,8 +34,8 @@ struct State {
 }
 
 impl SimKeeper {
-    /// Watches until nobody has it any more; must be called within a runtime. `rate`: seconds of
-    /// its clock in a true one.
+    /// Starts a watchdog that runs until its last clone is dropped; must be called within a
+    /// runtime. `rate` is its clock's speed relative to real time.
     pub fn new(world: SimWorld, rate: f64) -> Self {
         let shared = Shared { world, booted: Instant::now(), rate, state: Mutex::default() };
         let keeper = Self(Arc::new(shared));

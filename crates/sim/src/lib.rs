@@ -1,9 +1,9 @@
 //! Whole clusters in one process: agents with simulated guests and pools on one store.
 //!
-//! For `--sim`, where console and command line are developed, and for tests that need many nodes
-//! or faults on demand. Everything above the drivers is the real thing: the same store, admission,
-//! planners and agents. What a daemon's end does not touch (guests, files) lives in [`SimNode`],
-//! so an agent can be killed and another started beside it.
+//! Used by `--sim`, for console and CLI development, and by tests that need many nodes or injected
+//! faults. Everything above the drivers is production code: the same store, admission, planners and
+//! agents. State that survives a daemon's exit (guests, files) lives in [`SimNode`], so an agent
+//! can be killed and another started on the same node.
 
 mod cluster;
 mod fixtures;

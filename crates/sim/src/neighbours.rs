@@ -1,4 +1,4 @@
-//! How the machines of one process reach each other.
+//! The in-process network between simulated machines.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,10 +12,10 @@ use uuid::Uuid;
 use crate::cluster::SimNode;
 use crate::pool::SimPools;
 
-/// Bytes that a line holds before somebody reads.
+/// A connection's buffer size in bytes.
 const LINE: usize = 64 << 10;
 
-/// Machines by the names of their nodes. Clones share them.
+/// Machines by node name. Clones share them.
 #[derive(Clone, Default)]
 pub struct Neighbourhood(Arc<Mutex<Machines>>);
 
@@ -31,27 +31,27 @@ impl Neighbourhood {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Others reach the node from now on.
+    /// Makes the node reachable by others.
     pub fn add(&self, node: &SimNode) {
         self.lock().pools.insert(node.name.clone(), node.pools.clone());
     }
 
-    /// The node reaches nobody, and nobody reaches it,
+    /// Partitions the node from all others.
     pub fn lose(&self, node: &Name) {
         self.lock().lost.insert(node.clone());
     }
 
-    /// until it is found again.
+    /// Ends the node's partition.
     pub fn find(&self, node: &Name) {
         self.lock().lost.remove(node);
     }
 
-    /// Lines to the node end at this agent from now on.
+    /// Routes new connections for the node to this agent.
     pub fn connect(&self, node: &Name, agent: &AgentHandle) {
         self.lock().agents.insert(node.clone(), agent.clone());
     }
 
-    /// The way to the others that a node has.
+    /// A node's client for reaching the other nodes.
     pub fn of(&self, node: &Name) -> Arc<dyn Neighbours> {
         Arc::new(Caller { around: self.clone(), node: node.clone() })
     }

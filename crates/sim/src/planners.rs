@@ -1,4 +1,4 @@
-//! The smallest loop that drives `control`'s planners; for tests. The daemon has its own.
+//! A minimal control loop that drives `control`'s planners, for tests. The daemon has its own.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Creates what exists from the start, then plans until it is dropped.
+/// Creates the bootstrap objects, then plans until it is dropped.
 pub async fn run_planners(store: Arc<dyn Store>, clock: Arc<dyn Clock>) {
     let mut timers: BTreeMap<Key, Time> = BTreeMap::new();
     loop {
@@ -53,7 +53,7 @@ fn hear(store: &Arc<dyn Store>, changes: &[Change], queue: &mut BTreeSet<Key>) {
     }
 }
 
-/// One look at each family; returns those to be looked at again.
+/// Reconciles each object once; returns the keys to reconcile again.
 async fn look(
     store: &Arc<dyn Store>,
     clock: &Arc<dyn Clock>,

@@ -1,4 +1,4 @@
-//! Pools without disks: what lies where is remembered, no byte is.
+//! Simulated pools: they track which volumes and images exist, but store no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -29,7 +29,7 @@ const FETCHED: Bytes = Bytes::mib(320);
 const STEPS: u64 = 16;
 const STEP: Duration = Duration::from_millis(120);
 const DISK: Bytes = Bytes::gib(2);
-/// Bytes of an upload that are looked into.
+/// The number of leading bytes of an upload that are inspected.
 const HEAD: usize = 64 << 10;
 
 /// All pools of a node; clones share them.
@@ -37,56 +37,56 @@ const HEAD: usize = 64 << 10;
 pub struct SimPools {
     state: Arc<Mutex<State>>,
     shared: SharedPools,
-    /// The machine whose guests have the volumes.
+    /// The machine whose guests use the volumes.
     world: Option<SimWorld>,
 }
 
-/// What lies on pools that all nodes have open.
+/// The content of the pools that all nodes share.
 #[derive(Debug, Clone, Default)]
 pub struct SharedPools(Arc<Mutex<State>>);
 
 #[derive(Debug, Default)]
 struct State {
     volumes: BTreeMap<Uuid, Bytes>,
-    /// Bytes that have come of uploads.
+    /// Bytes received so far, by upload.
     parts: BTreeMap<Uuid, u64>,
-    /// The beginning of what was uploaded: it tells whether that is a whole VM.
+    /// The first bytes of each upload, which show whether it is a whole VM.
     heads: BTreeMap<Uuid, Vec<u8>>,
     arrived: BTreeMap<Uuid, ImageContent>,
     images: BTreeMap<Uuid, ImageContent>,
-    /// How often each volume was made from nothing.
+    /// How often each volume was created.
     made: BTreeMap<Uuid, u32>,
-    /// How often each image has come from another node.
+    /// How often each image was copied from another node.
     adopted: BTreeMap<Uuid, u32>,
-    /// Which migration has brought each volume that came from another node.
+    /// The migration that created each volume that came from another node.
     coming: BTreeMap<Uuid, Uuid>,
-    /// What is being copied just now.
+    /// The sources of the copies in progress.
     read: Vec<Original>,
-    /// Of VMs to volumes, by both their uids: the latest epoch.
+    /// The latest claimed epoch, by volume uid and VM uid.
     claims: BTreeMap<(Uuid, Uuid), u64>,
-    /// Nobody looks at them.
+    /// Whether claims are ignored.
     lawless: bool,
     full: bool,
     open: BTreeSet<String>,
     /// Shared pools that have their marker.
     marked: BTreeSet<Uuid>,
-    /// Nothing is mounted where shared pools are.
+    /// Whether the shared pools are unmounted.
     unmounted: bool,
 }
 
 impl SimPools {
-    /// Of a machine that shares some of them.
+    /// The pools of a machine that has access to these shared pools.
     pub fn of(shared: SharedPools, world: SimWorld) -> Self {
         Self { state: Arc::default(), shared, world: Some(world) }
     }
 
-    /// What lies on the pools that all nodes share.
+    /// A view of the pools that all nodes share.
     #[must_use]
     pub fn on_shared(&self) -> Self {
         Self { state: self.shared.0.clone(), shared: self.shared.clone(), world: None }
     }
 
-    /// This node does not reach its shared pools any more, or again.
+    /// Unmounts or remounts this node's shared pools.
     pub fn unmount(&self, unmounted: bool) {
         self.lock().unmounted = unmounted;
     }
@@ -98,7 +98,7 @@ impl SimPools {
         Ok(())
     }
 
-    /// Nothing can be written any more, or again.
+    /// Sets whether the pools are full.
     pub fn set_full(&self, full: bool) {
         self.lock().full = full;
     }
@@ -108,7 +108,7 @@ impl SimPools {
         self.on_shared().lock().lawless = true;
     }
 
-    /// Uids of the volumes there are.
+    /// Uids of all volumes.
     pub fn volumes(&self) -> Vec<Uuid> {
         self.lock().volumes.keys().copied().collect()
     }
@@ -118,22 +118,22 @@ impl SimPools {
         self.lock().volumes.get(&uid).copied().unwrap_or_default()
     }
 
-    /// Uids of the images there are.
+    /// Uids of all images.
     pub fn images(&self) -> Vec<Uuid> {
         self.lock().images.keys().copied().collect()
     }
 
-    /// How often an image has come from another node.
+    /// How often an image was copied from another node.
     pub fn adopted(&self, uid: Uuid) -> u32 {
         self.lock().adopted.get(&uid).copied().unwrap_or(0)
     }
 
-    /// How often a volume was made from nothing.
+    /// How often a volume was created.
     pub fn made(&self, uid: Uuid) -> u32 {
         self.lock().made.get(&uid).copied().unwrap_or(0)
     }
 
-    /// Whether a volume's present content is being copied just now.
+    /// Whether a volume's current content is being copied.
     pub fn is_read(&self, uid: Uuid) -> bool {
         let state = self.lock();
         state.read.iter().any(|original| original.uid == uid && original.snapshot.is_none())
@@ -217,7 +217,7 @@ impl Pools for SimPools {
     }
 }
 
-/// A copy under way; ends when dropped.
+/// A copy in progress; ends when dropped.
 struct Reading<'a> {
     all: &'a SimPools,
     original: Original,
@@ -242,11 +242,11 @@ impl Drop for Reading<'_> {
 struct SimPool {
     path: PathBuf,
     all: SimPools,
-    /// Who has a shared pool open.
+    /// The pools of the node that opened this shared pool.
     node: Option<SimPools>,
 }
 
-/// A volume on its way: its size, and what is on it.
+/// A volume in transfer: its size and content.
 type Parcel = (Bytes, SimDisk);
 
 impl SimPool {
@@ -573,7 +573,8 @@ fn content(bytes: bytes::Bytes) -> Content {
     Content { size, bytes: futures::stream::iter([Ok(bytes)]).boxed() }
 }
 
-/// Pretends to download. What ends in `.tar` is a bundle, in `.iso` an ISO; what ends in `missing` is not there.
+/// Simulates a download. A URL that ends in `.tar` is a bundle, one in `.iso` is an ISO, and one in
+/// `missing` is not found.
 async fn fetch(url: &str, progress: &Progress) -> Result<(ImageKind, Bytes)> {
     if url.ends_with("missing") {
         return Err(Error::unavailable("the server answers 404 Not Found"));
