@@ -1,4 +1,4 @@
-//! The command line alone, without the daemon: how a program composes it.
+//! The CLI without the daemon: an example of how a binary embeds it.
 
 use std::process::ExitCode;
 

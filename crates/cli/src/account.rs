@@ -1,4 +1,4 @@
-//! `novacron account …`: the password and the second factor of who is signed in.
+//! `novacron account …`: the signed-in user's password and two-factor authentication (2FA).
 
 use clap::Subcommand;
 use http::Method;
@@ -13,40 +13,40 @@ use crate::table::text;
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum AccountCommand {
-    /// Choose another password; your other sessions end
+    /// Change your password and sign out your other sessions
     Password,
-    /// Sign in with the codes of an authenticator app, too; prints recovery codes
+    /// Enable two-factor authentication (2FA) with a TOTP app and print recovery codes
     SecondFactor {
-        /// Do without one from now on
+        /// Disable 2FA
         #[arg(long)]
         remove: bool,
     },
 }
 
-/// Without a terminal all that is asked for comes from stdin, a line for each.
+/// Runs an `account` command. Without a terminal, each prompt reads one line from stdin.
 pub async fn run(session: &Session, command: AccountCommand) -> Result<()> {
     match command {
         AccountCommand::Password => change_password(session).await,
         AccountCommand::SecondFactor { remove: false } => add_second_factor(session).await,
         AccountCommand::SecondFactor { remove: true } => {
             let password = prompt::hidden("Password: ", "password")?;
-            let code = prompt::hidden("Code that it shows, or a recovery code: ", "code")?;
+            let code = prompt::hidden("2FA code or recovery code: ", "code")?;
             let choice = json!({"password": password, "second_factor": code});
             let answer = choose(session, &choice).await?;
-            session.report("you sign in without a second factor from now on", &answer)
+            session.report("two-factor authentication is disabled", &answer)
         }
     }
 }
 
 async fn change_password(session: &Session) -> Result<()> {
-    let present = prompt::hidden("Present password: ", "present password")?;
+    let present = prompt::hidden("Current password: ", "current password")?;
     let new = prompt::hidden("New password: ", "new password")?;
-    if prompt::is_terminal() && prompt::hidden("Once more: ", "new password")? != new {
-        return Err(Failure::usage("the two are not the same; nothing was changed"));
+    if prompt::is_terminal() && prompt::hidden("Repeat password: ", "new password")? != new {
+        return Err(Failure::usage("the passwords do not match; nothing was changed"));
     }
     let body = json!({"password": present, "new_password": new});
     session.client.call(Call::post("/v1/session/password", &body)).await?;
-    output::line("the new password holds; your other sessions have ended")
+    output::line("password changed; your other sessions are signed out")
 }
 
 async fn add_second_factor(session: &Session) -> Result<()> {
@@ -56,16 +56,14 @@ async fn add_second_factor(session: &Session) -> Result<()> {
         offer["qr"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     output::note(picture(&rows));
     output::note(format!(
-        "scan this with an authenticator app, or type the secret there: {secret}"
+        "scan this QR code with an authenticator app, or enter this secret: {secret}"
     ));
-    let code = prompt::hidden("Code that it shows: ", "code")?;
+    let code = prompt::hidden("Code from the app: ", "code")?;
     let password = prompt::hidden("Password: ", "password")?;
     let choice = json!({"password": password, "secret": secret, "code": code});
     let answer = choose(session, &choice).await?;
     if session.is_table() {
-        output::note(
-            "keep these codes: each signs you in once without the app, and none is shown again:",
-        );
+        output::note("save these recovery codes; each works once, and they are not shown again:");
     }
     output::value(session.format, &answer, || {
         let codes = answer["codes"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -78,7 +76,8 @@ async fn choose(session: &Session, choice: &Value) -> Result<Value> {
     Ok(session.client.call(call).await?.value)
 }
 
-/// A QR code of half blocks, light on dark as most terminals are, with the border that scanners want.
+/// Renders a QR code with half-block characters, light on dark to suit most terminals, including
+/// the quiet zone that scanners need.
 fn picture(rows: &[&str]) -> String {
     const BORDER: usize = 2;
     let size = rows.len();

@@ -1,4 +1,4 @@
-//! Reading what people type as arguments.
+//! Shared command-line arguments and value parsers.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -7,7 +7,7 @@ use clap::Args;
 use novacron_model::{Error, Seconds};
 use serde_json::{Value, json};
 
-/// A value parser that says the hint, too.
+/// A clap value parser that appends the error's hint to its message.
 pub fn typed<T: FromStr<Err = Error>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: Error| match error.hint {
         Some(hint) => format!("{}; {hint}", error.message),
@@ -18,11 +18,11 @@ pub fn typed<T: FromStr<Err = Error>>(text: &str) -> Result<T, String> {
 /// Whether and how long to wait for a task.
 #[derive(Debug, Clone, Default, Args)]
 pub struct WaitArgs {
-    /// Print the task's id and do not wait for it
+    /// Print the task ID instead of waiting for the task
     #[arg(long)]
     pub no_wait: bool,
 
-    /// Wait no longer than this (60s, 5m); the task itself goes on
+    /// Stop waiting after this time (60s, 5m); the task keeps running
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     pub timeout: Option<Seconds>,
 }
@@ -36,7 +36,7 @@ pub struct LabelArgs {
 }
 
 impl LabelArgs {
-    /// As a merge patch of `meta.labels`; none when nothing was asked for.
+    /// The labels as a merge patch of `meta.labels`, or `None` if no label was given.
     pub fn patch(&self) -> Option<Value> {
         let labels: BTreeMap<&str, Option<&str>> =
             self.labels.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
@@ -52,7 +52,7 @@ fn label(text: &str) -> Result<(String, Option<String>), String> {
     }
 }
 
-/// A new object with its labels.
+/// Builds the request body that creates an object with the given name, labels and spec.
 pub fn draft(name: &str, labels: &LabelArgs, spec: &Value) -> Value {
     let labels: BTreeMap<&str, &str> = labels
         .labels
@@ -65,7 +65,7 @@ pub fn draft(name: &str, labels: &LabelArgs, spec: &Value) -> Value {
     json!({"meta": {"name": name, "labels": labels}, "spec": spec})
 }
 
-/// Adds `value` to an object under `key`, where there is one.
+/// Sets `object[key]` if `value` is `Some`.
 pub fn put<T: Into<Value>>(object: &mut Value, key: &str, value: Option<T>) {
     if let Some(value) = value {
         object[key] = value.into();

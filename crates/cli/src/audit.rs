@@ -1,4 +1,4 @@
-//! `novacron audit …`: who changed what, and the proof that nobody has changed that.
+//! `novacron audit …`: lists, verifies and exports the hash-chained audit log.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -26,20 +26,20 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum AuditCommand {
-    /// List who changed what, when, from where
+    /// List audit log entries: actor, action, time and source address
     List(FindArgs),
-    /// Check that no entry was removed, altered or moved
+    /// Verify that no audit log entry was removed, altered or reordered
     Verify(VerifyArgs),
-    /// Write all entries as lines of JSON, with the hashes that prove them
+    /// Export the audit log as JSON Lines, including the hash chain
     Export(ExportArgs),
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct VerifyArgs {
-    /// Check an exported file, without asking anybody
+    /// Verify an exported file offline instead of the server's log
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
-    /// What an earlier `verify` has printed: that entry must be there, and the same
+    /// Require this entry, as printed by an earlier `verify`, to be present and unchanged
     #[arg(long, value_name = "NUMBER:HASH", value_parser = typed::<Head>)]
     head: Option<Head>,
 }
@@ -47,7 +47,7 @@ pub struct VerifyArgs {
 pub async fn run(session: &Session, command: AuditCommand) -> Result<()> {
     match command {
         AuditCommand::List(args) => {
-            history::list(session, Stream::Audit, &args, COLUMNS, "nobody has changed anything")
+            history::list(session, Stream::Audit, &args, COLUMNS, "no audit log entries found")
                 .await
         }
         AuditCommand::Export(args) => history::save(session, Stream::Audit, &args).await,
@@ -79,7 +79,7 @@ fn inspect(path: &Path, head: Option<Head>) -> Result<Verification> {
     Ok(inspection.end())
 }
 
-/// Fails if anything is wrong, after having said what.
+/// Prints the verification result, then fails if it contains any fault.
 fn report(session: &Session, seen: &Verification) -> Result<()> {
     output::value(session.format, &json!(seen), || words(seen))?;
     if seen.faults.is_empty() { Ok(()) } else { Err(Failure::silent(FAILED)) }
@@ -91,9 +91,9 @@ fn words(seen: &Verification) -> String {
     };
     let mut words: Vec<String> = seen.faults.iter().map(ToString::to_string).collect();
     if words.is_empty() {
-        words.push(format!("{} entries, from {first} on, are as they were written", seen.entries));
+        words.push(format!("verified {} entries, starting at entry {first}", seen.entries));
         words.push(
-            "the newest stands for all; note it elsewhere, and check it later with --head"
+            "this hash covers the whole log; store it elsewhere and check it later with --head"
                 .to_owned(),
         );
     }
@@ -115,7 +115,8 @@ fn action(entry: &Value) -> String {
     if text(entry, "/result") == "denied" { format!("{action} denied") } else { action }
 }
 
-/// `cpus 2 → 4, protected true`; of what was denied, how often
+/// Formats an entry's changes (`cpus 2 → 4, protected true`), or the repeat count of a denied
+/// request.
 fn changes(entry: &Value) -> String {
     let told = |change: &Value| {
         let field = text(change, "/field");

@@ -1,7 +1,7 @@
-//! Speaking HTTP with the API: requests, problems, event streams and web sockets.
+//! HTTP client for the API: requests, error responses, event streams and WebSockets.
 //!
 //! Values stay [`serde_json::Value`] from the wire to the output, so fields that this version does
-//! not know are shown all the same.
+//! not know are still printed.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -30,7 +30,7 @@ pub mod websocket;
 
 pub use path::segment;
 
-/// Header that names the task made by a request.
+/// Response header with the ID of the task that a request created.
 const TASK: HeaderName = HeaderName::from_static("novacron-task");
 
 pub type Body = UnsyncBoxBody<Bytes, io::Error>;
@@ -38,11 +38,11 @@ pub type Body = UnsyncBoxBody<Bytes, io::Error>;
 pub struct Client {
     endpoint: Endpoint,
     credential: Credential,
-    /// A connection whose last answer has been read to its end.
+    /// A reusable connection whose last response has been read completely.
     idle: Mutex<Option<SendRequest<Body>>>,
 }
 
-/// A request under way.
+/// An HTTP request to be sent.
 pub struct Call {
     method: Method,
     path: String,
@@ -50,11 +50,11 @@ pub struct Call {
     body: Body,
 }
 
-/// What came back, read whole.
+/// A fully read HTTP response.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Answer {
     pub status: StatusCode,
-    /// The task that goes on, where one was made.
+    /// ID of the task that the request created, if any.
     pub task: Option<String>,
     pub etag: Option<String>,
     /// `null` when there was no content.
@@ -109,7 +109,7 @@ impl Client {
         Self::showing(endpoint, token.map_or(Credential::None, Credential::Token))
     }
 
-    /// For whoever has signed in to a context.
+    /// Creates a client that authenticates with a context's login session.
     pub fn signed_in(endpoint: Endpoint, login: Login) -> Self {
         Self::showing(endpoint, Credential::Login(login))
     }
@@ -118,12 +118,12 @@ impl Client {
         Self { endpoint, credential, idle: Mutex::new(None) }
     }
 
-    /// The JSON that stands at `path`.
+    /// Sends a GET request for `path` and returns the JSON body.
     pub async fn get(&self, path: &str) -> Result<Value> {
         Ok(self.call(Call::get(path)).await?.value)
     }
 
-    /// Sends a request and reads the whole answer; problems become failures.
+    /// Sends a request and reads the whole response. Error responses become a [`Failure`].
     pub async fn call(&self, call: Call) -> Result<Answer> {
         let (response, sender) = self.exchange(call).await?;
         let answer = answer(response).await?;
@@ -131,19 +131,20 @@ impl Client {
         Ok(answer)
     }
 
-    /// Whether [`Client::hand_over`] can be tried.
+    /// Whether the client uses a unix socket, which [`Client::hand_over`] requires.
     pub fn is_local(&self) -> bool {
         self.endpoint.is_local()
     }
 
-    /// Sends a request with an open file beside it, on a connection of its own.
+    /// Sends a request together with an open file descriptor, on a new connection.
     pub async fn hand_over(&self, call: Call, file: OwnedFd) -> Result<Answer> {
         let request = self.request(call).await?;
         let stream = TokioIo::new(self.endpoint.dial_with(file).await?);
         answer(exchange(&mut handshake(stream).await?, request).await?).await
     }
 
-    /// Sends a request whose answer is read bit by bit; problems become failures.
+    /// Sends a request and returns the response body as a stream. Error responses become a
+    /// [`Failure`].
     pub async fn stream(&self, call: Call) -> Result<Incoming> {
         Ok(self.exchange(call).await?.0.into_body())
     }
@@ -174,7 +175,7 @@ impl Client {
     }
 }
 
-/// Sends one request of nobody in particular.
+/// Sends one request without credentials.
 async fn send_plain(endpoint: &Endpoint, call: Call) -> Result<Answer> {
     let request = request(endpoint, call, None)?;
     let mut sender = handshake(TokioIo::new(endpoint.dial().await?)).await?;
@@ -190,7 +191,9 @@ fn request(endpoint: &Endpoint, call: Call, bearer: Option<&str>) -> Result<Requ
     for (name, value) in call.headers {
         request = request.header(name, value);
     }
-    request.body(call.body).map_err(|error| Failure::usage(format!("this cannot be sent: {error}")))
+    request
+        .body(call.body)
+        .map_err(|error| Failure::usage(format!("invalid HTTP request: {error}")))
 }
 
 async fn handshake<S: Stream + 'static>(stream: TokioIo<S>) -> Result<SendRequest<Body>> {
@@ -212,7 +215,7 @@ async fn exchange(
     Err(problem::failure(status, &bytes))
 }
 
-/// Reads it to its end.
+/// Reads a response completely and parses its JSON body.
 async fn answer(response: Response<Incoming>) -> Result<Answer> {
     let header = |name: HeaderName| {
         response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
@@ -223,13 +226,13 @@ async fn answer(response: Response<Incoming>) -> Result<Answer> {
         Value::Null
     } else {
         serde_json::from_slice(&bytes)
-            .map_err(|error| Failure::failed(format!("the server's answer is not JSON: {error}")))?
+            .map_err(|error| Failure::failed(format!("invalid JSON in the response: {error}")))?
     };
     let task = task.or_else(|| task_in(status, &value));
     Ok(Answer { status, task, etag, value })
 }
 
-/// The uid of the task that an answer consists of.
+/// The UID of the task in the body of a `202 Accepted` response.
 fn task_in(status: StatusCode, value: &Value) -> Option<String> {
     let uid = value.pointer("/meta/uid")?.as_str()?;
     (status == StatusCode::ACCEPTED).then(|| uid.to_owned())
@@ -240,8 +243,8 @@ async fn collect(response: Response<Incoming>) -> Result<Bytes> {
     Ok(body.to_bytes())
 }
 
-/// A connection that ended before its answer did.
+/// The failure for a connection that closed before the response was complete.
 pub fn broken(error: &hyper::Error) -> Failure {
     Failure::unreachable(format!("the connection to NovaCron broke: {error}"))
-        .hint("it may be restarting; try again")
+        .hint("the server may be restarting; try again")
 }

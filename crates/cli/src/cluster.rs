@@ -1,4 +1,4 @@
-//! `novacron cluster …`: the nodes as one cluster – who belongs to it, who votes, who may join.
+//! `novacron cluster …`: cluster membership, voters, join tokens, backup and recovery.
 
 mod balance;
 mod key;
@@ -33,44 +33,44 @@ pub const NOUN: Noun = Noun::of::<Member>(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum ClusterCommand {
-    /// Say what may be lost, and show who leads, votes and can be reached
+    /// Show quorum health, the leader, and each member's role and reachability
     Status,
-    /// List members
+    /// List cluster members
     Members(ListArgs),
-    /// What lets nodes join
+    /// Manage join tokens for adding nodes
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// The key that seals secrets
+    /// Show or rotate the data key that encrypts secrets
     #[command(subcommand)]
     Key(key::KeyCommand),
-    /// Let members vote whatever the others do
+    /// Make members permanent Raft voters
     Promote(Names),
-    /// Take members' votes
+    /// Remove members from the Raft voters
     Demote(Names),
-    /// Remove members with their nodes
+    /// Remove members and their nodes from the cluster
     Remove(RemoveArgs),
-    /// Use the newest version once all members are upgraded; there is no way back
+    /// Activate the newest cluster version after all members are upgraded (irreversible)
     Activate,
-    /// Propose moves of VMs that bring nodes closer together
+    /// Propose live migrations that balance load across nodes
     Balance(balance::BalanceArgs),
-    /// Write the whole state into a file, with the key that opens its secrets
+    /// Back up the cluster state to a file, including the key that decrypts its secrets
     Backup {
         /// File to write, or - for stdout
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Let this machine begin a cluster anew from a backup; the daemon must not run
+    /// Restore a cluster on this machine from a backup; stop the daemon first
     Restore(RestoreArgs),
-    /// Go on from what this machine knows when most voters are lost for good; the daemon must not run
+    /// Recover from permanent quorum loss using this node's replica; stop the daemon first
     Recover(RecoverArgs),
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct RecoverArgs {
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     pub yes: bool,
-    /// Settings file (TOML) of the server
+    /// Server settings file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -87,10 +87,10 @@ pub struct RemoveArgs {
     /// One or more names
     #[arg(required = true, value_name = "MEMBER")]
     names: Vec<String>,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     yes: bool,
-    /// Also with what lies on the node: for a machine that will not come back
+    /// Remove the member even if its node still holds resources; for a permanently lost machine
     #[arg(long)]
     force: bool,
 }
@@ -112,7 +112,7 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
         ClusterCommand::Balance(args) => balance::run(session, &args).await,
         ClusterCommand::Backup { file } => state::run(session, StateCommand::Backup { file }).await,
         ClusterCommand::Restore(_) | ClusterCommand::Recover(_) => {
-            Err(Failure::usage("this works on this machine's disk, without an API"))
+            Err(Failure::usage("this command needs the server binary and its data directory"))
         }
     }
 }

@@ -1,4 +1,4 @@
-//! `novacron context …`: clusters that are not on this machine.
+//! `novacron context …`: named connections to remote clusters.
 
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
@@ -26,17 +26,17 @@ const COLUMNS: &[Column] = &[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum ContextCommand {
-    /// Add a cluster: shows its certificate authority's fingerprint and asks
+    /// Add a remote cluster after confirming the fingerprint of its certificate authority
     Add(AddArgs),
     /// List contexts
     List,
-    /// Use a context from now on; "local" is the daemon on this machine
+    /// Switch the current context; "local" is the daemon on this machine
     Use {
         /// Name of the context
         #[arg(value_name = "CONTEXT")]
         name: String,
     },
-    /// Forget a context and its token
+    /// Remove a context and its token
     Remove {
         /// Name of the context
         #[arg(value_name = "CONTEXT")]
@@ -51,10 +51,10 @@ pub struct AddArgs {
     name: String,
     #[arg(help = "https://HOST[:7600], or http:// on loopback")]
     url: String,
-    /// SHA-256 that the certificate authority must have, instead of asking
+    /// Expected SHA-256 fingerprint of the certificate authority; skips the prompt
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
-    #[arg(long, help = "Read the token from stdin; else it is NOVACRON_TOKEN's, or asked for")]
+    #[arg(long, help = "Read the token from stdin instead of NOVACRON_TOKEN or a prompt")]
     token_stdin: bool,
 }
 
@@ -67,10 +67,10 @@ pub async fn run(globals: &Globals, command: ContextCommand) -> Result<()> {
     }
 }
 
-/// `--project` becomes the context's own.
+/// Adds a context. `--project` becomes its default project.
 async fn add(globals: &Globals, args: &AddArgs) -> Result<()> {
     if args.name == LOCAL || args.name.is_empty() || args.name.chars().any(char::is_control) {
-        return Err(Failure::usage(format!("\"{}\" cannot be a context's name", args.name)));
+        return Err(Failure::usage(format!("\"{}\" is not a valid context name", args.name)));
     }
     let address: Address = args.url.parse()?;
     let ca = trust::authority(&address, args.fingerprint.as_deref()).await?;
@@ -86,7 +86,7 @@ async fn add(globals: &Globals, args: &AddArgs) -> Result<()> {
     contexts.contexts.insert(args.name.clone(), context);
     contexts.save()?;
     output::line(format!("context \"{}\" added{remark}", args.name))?;
-    output::note(format!("`novacron context use {}` makes it the one in use", args.name));
+    output::note(format!("`novacron context use {}` switches to it", args.name));
     Ok(())
 }
 
@@ -97,7 +97,7 @@ fn token(args: &AddArgs) -> Result<Option<String>> {
     if let Some(token) = variable(TOKEN_ENV) {
         return Ok(Some(token));
     }
-    prompt::secret("Token (`novacron token create` makes one there): ")
+    prompt::secret("Token (from `novacron token create` on the cluster): ")
 }
 
 fn list(globals: &Globals) -> Result<()> {

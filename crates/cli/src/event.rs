@@ -1,4 +1,4 @@
-//! `novacron events`: what happened, and what happens.
+//! `novacron events`: lists and follows events.
 
 use clap::{Args, ValueEnum};
 use serde_json::Value;
@@ -11,7 +11,7 @@ use crate::output;
 use crate::session::{Session, now};
 use crate::table::{self, Column, seconds, text};
 
-/// The text names the object.
+/// There is no object column, because the event text names the object.
 pub const COLUMNS: &[Column] = &[
     Column::new("Time", |event, _| time(event)),
     Column::new("Level", |event, _| text(event, "/level")),
@@ -21,19 +21,19 @@ pub const COLUMNS: &[Column] = &[
 
 #[derive(Debug, Clone, Args)]
 pub struct EventsArgs {
-    /// Go on with what happens
+    /// Keep printing new events
     #[arg(short, long)]
     follow: bool,
-    /// Only of one object, such as vm/web
+    /// Show only events of this object, such as vm/web
     #[arg(long, value_name = "KIND/NAME")]
     object: Option<String>,
-    /// Only of this level or above
+    /// Show only events of this level or higher
     #[arg(long, value_enum)]
     level: Option<Level>,
-    /// Also what happened outside of the project
+    /// Include events outside the current project
     #[arg(long)]
     all: bool,
-    /// Begin with at most this many
+    /// Show at most this many past events
     #[arg(long, value_name = "N", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
@@ -59,7 +59,7 @@ impl Level {
 pub async fn run(session: &Session, args: &EventsArgs) -> Result<()> {
     let limit = args.limit.to_string();
     let page = session.client.get(&path(session, args, &[("limit", &limit)])).await?;
-    // The newest stand first in the API, and last where one reads on.
+    // The API returns the newest event first; the CLI prints it last, like a log.
     let mut events = page.get("items").and_then(Value::as_array).cloned().unwrap_or_default();
     events.reverse();
     events.drain(..events.len().saturating_sub(args.limit.into()));
@@ -84,13 +84,13 @@ async fn follow(session: &Session, path: &str, mut seen: u64) -> Result<()> {
     let mut stream = EventStream::new(session.client.stream(Call::get(path)).await?);
     while let Some(message) = stream.next().await? {
         let Ok(event) = message.json() else { continue };
-        // Whatever else the stream says has no sequence.
+        // Messages other than events have no sequence number and are skipped.
         if sequence(&event) > seen {
             seen = sequence(&event);
             print(session, &event)?;
         }
     }
-    Err(Failure::unreachable("NovaCron ended the stream of events").hint("run the command again"))
+    Err(Failure::unreachable("the server closed the event stream").hint("run the command again"))
 }
 
 fn path(session: &Session, args: &EventsArgs, more: &[(&str, &str)]) -> String {

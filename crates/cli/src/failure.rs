@@ -1,7 +1,7 @@
-//! How a command ends when it does not succeed: what to say, and with which exit code.
+//! Command failures: the error message, the hint and the exit code.
 //!
-//! Exit codes: 1 failed, 2 wrong use, 3 not found, 4 conflict or quota, 5 not allowed,
-//! 6 unreachable, 124 timeout; 128 and its number after a signal, so 130 after Ctrl-C.
+//! Exit codes: 1 failed, 2 usage error, 3 not found, 4 conflict or quota, 5 forbidden, 6
+//! unreachable, 124 timeout. After a signal the code is 128 plus its number (130 for Ctrl-C).
 
 use std::fmt;
 use std::io;
@@ -19,11 +19,11 @@ pub const TIMEOUT: u8 = 124;
 
 pub type Result<T, E = Failure> = std::result::Result<T, E>;
 
-/// Why a command ended early.
+/// The error that a command exits with.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
     pub exit: u8,
-    /// One sentence; empty when all has been said already.
+    /// One sentence; empty if the error has already been printed.
     pub message: String,
     pub field: Option<String>,
     pub hint: Option<String>,
@@ -46,12 +46,12 @@ impl Failure {
         Self::new(UNREACHABLE, message)
     }
 
-    /// Ends with a code and without a word.
+    /// A failure that sets the exit code and prints nothing.
     pub fn silent(exit: u8) -> Self {
         Self::new(exit, "")
     }
 
-    /// Ended by a signal, with the code that shells give such ends.
+    /// Termination by a signal, with the shell's conventional exit code (128 plus the number).
     pub fn signalled(number: u8) -> Self {
         Self::silent(128 + number)
     }
@@ -87,8 +87,9 @@ pub fn exit_code(code: Code) -> u8 {
     }
 }
 
-/// The failure behind an error that stands in an object's status, or `otherwise` if that tells
-/// nothing. Whoever told it was reached: "unreachable" would send scripts the wrong way.
+/// Converts an error from an object's status into a failure, using `otherwise` if it has no
+/// message. The exit code is never "unreachable": the server did respond, so that code would
+/// mislead scripts.
 pub fn reported(error: &Value, otherwise: &str) -> Failure {
     let text = |name: &str| error.get(name).and_then(Value::as_str).map(str::to_owned);
     let code = error.get("code").cloned().and_then(|code| serde_json::from_value(code).ok());
@@ -113,7 +114,7 @@ impl From<Error> for Failure {
 }
 
 impl From<io::Error> for Failure {
-    /// A reader that went away (`novacron list | head -1`) is no failure.
+    /// A closed pipe (`novacron list | head -1`) is not a failure.
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::silent(0),

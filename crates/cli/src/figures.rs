@@ -1,4 +1,4 @@
-//! `top` and `figures`: what VMs and nodes use, now and in the last hour.
+//! `top` and `figures`: current metrics of VMs and nodes, and those of the last hour.
 
 use clap::Args;
 use novacron_model::Bytes;
@@ -13,12 +13,12 @@ use crate::table::{self, Column, NONE, seconds, text};
 
 #[derive(Debug, Clone, Args)]
 pub struct TopArgs {
-    /// Only these VMs; all of the project unless said
+    /// Show only these VMs [default: all VMs in the project]
     #[arg(value_name = "VM")]
     names: Vec<String>,
 }
 
-/// Who is shown by `top`.
+/// Columns of `top`: one row per VM or node.
 const NAMED: &[Column] = &[
     Column::new("Name", |item, _| text(item, "/name")),
     Column::new("CPU", |item, _| share(&item["now"]["cpu"], &item["cpus"])).right(),
@@ -31,7 +31,7 @@ const NAMED: &[Column] = &[
     Column::new("Sent/s", |item, _| amount(&item["now"]["network_sent"])).right(),
 ];
 
-/// One of the points of `figures`.
+/// Columns of `figures`: one row per sample.
 const POINT: &[Column] = &[
     Column::new("Time", |point, _| seconds(&text(point, "/time"))),
     Column::new("CPU", |point, _| share(&point["cpu"], &point["cpus"])).right(),
@@ -42,7 +42,7 @@ const POINT: &[Column] = &[
     Column::new("Sent/s", |point, _| amount(&point["network_sent"])).right(),
 ];
 
-/// What VMs use now, the busiest first.
+/// Prints the current metrics of VMs, sorted by CPU usage.
 pub async fn vms(session: &Session, args: &TopArgs) -> Result<()> {
     let path = format!("/v1/projects/{}/figures", crate::client::path::segment(&session.project));
     let names = args.names.join(",");
@@ -51,23 +51,23 @@ pub async fn vms(session: &Session, args: &TopArgs) -> Result<()> {
     for name in args.names.iter().filter(|name| !items.iter().any(|item| item["name"] == **name)) {
         output::note(format!("there is no VM \"{name}\""));
     }
-    show(session, items, !args.names.is_empty(), "no VM is measured now")
+    show(session, items, !args.names.is_empty(), "no VM is reporting metrics")
 }
 
-/// What nodes use now, the busiest first.
+/// Prints the current metrics of nodes, sorted by CPU usage.
 pub async fn nodes(session: &Session) -> Result<()> {
     let items = top(session, "/v1/figures").await?;
-    show(session, items, false, "no node is measured now")
+    show(session, items, false, "no node is reporting metrics")
 }
 
-/// The last hour of one VM or node.
+/// Prints the last hour of metrics of one VM or node.
 pub async fn hour(session: &Session, noun: &Noun, name: &str) -> Result<()> {
     let path = noun.path(&session.project, name) + "/figures";
     let figures = session.client.get(&path).await?;
     let mut points: Vec<Value> =
         figures["points"].as_array().map(Vec::as_slice).unwrap_or_default().to_vec();
     if session.is_table() && points.is_empty() {
-        output::note(format!("nothing is known of the last hour of {}", noun.called(name)));
+        output::note(format!("no metrics in the last hour for {}", noun.called(name)));
         return Ok(());
     }
     for point in &mut points {
@@ -84,7 +84,8 @@ async fn top(session: &Session, path: &str) -> Result<Vec<Value>> {
     Ok(items)
 }
 
-/// In a table only what is measured, unless it was `named`; all in JSON and YAML.
+/// Prints the items. A table omits items without metrics unless they were `named`; JSON and YAML
+/// include all.
 fn show(session: &Session, mut items: Vec<Value>, named: bool, none: &str) -> Result<()> {
     if session.is_table() {
         items.retain(|item| named || item["now"].is_object());
@@ -97,7 +98,7 @@ fn show(session: &Session, mut items: Vec<Value>, named: bool, none: &str) -> Re
     output::value(session.format, &value, || table::list(NAMED, &items, now()))
 }
 
-/// Thousandths of a CPU as a share of all that there are.
+/// Formats CPU usage, given in thousandths of a CPU, as a percentage of all `cpus`.
 fn share(cpu: &Value, cpus: &Value) -> String {
     let (Some(cpu), Some(cpus @ 1..)) = (cpu.as_u64(), cpus.as_u64()) else {
         return NONE.to_owned();

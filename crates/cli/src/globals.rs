@@ -1,16 +1,16 @@
-//! Flags that every command takes, and what they mean when they are not given.
+//! Global flags and their defaults.
 
 use std::env;
 use std::path::PathBuf;
 
 use clap::{Args, ValueEnum};
 
-/// Environment variables that stand in for flags.
+/// Environment variables that provide defaults for flags.
 pub const SOCKET_ENV: &str = "NOVACRON_SOCKET";
 pub const DATA_DIR_ENV: &str = "NOVACRON_DATA_DIR";
 pub const CONTEXT_ENV: &str = "NOVACRON_CONTEXT";
 pub const PROJECT_ENV: &str = "NOVACRON_PROJECT";
-/// Holds a token where a prompt and stdin are both no way.
+/// Supplies a token when neither a prompt nor stdin is available.
 pub const TOKEN_ENV: &str = "NOVACRON_TOKEN";
 
 #[derive(Debug, Clone, Default, Args)]
@@ -20,7 +20,7 @@ pub struct Globals {
         long,
         global = true,
         value_name = "NAME",
-        help = "Project to work in; the context's own unless said [env: NOVACRON_PROJECT]"
+        help = "Project to use [default: the context's project] [env: NOVACRON_PROJECT]"
     )]
     pub project: Option<String>,
 
@@ -29,7 +29,7 @@ pub struct Globals {
         global = true,
         value_name = "NAME",
         conflicts_with = "data_dir",
-        help = "Cluster to speak to, as named by `context add` [env: NOVACRON_CONTEXT]"
+        help = "Cluster to connect to, as named by `context add` [env: NOVACRON_CONTEXT]"
     )]
     pub context: Option<String>,
 
@@ -38,16 +38,16 @@ pub struct Globals {
         global = true,
         value_name = "DIR",
         help = "Data directory of the daemon on this machine [env: NOVACRON_DATA_DIR, or \
-            NOVACRON_SOCKET for its socket alone]"
+            NOVACRON_SOCKET for only its socket]"
     )]
     pub data_dir: Option<PathBuf>,
 
-    /// How results are printed: for people, or as the API's objects
+    /// Output format; json and yaml print the API objects unchanged
     #[arg(short, long, global = true, value_enum, default_value_t, value_name = "FORMAT")]
     pub output: Format,
 }
 
-/// Where a daemon that root runs keeps its data.
+/// The default data directory of a daemon that runs as root.
 pub const SYSTEM_DATA_DIR: &str = "/var/lib/novacron";
 
 /// How results are printed.
@@ -60,7 +60,7 @@ pub enum Format {
 }
 
 impl Globals {
-    /// The data directory by flag, then environment, then the user's default.
+    /// The data directory: from the flag, else the environment, else the user's default.
     pub fn data_dir(&self) -> PathBuf {
         self.data_dir
             .clone()
@@ -69,7 +69,7 @@ impl Globals {
     }
 }
 
-/// `/var/lib/novacron` for root, `$XDG_DATA_HOME/novacron` (`~/.local/share/novacron`) for others.
+/// `/var/lib/novacron` for root, otherwise `$XDG_DATA_HOME/novacron` (`~/.local/share/novacron`).
 pub fn default_data_dir() -> PathBuf {
     if rustix::process::geteuid().is_root() {
         return PathBuf::from(SYSTEM_DATA_DIR);
@@ -80,7 +80,7 @@ pub fn default_data_dir() -> PathBuf {
     }
 }
 
-/// An environment variable that is set and not empty.
+/// The value of an environment variable, if it is set and not empty.
 pub(crate) fn variable(name: &str) -> Option<String> {
     env::var(name).ok().filter(|value| !value.is_empty())
 }

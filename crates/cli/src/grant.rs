@@ -1,4 +1,4 @@
-//! `novacron grant …`: who has which role, and where. They are given with `novacron role grant`.
+//! `novacron grant …`: RBAC role bindings. `novacron role grant` creates them.
 
 use clap::Subcommand;
 use novacron_model::Grant;
@@ -19,7 +19,7 @@ pub const NOUN: Noun = Noun::of::<Grant>(&[
     Column::detail("Grant", |grant, _| text(grant, "/meta/name")),
 ]);
 
-/// `project "team"`
+/// Formats the scope of a grant: `project "team"`.
 pub fn place(grant: &Value) -> String {
     let named = ["project", "organization"].iter().find_map(|kind| {
         let name = grant["spec"][*kind].as_str()?;
@@ -30,21 +30,21 @@ pub fn place(grant: &Value) -> String {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum GrantCommand {
-    /// List who has which role, and where
+    /// List grants with their user, role and scope
     List {
         #[command(flatten)]
         list: ListArgs,
-        /// Only of one user
+        /// Show only the grants of this user
         #[arg(long, value_name = "USER")]
         user: Option<String>,
     },
     /// Show one grant
     Show {
-        /// Id of the grant
+        /// ID of the grant
         #[arg(value_name = "GRANT")]
         name: String,
     },
-    /// Delete grants by their ids; `role revoke` does so by user and role
+    /// Delete grants by ID; use `role revoke` to select by user and role
     Delete(DeleteArgs),
 }
 

@@ -31,24 +31,24 @@ fn rule(preferred: bool) -> &'static str {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum GroupCommand {
-    /// Create a group whose VMs run apart from each other, or together
+    /// Create an affinity or anti-affinity placement group
     Create {
         /// Name of the group
         #[arg(value_name = "GROUP")]
         name: String,
-        /// Whether its VMs run apart or together
+        /// Placement policy for the group's VMs
         #[arg(long, value_enum)]
         policy: Policy,
-        /// What counts as one place
+        /// Failure domain that the policy applies to
         #[arg(long, value_enum, default_value_t = Over::Node)]
         over: Over,
-        /// Break the rule rather than let a VM wait
+        /// Make the rule a preference: violate it rather than leave a VM unscheduled
         #[arg(long)]
         prefer: bool,
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// List groups
+    /// List placement groups
     List(ListArgs),
     /// Show one group
     Show {
@@ -56,32 +56,32 @@ pub enum GroupCommand {
         #[arg(value_name = "GROUP")]
         name: String,
     },
-    /// Change a group's rule or labels; VMs stay where they are
+    /// Change a group's rule or labels; does not move VMs
     Set {
         /// Name of the group
         #[arg(value_name = "GROUP")]
         name: String,
-        /// Whether a VM rather waits than breaks the rule
+        /// Leave a VM unscheduled rather than violate the rule
         #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
         strict: Option<bool>,
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change a group in your editor
+    /// Edit a group in your text editor
     Edit {
         /// Name of the group
         #[arg(value_name = "GROUP")]
         name: String,
     },
-    /// Delete groups that no VM belongs to
+    /// Delete groups that have no VMs
     Delete(DeleteArgs),
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Policy {
-    /// Together
+    /// Run the VMs on the same node or in the same zone
     Affinity,
-    /// Apart
+    /// Run the VMs on different nodes or in different zones
     AntiAffinity,
 }
 

@@ -1,5 +1,5 @@
-//! `novacron history …`: events and tasks that the daemon's lists have no more, found by who, what and when. The
-//! audit is read the same way (`audit`).
+//! `novacron history …`: searches the long-term history of events and tasks by actor, action and
+//! time. It includes entries that the daemon's live lists have dropped. `audit` shares this code.
 
 use std::path::PathBuf;
 
@@ -27,13 +27,13 @@ const TASKS: &[Column] = &[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum HistoryCommand {
-    /// What happened
+    /// Search past events
     Events(FindArgs),
-    /// Tasks that have ended
+    /// Search finished tasks
     Tasks(FindArgs),
-    /// Write all that is kept as lines of JSON, oldest first
+    /// Export a history stream as JSON Lines, oldest first
     Export {
-        /// Which
+        /// Stream to export
         #[arg(value_enum)]
         what: Stream,
         #[command(flatten)]
@@ -62,28 +62,28 @@ impl Stream {
 
 #[derive(Debug, Clone, Args)]
 pub struct FindArgs {
-    /// Only about one object, such as vm/web
+    /// Show only entries about this object, such as vm/web
     #[arg(long, value_name = "KIND/NAME")]
     object: Option<String>,
-    /// Only what this one did: a user, "token ci", "node n1"
+    /// Show only entries by this actor: a user name, "token ci" or "node n1"
     #[arg(long, value_name = "WHO")]
     actor: Option<String>,
-    /// Only this, such as vm.delete
+    /// Show only this action, such as vm.delete
     #[arg(long, value_name = "KIND.VERB")]
     action: Option<String>,
-    /// Only this level or above; what was denied or cancelled is a warning
+    /// Show only this level or higher; denied and cancelled actions are warnings
     #[arg(long, value_enum)]
     level: Option<Level>,
-    /// Only from then on: 7d ago, or 2026-01-31T12:00:00Z
+    /// Show only entries since this time: a duration (7d) or 2026-01-31T12:00:00Z
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     since: Option<Time>,
-    /// Only before then
+    /// Show only entries before this time
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     until: Option<Time>,
-    /// Of all projects, and what belongs to none
+    /// Include all projects and cluster-wide entries
     #[arg(long)]
     all: bool,
-    /// The newest of them, at most this many
+    /// Show at most this many of the newest entries
     #[arg(long, value_name = "N", default_value_t = 50)]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=1000))]
     limit: u16,
@@ -94,7 +94,7 @@ pub struct ExportArgs {
     /// File to write, or - for stdout
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// Only what follows the entry with this number
+    /// Export only entries after this sequence number
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
 }
@@ -109,7 +109,7 @@ pub async fn run(session: &Session, command: HistoryCommand) -> Result<()> {
     }
 }
 
-/// Prints what is found, the newest last.
+/// Prints the matching entries, newest last.
 pub async fn list(
     session: &Session,
     stream: Stream,
@@ -124,7 +124,7 @@ pub async fn list(
         output::note(if args.all {
             none.to_owned()
         } else {
-            format!("{none}; --all looks beyond the project")
+            format!("{none}; use --all to search all projects")
         });
         return Ok(());
     }
@@ -148,12 +148,12 @@ fn path(session: &Session, stream: Stream, args: &FindArgs) -> String {
     format!("{place}/history/{}{}", stream.path(), query(pairs))
 }
 
-/// How paths begin that are about the project in use, or about all.
+/// The API path prefix for the current project, or for all projects.
 pub fn place(session: &Session, all: bool) -> String {
     if all { "/v1".to_owned() } else { format!("/v1/projects/{}", segment(&session.project)) }
 }
 
-/// Writes all lines of a stream into a file.
+/// Exports a history stream to a file.
 pub async fn save(session: &Session, stream: Stream, export: &ExportArgs) -> Result<()> {
     let after = export.after.map(|after| after.to_string());
     let pairs = after.iter().map(|after| ("after", after.as_str()));
@@ -161,7 +161,7 @@ pub async fn save(session: &Session, stream: Stream, export: &ExportArgs) -> Res
     download::save(session, path, &export.file, None).await
 }
 
-/// `7d`: so long ago; or a time, or a day in UTC.
+/// Parses a point in time: a duration before now (`7d`), a timestamp, or a date in UTC.
 pub fn moment(text: &str) -> std::result::Result<Time, String> {
     if let Ok(Seconds(ago)) = text.parse() {
         let ago = i64::try_from(ago).unwrap_or(i64::MAX).saturating_mul(1000);

@@ -44,7 +44,7 @@ pub enum ImageCommand {
     Import(import::ImportArgs),
     /// List images
     List(ListArgs),
-    /// List the images that can be imported by name, such as debian/12
+    /// List catalogue images that can be imported by name, such as debian/12
     Catalogue,
     /// Show one image
     Show {
@@ -52,7 +52,7 @@ pub enum ImageCommand {
         #[arg(value_name = "IMAGE")]
         name: String,
     },
-    /// Change labels of an image
+    /// Change the labels of an image
     Set {
         /// Name of the image
         #[arg(value_name = "IMAGE")]
@@ -60,23 +60,23 @@ pub enum ImageCommand {
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change an image in your editor
+    /// Edit an image in your text editor
     Edit {
         /// Name of the image
         #[arg(value_name = "IMAGE")]
         name: String,
     },
-    /// Delete images that nothing uses
+    /// Delete unused images
     Delete(DeleteArgs),
 }
 
-/// The nodes that have fetched it, or try to.
+/// Lists the nodes that hold a copy of the image or are fetching one.
 fn copies(image: &Value) -> String {
     let copies = image.pointer("/status/copies").and_then(Value::as_array);
     let line = |copy: &Value| match (copy.get("ready"), text(copy, "/error")) {
         (Some(_), _) => text(copy, "/node"),
         (None, error) if error != NONE => format!("{} (not yet: {error})", text(copy, "/node")),
-        _ => format!("{} (on its way)", text(copy, "/node")),
+        _ => format!("{} (copying)", text(copy, "/node")),
     };
     let lines: Vec<String> = copies.into_iter().flatten().map(line).collect();
     if lines.is_empty() { NONE.to_owned() } else { lines.join("\n") }

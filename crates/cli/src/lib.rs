@@ -1,12 +1,12 @@
-//! The command line: everything that speaks to the API. It knows no more than the API says.
+//! The command-line client: every command that calls the API. It has no other source of state.
 //!
 //! ```text
 //!  Command ─▶ Session (which API, which project) ─▶ a noun's file ─▶ Client ─▶ transport
 //!                                                        └─▶ output, table, task (waiting)
 //! ```
 //!
-//! The `novacron` program adds what needs no API (`server`, `config`, `doctor`) by flattening
-//! [`Command`] into its own; [`Cli`] is the command line without them.
+//! The `novacron` binary adds the commands that need no API (`server`, `config`, `doctor`) by
+//! flattening [`Command`] into its own enum. [`Cli`] is the command line without them.
 
 use std::process::ExitCode;
 
@@ -70,7 +70,7 @@ pub use transport::tls::fingerprint;
 use failure::Result;
 use session::Session;
 
-/// The command line of a client alone.
+/// The command line with client commands only.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "novacron", version = version::VERSION, about = ABOUT)]
 pub struct Cli {
@@ -82,112 +82,112 @@ pub struct Cli {
 
 pub const ABOUT: &str = "Run virtual machines on a cluster of Linux machines";
 
-/// Everything that speaks to the API, and what goes with it.
+/// The client commands.
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     #[command(flatten)]
     Bare(vm::VmCommand),
-    /// Virtual machines; this noun may be left out
+    /// Manage virtual machines; the word `vm` is optional
     #[command(subcommand)]
     Vm(vm::VmCommand),
-    /// Disks that live apart from the VMs that use them
+    /// Manage volumes (virtual disks)
     #[command(subcommand)]
     Volume(volume::VolumeCommand),
-    /// What VMs and volumes start from
+    /// Manage disk images and ISOs for VMs and volumes
     #[command(subcommand)]
     Image(image::ImageCommand),
-    /// Networks that VMs plug into
+    /// Manage VM networks
     #[command(subcommand)]
     Network(network::NetworkCommand),
-    /// VMs that run apart from each other, or together
+    /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
     Group(group::GroupCommand),
-    /// States of a VM's disks to go back to
+    /// Manage VM disk snapshots and snapshot schedules
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
-    /// Where volumes and images lie
+    /// Manage storage pools for volumes and images
     #[command(subcommand)]
     Pool(pool::PoolCommand),
-    /// Machines that run VMs
+    /// Manage nodes: capacity, metrics, maintenance and fencing
     #[command(subcommand)]
     Node(node::NodeCommand),
-    /// Rehearse what would happen; nothing is changed
+    /// Simulate a node failure or drain (dry run)
     #[command(subcommand)]
     WhatIf(what_if::WhatIf),
-    /// The nodes as one cluster
+    /// Manage cluster membership, quorum, upgrades and load balancing
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Scopes of names and of rights
+    /// Manage projects, which scope names and permissions
     #[command(subcommand)]
     Project(project::ProjectCommand),
-    /// Whom projects belong to
+    /// Manage organizations (tenants), which own projects
     #[command(subcommand)]
     Organization(organization::OrganizationCommand),
-    /// How much of everything somebody may have
+    /// Manage resource quotas and API rate limits
     #[command(subcommand)]
     Quota(quota::QuotaCommand),
-    /// Hours of vCPUs, memory and storage that projects have used
+    /// Report vCPU, memory and storage hours per project
     Usage(usage::UsageArgs),
-    /// What somebody may do
+    /// Manage RBAC roles and grant them to users and groups
     #[command(subcommand)]
     Role(role::RoleCommand),
-    /// Who has which role, and where
+    /// List and delete RBAC grants (role bindings)
     #[command(subcommand)]
     Grant(grant::GrantCommand),
-    /// What was asked for and takes time
+    /// List, wait for and cancel long-running tasks
     #[command(subcommand)]
     Task(task::TaskCommand),
-    /// What happened
+    /// List or follow recent events
     Events(event::EventsArgs),
-    /// Who changed what, and the proof of it
+    /// Search, verify and export the audit log
     #[command(subcommand)]
     Audit(audit::AuditCommand),
-    /// What the lists have no more
+    /// Search and export the long-term history of events and tasks
     #[command(subcommand)]
     History(history::HistoryCommand),
-    /// Print a one-time link into the web console
+    /// Print a one-time sign-in link for the web console
     Web,
-    /// Everything that the daemon knows, as a file
+    /// Back up and restore the cluster state
     #[command(subcommand)]
     State(state::StateCommand),
-    /// Credentials for scripts and contexts
+    /// Manage API tokens for scripts and contexts
     #[command(subcommand)]
     Token(token::TokenCommand),
-    /// Who may sign in, and services with tokens
+    /// Manage users and service accounts
     #[command(subcommand)]
     User(user::UserCommand),
-    /// Sign-in by Keycloak, Google, Microsoft, GitHub and their like
+    /// Manage single sign-on (SSO) providers, such as Keycloak, Google, Microsoft and GitHub
     #[command(subcommand)]
     Provider(provider::ProviderCommand),
-    /// Your own password and second factor
+    /// Manage your password and two-factor authentication (2FA)
     #[command(subcommand)]
     Account(account::AccountCommand),
-    /// Sign in to a cluster and work there from now on
+    /// Sign in to a cluster and make it the current context
     Login(login::LoginArgs),
-    /// End the session of the context in use
+    /// Sign out of the current context
     Logout,
-    /// Show who asks, and until when
+    /// Show the current user and when the session expires
     Whoami,
-    /// Clusters that are not on this machine
+    /// Manage connections to remote clusters
     #[command(subcommand)]
     Context(context::ContextCommand),
-    /// Print completions for a shell
+    /// Print a shell completion script
     Completion {
-        /// Which shell
+        /// Shell to print the script for
         #[arg(value_parser = ["bash", "zsh", "fish"])]
         shell: String,
     },
-    /// Print versions of this program and of the daemon
+    /// Print the client and server versions
     Version,
 }
 
-/// The whole description, for tools.
+/// The clap definition of all client commands, for tools.
 pub fn command() -> clap::Command {
     Cli::command()
 }
 
-/// Does what was asked for. `root` describes the whole program, for completions. Failures are
-/// printed; the code says which kind they were.
+/// Runs a command. `root` is the clap definition of the whole binary, used for completions. Prints
+/// any failure and returns its exit code.
 pub async fn run(command: Command, globals: Globals, root: clap::Command) -> ExitCode {
     match perform(command, &globals, root).await {
         Ok(()) => ExitCode::SUCCESS,
@@ -238,7 +238,7 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Provider(command) => provider::run(&session, command).await,
         Command::State(command) => state::run(&session, command).await,
         Command::Web => web::run(&session).await,
-        // Done above, without a session.
+        // Handled above, without a session.
         Command::Completion { .. }
         | Command::Version
         | Command::Context(_)

@@ -1,4 +1,4 @@
-//! `novacron login`, `logout`, `whoami`: sessions on clusters, each kept in a context.
+//! `novacron login`, `logout` and `whoami`: login sessions, each stored in a context.
 
 use std::time::Duration;
 
@@ -30,24 +30,24 @@ const FACTS: &[Column] = &[
 
 #[derive(Debug, Clone, Args)]
 pub struct LoginArgs {
-    #[arg(help = "https://HOST[:7600], or http:// on loopback; the context in use unless said")]
+    #[arg(help = "https://HOST[:7600], or http:// on loopback [default: the current context]")]
     url: Option<String>,
-    /// Name to sign in with; asked for unless said
+    /// User name; prompted for if omitted
     #[arg(long, value_name = "USER")]
     user: Option<String>,
-    /// Code of the second factor; asked for where one is needed
+    /// Two-factor authentication (2FA) code; prompted for if required
     #[arg(long, value_name = "CODE")]
     code: Option<String>,
-    /// Sign in by this identity provider, with a browser on any machine
+    /// Sign in through this SSO provider, using a browser on any machine
     #[arg(long, value_name = "PROVIDER", conflicts_with_all = ["user", "code"])]
     provider: Option<String>,
-    /// SHA-256 that the certificate authority must have, instead of asking
+    /// Expected SHA-256 fingerprint of the certificate authority; skips the prompt
     #[arg(long, value_name = "HEX")]
     fingerprint: Option<String>,
 }
 
-/// Signs in and keeps the session in the context that `--context` names, or the host. Without a terminal the
-/// password comes from stdin.
+/// Signs in and stores the session in the context named by `--context`, or else by the host name.
+/// Without a terminal, the password is read from stdin.
 pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
     let (name, mut context) = target(globals, &args, &Contexts::load()?).await?;
     let client = Client::new(context.endpoint()?, None);
@@ -58,7 +58,7 @@ pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
     let who = text(&answer.value, "/user");
     context.session = Some(tokens(answer.value)?);
     context.token = None;
-    // Others may have written it while this one was typing.
+    // Reload the file: another command may have changed it during the prompts.
     let mut contexts = Contexts::load()?;
     contexts.contexts.insert(name.clone(), context);
     contexts.current = Some(name.clone());
@@ -78,19 +78,20 @@ async fn by_password(client: &Client, args: LoginArgs) -> Result<Answer> {
     }
     match client.call(Call::post("/v1/session", &asked)).await {
         Err(failure) if failure.field.as_deref() == Some("second_factor") => {
-            asked["second_factor"] = prompt::hidden("Code of the second factor: ", "code")?.into();
+            asked["second_factor"] = prompt::hidden("2FA code: ", "code")?.into();
             client.call(Call::post("/v1/session", &asked)).await
         }
         answer => answer,
     }
 }
 
-/// Asks until the user has agreed at the provider, or the attempt has expired (RFC 8628, section 3.5).
+/// Runs the OAuth device flow: polls until the user approves at the provider or the attempt expires
+/// (RFC 8628, section 3.5).
 async fn by_provider(client: &Client, name: &str) -> Result<Answer> {
     let call = Call::post("/v1/session/attempts", &json!({"provider": name, "device": true}));
     let begun = client.call(call).await?.value;
     let [url, code] = ["/url", "/user_code"].map(|field| table::one_line(&text(&begun, field)));
-    output::note(format!("open {url}\nand agree there to the code {code}"));
+    output::note(format!("open {url}\nand confirm the code {code}"));
     let asked = json!({"provider": {"name": name, "attempt": begun["attempt"]}, "tokens": true});
     let mut pause = Duration::from_secs(begun["interval"].as_u64().unwrap_or(0).clamp(1, 60));
     loop {
@@ -105,7 +106,7 @@ async fn by_provider(client: &Client, name: &str) -> Result<Answer> {
     }
 }
 
-/// The context to sign in with, as it is or as it will be.
+/// The name and settings of the existing or new context to sign in to.
 async fn target(
     globals: &Globals,
     args: &LoginArgs,
@@ -115,8 +116,8 @@ async fn target(
         let name = globals.context.clone().or_else(|| known.current.clone());
         let found = name.and_then(|name| Some((name.clone(), known.contexts.get(&name)?.clone())));
         return found.ok_or_else(|| {
-            Failure::usage("on this machine nobody needs to sign in")
-                .hint("say where: `novacron login https://HOST:7600`")
+            Failure::usage("the local daemon needs no sign-in")
+                .hint("specify a cluster: `novacron login https://HOST:7600`")
         });
     };
     let address: Address = url.parse()?;
@@ -133,7 +134,7 @@ async fn target(
     Ok((name, Context { url: url.clone(), project, ca, ..Context::default() }))
 }
 
-/// Ends the session, there and here.
+/// Revokes the session on the server and removes it from the context.
 pub async fn logout(globals: &Globals) -> Result<()> {
     let contexts = Contexts::load()?;
     let name = globals.context.clone().or_else(|| contexts.current.clone());
@@ -141,13 +142,13 @@ pub async fn logout(globals: &Globals) -> Result<()> {
     let session = context.and_then(|context| context.session.as_ref());
     let (Some(name), Some(_)) = (name, session) else {
         return Err(Failure::failed("you are not signed in anywhere")
-            .hint("`novacron context remove` forgets a context with its token"));
+            .hint("`novacron context remove` removes a context and its token"));
     };
     let ended = Session::open(&Globals { context: Some(name.clone()), ..globals.clone() })?
         .client
         .call(Call::delete("/v1/session"))
         .await;
-    // One that is denied had ended by itself.
+    // A denied request means that the session has already expired.
     if let Err(failure) = ended
         && failure.exit != DENIED
     {
@@ -158,7 +159,7 @@ pub async fn logout(globals: &Globals) -> Result<()> {
         context.session = None;
     }
     contexts.save()?;
-    output::line(format!("signed out; context \"{name}\" is still known"))
+    output::line(format!("signed out; context \"{name}\" was kept"))
 }
 
 pub async fn whoami(session: &Session) -> Result<()> {

@@ -26,7 +26,7 @@ pub const NOUN: Noun = Noun::of::<Network>(&[
     Column::detail("UID", |network, _| text(network, "/meta/uid")),
 ]);
 
-/// How many of the nodes that have looked can use it.
+/// Counts the nodes where the network is ready, out of those that have reported.
 fn ready(network: &Value) -> String {
     if text(network, "/spec/kind") == "user" {
         return "all".to_owned();
@@ -37,7 +37,7 @@ fn ready(network: &Value) -> String {
     format!("{ready} of {}", nodes.len())
 }
 
-/// What each node says, a line for each.
+/// The status reported by each node, one per line.
 fn nodes(network: &Value) -> String {
     let nodes = network.pointer("/status/nodes").and_then(Value::as_array);
     let line = |node: &Value| {
@@ -50,12 +50,12 @@ fn nodes(network: &Value) -> String {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum NetworkCommand {
-    /// Create a network: through the host's own stack with port forwards, or on a bridge
+    /// Create a user-mode (NAT) network with port forwarding, or a bridged network
     Create {
         /// Name of the network
         #[arg(value_name = "NETWORK")]
         name: String,
-        /// Linux bridge of the nodes that guests are plugged into, as root (br0)
+        /// Linux bridge on the nodes to attach guests to (br0); the daemon must run as root
         #[arg(long)]
         bridge: Option<String>,
         #[command(flatten)]
@@ -69,7 +69,7 @@ pub enum NetworkCommand {
         #[arg(value_name = "NETWORK")]
         name: String,
     },
-    /// Change labels of a network
+    /// Change the labels of a network
     Set {
         /// Name of the network
         #[arg(value_name = "NETWORK")]
@@ -77,13 +77,13 @@ pub enum NetworkCommand {
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change a network in your editor
+    /// Edit a network in your text editor
     Edit {
         /// Name of the network
         #[arg(value_name = "NETWORK")]
         name: String,
     },
-    /// Delete networks that nothing uses
+    /// Delete unused networks
     Delete(DeleteArgs),
 }
 

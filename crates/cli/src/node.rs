@@ -55,15 +55,15 @@ pub enum NodeCommand {
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Show what nodes use now, the busiest first
+    /// Show current node metrics, sorted by CPU usage
     Top,
-    /// Show what a node has used in the last hour
+    /// Show a node's metrics for the last hour
     Figures {
         /// Name of the node
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Show what a node's daemon has logged since its start
+    /// Print the log of a node's daemon since it started
     Logs {
         /// Name of the node
         #[arg(value_name = "NODE")]
@@ -71,23 +71,23 @@ pub enum NodeCommand {
         #[command(flatten)]
         log: LogArgs,
     },
-    /// Change what a node may promise to VMs, or its labels
+    /// Change a node's overcommit, reserved memory, zone or labels
     Set(SetArgs),
-    /// Shut all guests down, to be started again at the host's next boot
+    /// Shut down all guests on a node until the host's next boot
     StopGuests(guests::StopGuests),
-    /// Let guests start again that stop-guests keeps down
+    /// Start the guests that stop-guests shut down
     StartGuests {
-        /// Name of the node; the one that answers unless said
+        /// Name of the node [default: the node that serves the request]
         #[arg(value_name = "NODE")]
         name: Option<String>,
     },
-    /// Have all VMs of a node leave for others, and keep it empty
+    /// Put a node into maintenance mode and migrate its VMs to other nodes
     Drain(maintenance::DrainArgs),
-    /// End the maintenance of a node: VMs may come, and those that left for it come back
+    /// End a node's maintenance mode and migrate its VMs back
     Restore(maintenance::RestoreArgs),
-    /// Say that the machine of a lost node is off, so that its VMs can start elsewhere
+    /// Fence a lost node: confirm that it is powered off, so that its VMs can restart elsewhere
     Fence(fence::FenceArgs),
-    /// Change a node in your editor
+    /// Edit a node in your text editor
     Edit {
         /// Name of the node
         #[arg(value_name = "NODE")]
@@ -100,16 +100,16 @@ pub struct SetArgs {
     /// Name of the node
     #[arg(value_name = "NODE")]
     name: String,
-    /// Virtual CPUs per physical one
+    /// CPU overcommit ratio: vCPUs per physical CPU
     #[arg(long, value_name = "FACTOR")]
     cpu_overcommit: Option<f64>,
-    /// Guest memory per byte of memory that guests may use
+    /// Memory overcommit ratio: guest memory per byte of allocatable host memory
     #[arg(long, value_name = "FACTOR")]
     memory_overcommit: Option<f64>,
-    /// Memory kept for the host itself
+    /// Memory reserved for the host
     #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
     memory_reserved: Option<Bytes>,
-    /// What fails together with it (a room, a rack); voters are spread over zones; "" for none
+    /// Failure domain, such as a rack or room; voters are spread across zones; "" for none
     #[arg(long)]
     zone: Option<String>,
     #[command(flatten)]
@@ -150,7 +150,7 @@ fn held(node: &Value) -> String {
     if at("/status/hold").is_null() || at("/status/hold/released") == true || !now {
         return "may run".to_owned();
     }
-    format!("kept down since {}", text(node, "/status/hold/since"))
+    format!("held stopped since {}", text(node, "/status/hold/since"))
 }
 
 fn each(node: &Value, pointer: &str, say: impl Fn(&Value) -> String, between: &str) -> String {
@@ -174,7 +174,8 @@ fn guests_cpu(node: &Value) -> String {
     each(node, "/status/report/hypervisors", say, ", ")
 }
 
-/// `0: CPUs 0-7 (2-5 of single VMs), 12 GiB / 31.5 GiB`: what VMs hold, where it is counted.
+/// Formats each NUMA cell with its allocation, if tracked:
+/// `0: CPUs 0-7 (2-5 pinned), 12 GiB / 31.5 GiB`.
 fn cells(node: &Value) -> String {
     let used = |cell: &Value| {
         let used = node.pointer("/status/cells")?.as_array()?;
@@ -185,7 +186,7 @@ fn cells(node: &Value) -> String {
         if let Some(used) = used(cell) {
             memory = promised_of(&size(used, "/memory"), &size(used, "/memory_max"));
             if let Some(pinned) = used["pinned"].as_str().filter(|pinned| !pinned.is_empty()) {
-                cpus = format!("{cpus} ({pinned} of single VMs)");
+                cpus = format!("{cpus} ({pinned} pinned)");
             }
         }
         format!("{}: CPUs {cpus}, {memory}", text(cell, "/cell"))
@@ -202,12 +203,12 @@ fn remarks(node: &Value) -> String {
     each(node, "/status/report/remarks", say, "\n")
 }
 
-/// What VMs were promised beside what there is.
+/// Formats `allocated / total`.
 fn promised_of(promised: &str, there: &str) -> String {
     if there == NONE { NONE.to_owned() } else { format!("{promised} / {there}") }
 }
 
-/// Virtual CPUs, from thousandths.
+/// Formats the allocated vCPUs, which the API reports in thousandths.
 fn cpus(node: &Value) -> String {
     match node.pointer("/status/allocated/cpu").and_then(Value::as_u64) {
         None => NONE.to_owned(),
@@ -229,7 +230,7 @@ mod tests {
             "cells": [
                 {"cell": 0, "memory": gib(12), "memory_max": gib(31), "pinned": "2-5"},
                 {"cell": 1, "memory": 0, "memory_max": gib(31), "pinned": ""}]}});
-        let lines = "0: CPUs 0-7 (2-5 of single VMs), 12 GiB / 31 GiB\n1: CPUs 8-15, 0 B / 31 GiB";
+        let lines = "0: CPUs 0-7 (2-5 pinned), 12 GiB / 31 GiB\n1: CPUs 8-15, 0 B / 31 GiB";
         assert_eq!(cells(&node), lines);
         let plain = json!({"status": {"report": {"cells": [
             {"cell": 0, "cpus": "0-1", "memory": gib(8)}]}}});

@@ -1,4 +1,4 @@
-//! Nouns: where a kind's objects stand in the API, how they are called and shown.
+//! Resource descriptors for the CLI: a kind's API path, display name and table columns.
 
 use novacron_model::key::display_kind;
 use novacron_model::{Kind, Scope};
@@ -6,7 +6,7 @@ use novacron_model::{Kind, Scope};
 use crate::client::segment;
 use crate::table::Column;
 
-/// One per kind, declared in the noun's own file.
+/// Describes one resource kind. Each kind's module declares its own.
 pub struct Noun {
     /// `vm`
     pub kind: &'static str,

@@ -22,12 +22,12 @@ pub const NOUN: Noun = Noun::of::<Organization>(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum OrganizationCommand {
-    /// Create an organization; its projects are called ORGANIZATION:PROJECT
+    /// Create an organization; its projects are named ORGANIZATION:PROJECT
     Create {
         /// Name of the organization
         #[arg(value_name = "ORGANIZATION")]
         name: String,
-        /// Who it is
+        /// Description of the organization
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
         #[command(flatten)]
@@ -46,19 +46,19 @@ pub enum OrganizationCommand {
         /// Name of the organization
         #[arg(value_name = "ORGANIZATION")]
         name: String,
-        /// Who it is
+        /// Description of the organization
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change an organization in your editor
+    /// Edit an organization in your text editor
     Edit {
         /// Name of the organization
         #[arg(value_name = "ORGANIZATION")]
         name: String,
     },
-    /// Delete organizations without projects and users
+    /// Delete organizations that have no projects or users
     Delete(DeleteArgs),
 }
 

@@ -1,4 +1,4 @@
-//! Printing results: JSON, YAML or words on stdout. What is said beside them goes to stderr.
+//! Prints results to stdout as JSON, YAML or text. Notes and progress go to stderr.
 
 use std::io::{self, Write};
 
@@ -15,20 +15,20 @@ pub fn line(text: impl AsRef<str>) -> Result<()> {
     Ok(out.flush()?)
 }
 
-/// Prints bytes as they are.
+/// Prints raw bytes.
 pub fn bytes(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(bytes)?;
     Ok(out.flush()?)
 }
 
-/// Says something beside the result.
+/// Prints a note to stderr.
 pub fn note(text: impl AsRef<str>) {
-    // A closed stderr is nobody's failure.
+    // A closed stderr is not a failure.
     let _ = writeln!(io::stderr(), "{}", text.as_ref());
 }
 
-/// Prints a value as JSON or YAML; as text, in the words of `table`.
+/// Prints a value as JSON or YAML, or in table format the text that `table` returns.
 pub fn value(format: Format, value: &Value, table: impl FnOnce() -> String) -> Result<()> {
     line(render(format, value, table)?.trim_end())
 }
@@ -37,12 +37,12 @@ fn render(format: Format, value: &Value, table: impl FnOnce() -> String) -> Resu
     match format {
         Format::Table => Ok(table()),
         Format::Json => serde_json::to_string_pretty(value)
-            .map_err(|error| Failure::failed(format!("this cannot be shown as JSON: {error}"))),
+            .map_err(|error| Failure::failed(format!("cannot format the output as JSON: {error}"))),
         Format::Yaml => yaml(value),
     }
 }
 
-/// One of a stream of values: a line of JSON, a document of YAML, or the words of `table`.
+/// Prints one value of a stream: a JSON line, a YAML document, or the text that `table` returns.
 pub fn streamed(format: Format, value: &Value, table: impl FnOnce() -> String) -> Result<()> {
     match format {
         Format::Table => line(table()),
@@ -53,5 +53,5 @@ pub fn streamed(format: Format, value: &Value, table: impl FnOnce() -> String) -
 
 pub fn yaml(value: &Value) -> Result<String> {
     serde_norway::to_string(value)
-        .map_err(|error| Failure::failed(format!("this cannot be shown as YAML: {error}")))
+        .map_err(|error| Failure::failed(format!("cannot format the output as YAML: {error}")))
 }

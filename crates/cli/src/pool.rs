@@ -28,7 +28,7 @@ pub const NOUN: Noun = Noun::of::<Pool>(&[
     Column::detail("UID", |pool, _| text(pool, "/meta/uid")),
 ]);
 
-/// The directory in use, else the one that was asked for.
+/// The directory that the nodes report, or else the one in the spec.
 fn path(pool: &Value, _: novacron_model::Time) -> String {
     match text(pool, "/status/usage/path").as_str() {
         NONE => text(pool, "/spec/path"),
@@ -36,20 +36,20 @@ fn path(pool: &Value, _: novacron_model::Time) -> String {
     }
 }
 
-/// What each node has said.
+/// The per-node status reports.
 fn told(pool: &Value) -> &[Value] {
     let nodes = pool.pointer("/status/nodes").and_then(Value::as_array);
     nodes.map(Vec::as_slice).unwrap_or_default()
 }
 
-/// How many of the nodes that have looked can use it.
+/// Counts the nodes that can use the pool, out of those that have reported.
 fn reached(pool: &Value) -> String {
     let (nodes, works) = (told(pool), |node: &&Value| node.pointer("/usage/error").is_none());
     let shared = if pool.pointer("/spec/shared") == Some(&json!(true)) { ", shared" } else { "" };
     format!("{} of {}{shared}", nodes.iter().filter(works).count(), nodes.len())
 }
 
-/// What each node says, a line for each.
+/// The status reported by each node, one per line.
 fn nodes(pool: &Value) -> String {
     let line = |node: &Value| {
         let said = match text(node, "/usage/error") {
@@ -63,15 +63,15 @@ fn nodes(pool: &Value) -> String {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum PoolCommand {
-    /// Create a pool of files in a directory
+    /// Create a directory-backed storage pool
     Create {
         /// Name of the pool
         #[arg(value_name = "POOL")]
         name: String,
-        /// Absolute directory on each node; in the node's data directory unless said
+        /// Absolute path on each node [default: inside the node's data directory]
         #[arg(long, value_name = "DIR")]
         path: Option<String>,
-        /// The directory is the same one on all nodes, as a mounted NFS export is
+        /// Mark the directory as shared storage that all nodes mount, such as an NFS export
         #[arg(long, requires = "path")]
         shared: bool,
         #[command(flatten)]
@@ -85,7 +85,7 @@ pub enum PoolCommand {
         #[arg(value_name = "POOL")]
         name: String,
     },
-    /// Change labels of a pool
+    /// Change the labels of a pool
     Set {
         /// Name of the pool
         #[arg(value_name = "POOL")]
@@ -93,7 +93,7 @@ pub enum PoolCommand {
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change a pool in your editor
+    /// Edit a pool in your text editor
     Edit {
         /// Name of the pool
         #[arg(value_name = "POOL")]

@@ -29,10 +29,10 @@ pub enum ProjectCommand {
         /// Name of the project
         #[arg(value_name = "PROJECT")]
         name: String,
-        /// What it is for
+        /// Description of the project
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
-        /// Which node a VM gets of those that fit: the emptiest, or the fullest
+        /// Scheduling policy: prefer the emptiest node (spread) or the fullest that fits (binpack)
         #[arg(long, value_enum)]
         placement: Option<Policy>,
         #[command(flatten)]
@@ -51,16 +51,16 @@ pub enum ProjectCommand {
         /// Name of the project
         #[arg(value_name = "PROJECT")]
         name: String,
-        /// What it is for
+        /// Description of the project
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
-        /// Which node a VM gets of those that fit: the emptiest, or the fullest
+        /// Scheduling policy: prefer the emptiest node (spread) or the fullest that fits (binpack)
         #[arg(long, value_enum)]
         placement: Option<Policy>,
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change a project in your editor
+    /// Edit a project in your text editor
     Edit {
         /// Name of the project
         #[arg(value_name = "PROJECT")]

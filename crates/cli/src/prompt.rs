@@ -1,24 +1,24 @@
-//! Asking the user, where there is one.
+//! Interactive prompts, and their fallbacks when there is no terminal.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use crate::failure::{Failure, Result, USAGE};
 
-/// Before something that costs little to repeat, but may surprise: asks whoever sits there, and
-/// lets scripts pass.
+/// Asks for confirmation on a terminal and proceeds without one. For actions that may surprise the
+/// user but are cheap to redo.
 pub fn confirm_on_terminal(question: &str, yes: bool) -> Result<()> {
     let nobody = !io::stdin().is_terminal() || !io::stderr().is_terminal();
     confirm(question, yes || nobody)
 }
 
-/// Goes on only after a yes. Without a terminal nobody can be asked: then `--yes` must be given.
+/// Requires confirmation. Without a terminal it fails unless `--yes` was given.
 pub fn confirm(question: &str, yes: bool) -> Result<()> {
     if yes {
         return Ok(());
     }
     if !io::stdin().is_terminal() || !io::stderr().is_terminal() {
-        return Err(Failure::new(USAGE, "there is no terminal to ask on")
-            .hint("add --yes to go on without being asked"));
+        return Err(Failure::new(USAGE, "cannot ask for confirmation without a terminal")
+            .hint("add --yes to skip the confirmation"));
     }
     let answer = ask(&format!("{question} [y/N] "))?;
     if matches!(answer.trim().to_ascii_lowercase().as_str(), "y" | "yes") {
@@ -36,33 +36,33 @@ fn ask(question: &str) -> Result<String> {
     Ok(answer)
 }
 
-/// The first line of stdin: a password or token that must not stand in the process list.
+/// Reads a password or token from the next line of stdin, which keeps it out of the process list.
 pub fn secret_from_stdin(what: &str) -> Result<String> {
     let mut line = String::new();
     io::stdin().lock().read_line(&mut line)?;
     let secret = line.trim_end_matches(['\r', '\n']);
     if secret.is_empty() {
-        return Err(Failure::usage(format!("no {what} came on stdin")));
+        return Err(Failure::usage(format!("no {what} was provided on stdin")));
     }
     Ok(secret.to_owned())
 }
 
-/// Whether somebody sits there who can be asked.
+/// Whether stdin and stderr are terminals, so that the user can be prompted.
 pub fn is_terminal() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Asks for a line that may be seen.
+/// Prompts for the user name, with echo.
 pub fn line(question: &str) -> Result<String> {
     let answer = if is_terminal() { ask(question)? } else { String::new() };
     let answer = answer.trim();
     if answer.is_empty() {
-        return Err(Failure::usage("nobody said who signs in").hint("add --user NAME"));
+        return Err(Failure::usage("no user name was given").hint("add --user NAME"));
     }
     Ok(answer.to_owned())
 }
 
-/// A secret that there must be: asked for without showing it, without a terminal the next line of stdin.
+/// Prompts for a required secret without echo. Without a terminal, reads the next line of stdin.
 pub fn hidden(question: &str, what: &str) -> Result<String> {
     if !is_terminal() {
         return secret_from_stdin(what);
@@ -70,7 +70,7 @@ pub fn hidden(question: &str, what: &str) -> Result<String> {
     secret(question)?.ok_or_else(|| Failure::usage(format!("no {what} was typed")))
 }
 
-/// Asks for a secret without showing what is typed; none without a terminal or an answer.
+/// Prompts for a secret without echo; `None` if there is no terminal or the input is empty.
 pub fn secret(question: &str) -> Result<Option<String>> {
     if !is_terminal() {
         return Ok(None);

@@ -1,4 +1,4 @@
-//! `novacron provider …`: identity providers, and the roles of their groups.
+//! `novacron provider …`: identity providers for SSO, and the roles mapped to their groups.
 
 use clap::{Args, Subcommand};
 use http::header::IF_MATCH;
@@ -35,38 +35,38 @@ const NOUN: Noun = Noun::of::<Provider>(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum ProviderCommand {
-    /// Let people sign in by a provider; `role grant --group` says who
+    /// Add an identity provider for SSO; map its groups to roles with `role grant --group`
     #[command(mut_arg("client_id", |id| id.required(true)))]
     Create {
         #[command(flatten)]
         provider: ProviderArgs,
-        /// What stands before /.well-known/openid-configuration, or GitHub's address
+        /// Issuer URL (without /.well-known/openid-configuration), or the GitHub URL
         #[arg(long, value_name = "URL")]
         issuer: String,
-        /// What it speaks
+        /// Protocol of the provider
         #[arg(long, value_parser = ["oidc", "github"], default_value = "oidc")]
         kind: String,
-        /// Its users belong to this one, and the sign-in page does not list it
+        /// Organization that its users join; the sign-in page then does not list the provider
         #[arg(long, value_name = "NAME")]
         organization: Option<String>,
     },
-    /// List providers
+    /// List identity providers
     List(ListArgs),
-    /// Show one provider, with the roles of its groups
+    /// Show one provider and its group-to-role mappings
     Show {
         /// Name of the provider
         #[arg(value_name = "PROVIDER")]
         name: String,
     },
-    /// Change how a provider is asked
+    /// Change a provider's clients, scopes, groups claim or labels
     Set(ProviderArgs),
-    /// Change a provider in your editor
+    /// Edit a provider in your text editor
     Edit {
         /// Name of the provider
         #[arg(value_name = "PROVIDER")]
         name: String,
     },
-    /// Delete providers; with --force the users that came in by them, too
+    /// Delete providers; --force also deletes their users
     Delete(DeleteArgs),
 }
 
@@ -75,22 +75,22 @@ pub struct ProviderArgs {
     /// Name of the provider
     #[arg(value_name = "PROVIDER")]
     name: String,
-    /// As what NovaCron is registered there
+    /// OAuth client ID under which NovaCron is registered with the provider
     #[arg(long, value_name = "ID")]
     client_id: Option<String>,
-    /// Ask for that client's secret; without a terminal it is a line of stdin
+    /// Prompt for the client secret; without a terminal, read it from stdin
     #[arg(long)]
     client_secret: bool,
-    /// Another client for `novacron login`, where devices need one
+    /// Client ID for `novacron login`, if the device flow needs a separate client
     #[arg(long, value_name = "ID")]
     device_client_id: Option<String>,
-    /// Ask for the secret of that one
+    /// Prompt for the device client's secret
     #[arg(long)]
     device_client_secret: bool,
-    /// What to ask for beside openid, profile and email; may be repeated
+    /// Scope to request in addition to openid, profile and email; may be repeated
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
-    /// The claim that holds the groups [default: groups]
+    /// Claim that lists the user's groups [default: groups]
     #[arg(long, value_name = "CLAIM")]
     groups_claim: Option<String>,
     #[command(flatten)]
@@ -98,7 +98,7 @@ pub struct ProviderArgs {
 }
 
 impl ProviderArgs {
-    /// What was said, and no more.
+    /// Builds a spec with only the fields that were given.
     fn spec(&self) -> Result<Value> {
         let mut spec = json!({});
         for (field, id, secret, question) in [
@@ -141,7 +141,8 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
     }
 }
 
-/// Begins a sign-in, too: a wrong issuer shows now, and not to the first user.
+/// Creates the provider and starts a trial sign-in, so that a wrong issuer is reported now rather
+/// than to the first user.
 async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<()> {
     let made = session.create(&NOUN, &draft(&args.name, &args.labels, spec)).await?.value;
     let (called, uri) = (NOUN.called(&args.name), text(&made, "/status/redirect_uri"));
@@ -154,7 +155,7 @@ async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<
     Ok(())
 }
 
-/// Gives a role to a group, or takes it back.
+/// Grants a role to a provider's group (`has`), or revokes it.
 pub async fn assign(session: &Session, name: &str, role: &Value, has: bool) -> Result<()> {
     let path = NOUN.path("", name);
     let read = session.client.call(Call::get(&path)).await?;
@@ -169,7 +170,7 @@ pub async fn assign(session: &Session, name: &str, role: &Value, has: bool) -> R
     roles.extend(has.then(|| role.clone()));
     let call = Call::patch(path, &json!({"spec": {"roles": roles}}));
     let answer = session.client.call(call.header(IF_MATCH, read.etag.unwrap_or_default())).await?;
-    let when = if has { "from the next sign-in on" } else { "no more" };
+    let when = if has { "from the next sign-in" } else { "(revoked)" };
     session.report(&format!("{} {when}", sentence(role)), &answer.value)
 }
 

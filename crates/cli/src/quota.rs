@@ -1,4 +1,4 @@
-//! `novacron quota …`: how much of everything somebody may have.
+//! `novacron quota …`: resource quotas for projects, organizations, users and the whole system.
 
 use clap::{Args, Subcommand};
 use novacron_model::quota::{Counted, Holder};
@@ -22,51 +22,51 @@ pub const NOUN: Noun = Noun::of::<Quota>(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum QuotaCommand {
-    /// Limit what the project, or somebody else, may have
+    /// Set the quota of the current project, an organization, a user or the system
     Set {
         #[command(flatten)]
         holder: HolderArgs,
-        /// Never more than this, such as vms=10 or memory=64GiB; `none` takes the limit away
+        /// Hard limits, such as vms=10 or memory=64GiB; `none` removes a limit
         #[arg(long, value_name = "WHAT=AMOUNT", num_args = 1.., value_parser = limit)]
         hard: Vec<Limit>,
-        /// More than this for a while only
+        /// Soft limits, which may be exceeded for the --burst period
         #[arg(long, value_name = "WHAT=AMOUNT", num_args = 1.., value_parser = limit)]
         soft: Vec<Limit>,
-        /// For how long soft limits may be exceeded (12h, 7d)
+        /// How long soft limits may be exceeded (12h, 7d)
         #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
         burst: Option<Seconds>,
-        /// Requests a second that the API takes; `none` takes the limit away
+        /// API rate limit in requests per second; `none` removes the limit
         #[arg(long, value_name = "N", value_parser = rate)]
         requests: Option<Value>,
     },
-    /// Show what the project, or somebody else, has and may have
+    /// Show usage and limits of the current project, an organization, a user or the system
     Show {
         #[command(flatten)]
         holder: HolderArgs,
     },
     /// List quotas
     List(ListArgs),
-    /// Take all limits away from the project, or from somebody else
+    /// Remove the quota of the current project, an organization, a user or the system
     Delete {
         #[command(flatten)]
         holder: HolderArgs,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
 }
 
-/// The project that one works in, unless said otherwise.
+/// Selects the quota holder; the current project by default.
 #[derive(Debug, Clone, Args)]
 #[group(multiple = false)]
 pub struct HolderArgs {
-    /// An organization, with all its projects
+    /// Select an organization, including all its projects
     #[arg(long, value_name = "ORGANIZATION", value_parser = typed::<Name>)]
     organization: Option<Name>,
-    /// What a user has made, wherever that is
+    /// Select a user: counts the resources that the user created in any project
     #[arg(long, value_name = "USER", value_parser = typed::<Name>)]
     user: Option<Name>,
-    /// Everything together
+    /// Select the whole system
     #[arg(long)]
     system: bool,
 }
@@ -82,7 +82,7 @@ impl HolderArgs {
     }
 }
 
-/// What is limited, and to how much; `None`: not any more.
+/// A resource and its limit; `None` removes the limit.
 type Limit = (Counted, Option<u64>);
 
 fn limit(text: &str) -> Result<Limit, String> {
@@ -112,16 +112,16 @@ pub async fn run(session: &Session, command: QuotaCommand) -> Result<()> {
         QuotaCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         QuotaCommand::Delete { holder, yes } => {
             let holder = holder.holder(session)?;
-            let question = format!("Let {} have as much as there is?", holder.called());
+            let question = format!("Remove all limits from {}?", holder.called());
             prompt::confirm_on_terminal(&question, yes)?;
             let path = NOUN.path(&session.project, &holder.to_string());
             let answer = session.client.call(Call::delete(path)).await?;
-            session.report(&format!("{} has no quota any more", holder.called()), &answer.value)
+            session.report(&format!("quota of {} removed", holder.called()), &answer.value)
         }
     }
 }
 
-/// Makes the quota, or changes it.
+/// Updates the quota, or creates it if it does not exist.
 async fn set(
     session: &Session,
     holder: &Holder,
@@ -131,7 +131,7 @@ async fn set(
     requests: Option<Value>,
 ) -> Result<()> {
     if hard.is_empty() && soft.is_empty() && burst.is_none() && requests.is_none() {
-        return Err(Failure::usage("nothing to set").hint("say what, such as --hard vms=10"));
+        return Err(Failure::usage("nothing to set").hint("add a limit, such as --hard vms=10"));
     }
     let spec = |limits: fn(&[Limit]) -> Value| {
         let mut spec = json!({"hard": limits(hard), "soft": limits(soft)});
@@ -156,7 +156,8 @@ fn changes(limits: &[Limit]) -> impl Iterator<Item = (String, Value)> {
     limits.iter().map(|(what, amount)| (what.as_str().to_owned(), json!(amount)))
 }
 
-/// Whoever may not see quotas sees at least those of his projects.
+/// Prints a quota. A caller who may not read quotas still sees those of their own projects, from
+/// the project status.
 async fn show(session: &Session, holder: &Holder) -> Result<()> {
     let quota = match (session.read(&NOUN, &holder.to_string()).await, holder) {
         (Err(failure), Holder::Project(name)) if matches!(failure.exit, NOT_FOUND | DENIED) => {
@@ -182,7 +183,7 @@ fn since(row: &Value, now: Time) -> String {
     if age == NONE { age } else { format!("for {age}") }
 }
 
-/// A line for each thing that there is or that is limited.
+/// Formats one row for each resource that is in use or limited.
 fn sheet(quota: &Value) -> String {
     let amount = |what: Counted, pointer: &str| {
         let amount = quota.pointer(pointer)?.get(what.as_str())?.as_u64()?;

@@ -1,11 +1,11 @@
-//! The command line's reference as Markdown, made from clap's own description.
+//! Generates the Markdown CLI reference from the clap definition.
 
 use std::fmt::Write;
 
 use clap::{Arg, Command};
 
-/// Describes `root` and all its commands. The bare forms of VM commands are named once, not
-/// described twice.
+/// Renders `root` and all its subcommands. VM commands appear once, under `vm`, and not again in
+/// their top-level form.
 pub fn reference(root: &Command) -> String {
     let mut root = root.clone();
     root.build();
@@ -13,12 +13,8 @@ pub fn reference(root: &Command) -> String {
     if let Some(about) = about(&root) {
         let _ = writeln!(text, "{about}\n");
     }
-    text.push_str("The noun `vm` may be left out: `novacron list` is `novacron vm list`.\n\n");
-    options(
-        &mut text,
-        "Options of every command",
-        root.get_arguments().filter(|arg| arg.is_global_set()),
-    );
+    text.push_str("The noun `vm` is optional: `novacron list` is `novacron vm list`.\n\n");
+    options(&mut text, "Global options", root.get_arguments().filter(|arg| arg.is_global_set()));
     exit_codes(&mut text);
     let vm = root.find_subcommand("vm").cloned();
     let bare = |command: &Command| {
@@ -123,8 +119,8 @@ fn separator(text: &str) -> &'static str {
 
 fn exit_codes(text: &mut String) {
     text.push_str(
-        "Exit codes: 0 done, 1 failed, 2 wrong use, 3 not found, 4 conflict or quota, 5 not \
-         allowed, 6 unreachable or not ready, 124 timeout, 130 left with Ctrl-C. `exec` ends with \
-         the code of the guest's program.\n\n",
+        "Exit codes: 0 done, 1 failed, 2 usage error, 3 not found, 4 conflict or quota, \
+         5 forbidden, 6 unreachable or not ready, 124 timeout, 130 interrupted with Ctrl-C. \
+         `exec` returns the exit code of the guest's program.\n\n",
     );
 }

@@ -1,4 +1,4 @@
-//! `novacron role …`: what roles there are, and who is given one.
+//! `novacron role …`: RBAC roles, and granting and revoking them.
 
 use clap::{Args, Subcommand};
 use novacron_model::Role;
@@ -30,19 +30,19 @@ fn permissions(role: &Value, between: &str) -> String {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum RoleCommand {
-    /// Give a role to a user or a group, in the project in use unless said otherwise
+    /// Grant a role to a user or group, by default in the current project
     Grant(GrantArgs),
-    /// Take a role back from a user or a group
+    /// Revoke a role from a user or group
     Revoke(GrantArgs),
-    /// Create a role of your own
+    /// Create a custom role
     Create {
         /// Name of the role
         #[arg(value_name = "ROLE")]
         name: String,
-        /// What it permits (vm:start, vm:*, *:read); may be repeated
+        /// Permission to include (vm:start, vm:*, *:read); may be repeated
         #[arg(long = "permission", value_name = "KIND:VERB", required = true)]
         permissions: Vec<String>,
-        /// What it is for
+        /// Description of the role
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
         #[command(flatten)]
@@ -56,54 +56,54 @@ pub enum RoleCommand {
         #[arg(value_name = "ROLE")]
         name: String,
     },
-    /// Change what a role of your own permits
+    /// Change a custom role's permissions, description or labels
     Set {
         /// Name of the role
         #[arg(value_name = "ROLE")]
         name: String,
-        /// All that it is to permit (vm:start, vm:*, *:read); may be repeated
+        /// Replace the role's permissions (vm:start, vm:*, *:read); may be repeated
         #[arg(long = "permission", value_name = "KIND:VERB")]
         permissions: Vec<String>,
-        /// What it is for
+        /// Description of the role
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change a role in your editor
+    /// Edit a role in your text editor
     Edit {
         /// Name of the role
         #[arg(value_name = "ROLE")]
         name: String,
     },
-    /// Delete roles that nobody has
+    /// Delete roles that are not granted to anyone
     Delete(DeleteArgs),
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct GrantArgs {
-    /// admin, operator, member, viewer, or one of your own
+    /// Name of the role: admin, operator, member, viewer, or a custom role
     #[arg(value_name = "ROLE")]
     role: String,
-    /// Who gets it
+    /// Name of the user
     #[arg(long, value_name = "USER", required_unless_present = "group")]
     user: Option<String>,
-    /// Everybody in this group of an identity provider; * for all whom it knows
+    /// Identity provider group; * matches all of the provider's users
     #[arg(long, value_name = "GROUP", conflicts_with = "user", requires = "provider")]
     group: Option<String>,
-    /// Whose group that is
+    /// Identity provider that the group belongs to
     #[arg(long, value_name = "PROVIDER", conflicts_with = "user")]
     provider: Option<String>,
-    /// In all projects of an organization
+    /// Apply to all projects of this organization
     #[arg(long, value_name = "NAME", conflicts_with = "system")]
     organization: Option<String>,
-    /// On the whole system
+    /// Apply to the whole system
     #[arg(long)]
     system: bool,
 }
 
 impl GrantArgs {
-    /// What the grant says.
+    /// Builds the grant's spec.
     fn spec(&self, session: &Session) -> Value {
         let mut spec = json!({"role": self.role});
         put(&mut spec, "user", self.user.as_ref().map(|name| json!({"name": name})));
@@ -166,20 +166,19 @@ async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
             text(&wanted, "/user/name"),
             args.role
         );
-        return Err(Failure::new(NOT_FOUND, message)
-            .hint("`novacron grant list` shows who has which, and where"));
+        return Err(Failure::new(NOT_FOUND, message).hint("`novacron grant list` lists all grants"));
     };
-    // It may have been given by hand and by a group.
+    // The role may have been granted both directly and through a group.
     for grant in &held {
         session.client.call(Call::delete(grant::NOUN.path("", &text(grant, "/meta/name")))).await?;
         if let Some(name) = text(grant, "/meta/owner").strip_prefix("provider ") {
             output::note(format!(
-                "a group of provider \"{name}\" gives it again at the next sign-in"
+                "a group of provider \"{name}\" grants it again at the next sign-in"
             ));
         }
     }
     if session.is_table() {
-        return output::line(format!("{} no more", sentence(first)));
+        return output::line(format!("{} (revoked)", sentence(first)));
     }
     session.report("", first)
 }

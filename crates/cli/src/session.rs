@@ -1,4 +1,5 @@
-//! What a command works with: the API that the flags, the environment or a context name.
+//! The context of a command: the API endpoint and project that the flags, the environment or a
+//! context select.
 
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -25,20 +26,20 @@ pub struct Session {
     pub format: Format,
 }
 
-/// The name by which `--context` means the daemon on this machine.
+/// The reserved context name for the daemon on this machine.
 pub const LOCAL: &str = "local";
 
 /// Name of the API's socket in a data directory.
 const SOCKET: &str = "api.sock";
 
 impl Session {
-    /// Decides where the API is; nothing is sent yet.
+    /// Selects the API endpoint without connecting to it.
     ///
-    /// Flags come before the environment, the environment before the context in use, and that
-    /// before the daemon in the default data directory.
+    /// Precedence: flags, the environment, the current context, then the daemon in the default data
+    /// directory.
     pub fn open(globals: &Globals) -> Result<Self> {
         let (client, context_project) = match place(globals)? {
-            // A worker's daemon takes it to those that know its owner; others trust whom the system lets in.
+            // A worker forwards the token to a replica; other daemons trust any user of the socket.
             Place::Socket(path) => (Client::new(Endpoint::Socket(path), variable(TOKEN_ENV)), None),
             Place::Context(name, context) => {
                 let endpoint = context.endpoint()?;
@@ -58,18 +59,17 @@ impl Session {
         Ok(Self { client, project, format: globals.output })
     }
 
-    /// For what belongs to no project: its tasks are the default one's.
+    /// A session for cluster-scoped objects, whose tasks are stored in the default project.
     pub fn of_cluster(self) -> Self {
         Self { project: project::DEFAULT.to_owned(), ..self }
     }
 
-    /// The object, as it is now.
+    /// Fetches an object by name.
     pub async fn read(&self, noun: &Noun, name: &str) -> Result<Value> {
         self.client.get(&noun.path(&self.project, name)).await
     }
 
-    /// Creates an object. Should the connection break, it is tried once more: the key makes both
-    /// tries the same request.
+    /// Creates an object. If the connection breaks it retries once, with the same idempotency key.
     pub async fn create(&self, noun: &Noun, draft: &Value) -> Result<crate::client::Answer> {
         let key = uuid::Uuid::new_v4().to_string();
         let header = http::HeaderName::from_static("idempotency-key");
@@ -82,12 +82,12 @@ impl Session {
         }
     }
 
-    /// Prints an object as its fact sheet, or as it came.
+    /// Prints an object as a detail view, or unchanged as JSON or YAML.
     pub fn show(&self, noun: &Noun, object: &Value) -> Result<()> {
         output::value(self.format, object, || table::sheet(noun.columns, object, now()))
     }
 
-    /// Prints a sentence, or the object that it is about.
+    /// Prints `sentence` in table format, or `object` as JSON or YAML.
     pub fn report(&self, sentence: &str, object: &Value) -> Result<()> {
         output::value(self.format, object, || sentence.to_owned())
     }
@@ -124,7 +124,7 @@ fn place(globals: &Globals) -> Result<Place> {
     }
 }
 
-/// Who has no daemon of their own may be let in by the system's.
+/// Falls back to the system daemon's socket if the user has no daemon of their own.
 fn nearest(own: PathBuf) -> PathBuf {
     let system = PathBuf::from(SYSTEM_DATA_DIR).join(SOCKET);
     if !own.exists() && system.exists() { system } else { own }

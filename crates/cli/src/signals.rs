@@ -1,10 +1,10 @@
-//! Signals that end a command, caught so that it can put things right first.
+//! Catches termination signals so that a command can clean up before it exits.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::Result;
 
-/// From the moment of its making no signal is lost.
+/// Signal listeners. No signal is lost once this value exists.
 pub struct Signals {
     hangup: Signal,
     interrupt: Signal,
@@ -22,7 +22,7 @@ impl Signals {
         })
     }
 
-    /// The number of the next one (`signal(7)`).
+    /// Waits for the next signal and returns its number (`signal(7)`).
     pub async fn next(&mut self) -> u8 {
         tokio::select! {
             _ = self.hangup.recv() => 1,

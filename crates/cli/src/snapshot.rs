@@ -1,5 +1,5 @@
-//! `novacron snapshot …`: states of a VM's disks to go back to. In the API a snapshot is called
-//! `VM.SNAPSHOT`; here the two are words of their own.
+//! `novacron snapshot …`: point-in-time snapshots of a VM's disks. The API names a snapshot
+//! `VM.SNAPSHOT`; the CLI takes the two names as separate arguments.
 
 use clap::{Args, Subcommand};
 use novacron_model::Snapshot;
@@ -49,7 +49,7 @@ pub enum SnapshotCommand {
     },
     /// List snapshots
     List {
-        /// Only those of this VM
+        /// Show only the snapshots of this VM
         vm: Option<String>,
         #[command(flatten)]
         list: ListArgs,
@@ -59,26 +59,26 @@ pub enum SnapshotCommand {
         #[command(flatten)]
         which: Which,
     },
-    /// Put a VM's disks back; what was written since is lost
+    /// Roll a VM's disks back to a snapshot, discarding all later writes
     Restore {
         #[command(flatten)]
         which: Which,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
-        /// Stop a VM that runs first, and start it again afterwards
+        /// Stop a running VM first and start it again afterwards
         #[arg(long)]
         stop: bool,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Take snapshots by themselves and keep the newest, or show how that is done
+    /// Set or show a VM's snapshot schedule and retention
     Schedule(schedule::ScheduleArgs),
     /// Delete a snapshot
     Delete {
         #[command(flatten)]
         which: Which,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
         #[command(flatten)]
@@ -142,7 +142,8 @@ async fn create(
 
 fn confirm(which: &Which, yes: bool) -> Result<()> {
     let vm = vm::NOUN.called(&which.vm);
-    let question = format!("{vm} loses what was written since \"{}\". Restore?", which.snapshot);
+    let question =
+        format!("{vm} will lose all data written since \"{}\". Restore?", which.snapshot);
     prompt::confirm(&question, yes)
 }
 
@@ -151,16 +152,16 @@ async fn restore(session: &Session, which: &Which, stop: bool, wait: &WaitArgs) 
     let path = vm::NOUN.path(&session.project, &which.vm) + "/restore";
     let call = Call::post(path, &json!({"snapshot": which.snapshot, "stop": stop}));
     let answer = session.client.call(call).await?;
-    let sentence = format!("{vm} is as it was at \"{}\"", which.snapshot);
+    let sentence = format!("{vm} restored to snapshot \"{}\"", which.snapshot);
     task::conclude(session, answer, wait, &sentence, Some((&vm::NOUN, &which.vm))).await
 }
 
-/// The name without the VM's.
+/// The snapshot's name without the VM prefix.
 fn short(snapshot: &Value) -> String {
     own(&text(snapshot, "/meta/name"))
 }
 
-/// A snapshot's name without its VM's.
+/// Strips the `VM.` prefix from a snapshot name.
 fn own(name: &str) -> String {
     name.split_once('.').map_or(name, |(_, own)| own).to_owned()
 }

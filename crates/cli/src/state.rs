@@ -1,5 +1,5 @@
-//! `novacron state …`: the whole state as a file. The way back needs no daemon, and so is the
-//! program's own (`novacron`), which takes it before it comes here.
+//! `novacron state …`: backup and restore of the cluster state. A restore runs without a daemon, so
+//! the `novacron` binary handles it before dispatching to this crate.
 
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
@@ -17,25 +17,25 @@ use crate::session::Session;
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum StateCommand {
-    /// Write all that a running daemon knows into a file, with the key that opens its secrets
+    /// Back up the cluster state to a file, including the key that decrypts its secrets
     Backup {
         /// File to write, or - for stdout
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Let a data directory begin anew from a backup; the daemon must not run
+    /// Restore a data directory from a backup; stop the daemon first
     Restore(RestoreArgs),
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct RestoreArgs {
-    /// A backup, made by `state backup` or by the daemon itself
+    /// Backup file, written by `state backup` or by the daemon's daily backup
     #[arg(value_name = "FILE")]
     pub file: PathBuf,
-    /// Put the state that is there aside, and keep it
+    /// Replace the existing state, which is moved aside and kept
     #[arg(long)]
     pub replace: bool,
-    /// Settings file (TOML) of the server
+    /// Server settings file (TOML)
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
 }
@@ -44,7 +44,7 @@ pub async fn run(session: &Session, command: StateCommand) -> Result<()> {
     match command {
         StateCommand::Backup { file } => back_up(session, &file).await,
         StateCommand::Restore(_) => {
-            Err(Failure::usage("`state restore` works on this machine's disk, without an API"))
+            Err(Failure::usage("`state restore` needs the server binary and its data directory"))
         }
     }
 }
@@ -62,13 +62,13 @@ async fn back_up(session: &Session, target: &Path) -> Result<()> {
     let part = PathBuf::from(part);
     let written = write(&mut content, &part).await;
     let Ok(size) = written else {
-        // Half a backup is worse than none.
+        // A partial backup is worse than none.
         let _ = tokio::fs::remove_file(&part).await;
         return written.map(drop);
     };
     tokio::fs::rename(&part, target).await?;
     output::note(format!(
-        "the state is in {} ({}); it opens every secret: keep it safe",
+        "state backed up to {} ({}); it can decrypt every secret, so keep it safe",
         target.display(),
         Bytes(size)
     ));

@@ -1,14 +1,15 @@
-//! Tables and fact sheets from API objects: a column is a title and a way to read a cell.
+//! Renders API objects as tables and detail views. A column is a title and a function that extracts
+//! its cell.
 
 use comfy_table::presets::NOTHING;
 use comfy_table::{CellAlignment, ContentArrangement, Row, Table};
 use novacron_model::{Bytes, Time};
 use serde_json::Value;
 
-/// No table is wider.
+/// Maximum table width in terminal columns.
 pub const WIDTH: u16 = 100;
 
-/// One fact of a noun, shown in its list or only in its fact sheet.
+/// One field of a resource, shown in lists or only in the detail view.
 pub struct Column {
     title: &'static str,
     cell: fn(&Value, Time) -> String,
@@ -17,17 +18,17 @@ pub struct Column {
 }
 
 impl Column {
-    /// Shown in lists and fact sheets.
+    /// A column shown in lists and in the detail view.
     pub const fn new(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
         Self { title, cell, listed: true, right: false }
     }
 
-    /// Shown only where one object is looked at.
+    /// A column shown only in the detail view.
     pub const fn detail(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
         Self { title, cell, listed: false, right: false }
     }
 
-    /// Numbers and sizes stand right-aligned in lists.
+    /// Right-aligns the column in lists, for numbers and sizes.
     pub const fn right(mut self) -> Self {
         self.right = true;
         self
@@ -56,7 +57,7 @@ pub fn list(columns: &[Column], objects: &[Value], now: Time) -> String {
     lines.join("\n")
 }
 
-/// Everything about one object, a fact a line; facts that are not known are left out.
+/// The detail view of one object, one field per line. Empty fields are omitted.
 pub fn sheet(columns: &[Column], object: &Value, now: Time) -> String {
     let facts: Vec<(&str, String)> = columns
         .iter()
@@ -75,10 +76,10 @@ pub fn sheet(columns: &[Column], object: &Value, now: Time) -> String {
     lines.join("\n")
 }
 
-/// Stands where there is nothing to show.
+/// Placeholder for an empty cell.
 pub const NONE: &str = "-";
 
-/// Text, number or truth at a JSON pointer.
+/// Formats the string, number or boolean at a JSON pointer.
 pub fn text(object: &Value, pointer: &str) -> String {
     match object.pointer(pointer) {
         Some(Value::String(text)) if !text.is_empty() => text.clone(),
@@ -88,7 +89,7 @@ pub fn text(object: &Value, pointer: &str) -> String {
     }
 }
 
-/// `vm/web`: what a reference at `pointer` points at.
+/// Formats the object reference at `pointer`: `vm/web`.
 pub fn object(object: &Value, pointer: &str) -> String {
     let word = |field: &str| text(object, &format!("{pointer}/{field}"));
     if object.pointer(pointer).is_none() {
@@ -98,19 +99,19 @@ pub fn object(object: &Value, pointer: &str) -> String {
     }
 }
 
-/// A number of bytes, for people.
+/// Formats the byte count at `pointer` in binary units.
 pub fn size(object: &Value, pointer: &str) -> String {
     let bytes = object.pointer(pointer).and_then(Value::as_u64);
     bytes.map_or_else(|| NONE.to_owned(), |bytes| Bytes(bytes).to_string())
 }
 
-/// How long ago the moment at `pointer` was.
+/// Formats the time elapsed since the timestamp at `pointer`.
 pub fn age(object: &Value, pointer: &str, now: Time) -> String {
     let time = object.pointer(pointer).and_then(Value::as_str).and_then(|text| text.parse().ok());
     time.map_or_else(|| NONE.to_owned(), |time| duration(now.since(time)))
 }
 
-/// Milliseconds in the one unit that says enough.
+/// Formats milliseconds in a single unit: seconds, minutes, hours or days.
 pub fn duration(millis: u64) -> String {
     let seconds = millis / 1000;
     match seconds {
@@ -121,12 +122,12 @@ pub fn duration(millis: u64) -> String {
     }
 }
 
-/// A moment of the API, to the second.
+/// Truncates an API timestamp to whole seconds.
 pub fn seconds(time: &str) -> String {
     time.split_once('.').map_or_else(|| time.to_owned(), |(seconds, _)| format!("{seconds}Z"))
 }
 
-/// Texts of an array, joined.
+/// Joins the strings of the array at `pointer` with commas.
 pub fn joined(object: &Value, pointer: &str) -> String {
     let items = object.pointer(pointer).and_then(Value::as_array);
     let texts: Vec<&str> = items.into_iter().flatten().filter_map(Value::as_str).collect();
@@ -144,7 +145,8 @@ pub fn labels(object: &Value) -> String {
     if pairs.is_empty() { NONE.to_owned() } else { pairs.join(", ") }
 }
 
-/// What a guest or a user wrote must not move the cursor or break a row.
+/// Replaces control characters, so that text from a guest or user cannot move the cursor or break a
+/// row.
 pub fn one_line(text: &str) -> String {
     text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -1,4 +1,4 @@
-//! `novacron task …`, and the end of every command that started a task.
+//! `novacron task …`, and the shared code that waits for a command's task and prints its result.
 
 use clap::Subcommand;
 use novacron_model::key::display_kind;
@@ -45,29 +45,29 @@ pub enum TaskCommand {
     List {
         #[command(flatten)]
         list: ListArgs,
-        /// Only those that still run
+        /// Show only running tasks
         #[arg(long)]
         running: bool,
     },
     /// Show one task
     Show {
-        /// Id of the task
+        /// ID of the task
         #[arg(value_name = "TASK")]
         id: String,
     },
-    /// Wait until tasks have ended; fails when one of them failed
+    /// Wait for tasks to finish; fails if any of them fails
     Wait {
-        /// Ids of tasks
+        /// IDs of the tasks
         #[arg(required = true, value_name = "TASK")]
         ids: Vec<String>,
-        /// Wait no longer than this (60s, 5m)
+        /// Stop waiting after this time (60s, 5m)
         #[arg(long, value_name = "DURATION",
             value_parser = crate::args::typed::<novacron_model::Seconds>)]
         timeout: Option<novacron_model::Seconds>,
     },
-    /// Ask a task to end early
+    /// Cancel a running task
     Cancel {
-        /// Id of the task
+        /// ID of the task
         #[arg(value_name = "TASK")]
         id: String,
     },
@@ -95,13 +95,13 @@ pub async fn run(session: &Session, command: TaskCommand) -> Result<()> {
         TaskCommand::Cancel { id } => {
             let path = format!("{}/cancel", NOUN.path(&session.project, &id));
             let answer = session.client.call(Call::post(path, &json!({}))).await?;
-            session.report(&format!("task {id} was asked to end"), &answer.value)
+            session.report(&format!("cancellation of task {id} requested"), &answer.value)
         }
     }
 }
 
-/// Waits for the task that an answer carries, then says `sentence`, or prints the object it was
-/// about (`of`), or else the task itself.
+/// Waits for the response's task, then prints `sentence`. With JSON or YAML output it prints the
+/// target object (`of`) instead, or else the task.
 pub async fn conclude(
     session: &Session,
     answer: Answer,
@@ -127,12 +127,12 @@ pub async fn conclude(
     }
 }
 
-/// The task once it has succeeded.
+/// Waits for a task and returns it if it succeeds.
 pub async fn done(session: &Session, id: &str, timeout: Option<Seconds>) -> Result<Value> {
     wait::until_done(session, id, timeout).await
 }
 
-/// Waits for the task that an answer carries, and says nothing.
+/// Waits for the response's task without printing a result.
 pub async fn finish(session: &Session, answer: Answer) -> Result<()> {
     match answer.task {
         Some(id) => wait::until_done(session, &id, None).await.map(drop),
@@ -152,7 +152,7 @@ fn target(task: &Value) -> String {
     format!("{} \"{}\"", display_kind(&kind), text(task, "/spec/target/name"))
 }
 
-/// What happens now, and how far it is.
+/// Formats the current step and its progress.
 fn step(task: &Value) -> String {
     let step = text(task, "/status/live/step");
     let number = |pointer: &str| task.pointer(pointer).and_then(Value::as_u64).unwrap_or(0);
@@ -163,7 +163,7 @@ fn step(task: &Value) -> String {
     format!("{step} {} %", u128::from(done) * 100 / u128::from(total))
 }
 
-/// What was done, and when.
+/// Formats the task's log with timestamps.
 fn log(task: &Value) -> String {
     let log = |pointer: &str| {
         task.pointer(pointer).and_then(Value::as_array).filter(|lines| !lines.is_empty())
@@ -192,7 +192,8 @@ fn of_migration(task: &Value, which: &str) -> String {
     found.filter(|it| it.is_object()).map_or(NONE.to_owned(), passage)
 }
 
-/// `182 MiB in 2.1 s, standing still for 41 ms`, if there was a guest to stand still
+/// Formats migration statistics: `182 MiB in 2.1 s, downtime 41 ms`. Downtime is omitted if it is
+/// zero, as for a stopped VM.
 pub fn passage(passage: &Value) -> String {
     let number = |name: &str| passage[name].as_u64().unwrap_or(0);
     let (bytes, total) = (Bytes(number("bytes")), number("total_ms"));
@@ -200,7 +201,7 @@ pub fn passage(passage: &Value) -> String {
     let took = format!("{bytes} in {}.{} s", tenths / 10, tenths % 10);
     match number("downtime_ms") {
         0 => took,
-        still => format!("{took}, standing still for {still} ms"),
+        still => format!("{took}, downtime {still} ms"),
     }
 }
 

@@ -1,4 +1,4 @@
-//! What people type, and that the description of it holds together.
+//! Tests of argument parsing and of the consistency of the clap definition.
 
 use clap::Parser;
 use clap::error::ErrorKind;

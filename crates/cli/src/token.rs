@@ -1,4 +1,4 @@
-//! `novacron token …`: credentials for scripts and contexts.
+//! `novacron token …`: API tokens for scripts and contexts.
 
 use clap::Subcommand;
 use novacron_model::{Seconds, Token};
@@ -31,24 +31,24 @@ pub const NOUN: Noun = Noun::of::<Token>(&[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum TokenCommand {
-    /// Create a token; its secret is shown this once
+    /// Create an API token and print its secret once
     Create {
         /// Name of the token
         #[arg(value_name = "TOKEN")]
         name: String,
-        /// What it is for
+        /// Description of the token
         #[arg(long, value_name = "TEXT")]
         description: Option<String>,
-        /// Whose rights it has; your own unless said
+        /// User whose permissions the token has [default: you]
         #[arg(long, value_name = "USER")]
         user: Option<String>,
-        /// How long it is valid (12h, 30d); until revoked unless said
+        /// Lifetime of the token (12h, 30d) [default: until revoked]
         #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
         expires: Option<Seconds>,
-        /// Permits no more than this role, wherever its user has more
+        /// Limit the token to this role's permissions, even where its user has more
         #[arg(long, value_name = "ROLE")]
         role: Option<String>,
-        /// Opens this project alone
+        /// Limit the token to this project
         #[arg(long, value_name = "NAME")]
         only_project: Option<String>,
         #[command(flatten)]
@@ -58,7 +58,7 @@ pub enum TokenCommand {
     List {
         #[command(flatten)]
         list: ListArgs,
-        /// Also sessions of browsers and sign-in links
+        /// Include browser sessions and sign-in links
         #[arg(long)]
         all: bool,
     },
@@ -68,12 +68,12 @@ pub enum TokenCommand {
         #[arg(value_name = "TOKEN")]
         name: String,
     },
-    /// Make tokens invalid at once
+    /// Revoke tokens immediately
     Revoke {
         /// One or more names
         #[arg(required = true, value_name = "TOKEN")]
         names: Vec<String>,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(long)]
         yes: bool,
     },
@@ -90,7 +90,7 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
             put(&mut spec, "expires", expires.map(|life| now().plus(life).to_string()));
             let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
             if session.is_table() {
-                output::note("keep this secret now, it is not shown again:");
+                output::note("save this secret now; it is not shown again:");
             }
             output::value(session.format, &answer.value, || text(&answer.value, "/secret"))
         }
@@ -100,7 +100,7 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
         }
         TokenCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
         TokenCommand::Revoke { names, yes } => {
-            prompt::confirm_on_terminal("Who uses them is signed out at once. Revoke?", yes)?;
+            prompt::confirm_on_terminal("Their clients lose access immediately. Revoke?", yes)?;
             revoke(session, &names).await
         }
     }

@@ -1,7 +1,7 @@
-//! Where the API is, and how to open a byte stream to it.
+//! API endpoints, and how to open a byte stream to them.
 //!
-//! An [`Endpoint`] is a unix socket of a daemon on this machine, plain TCP on loopback, or TLS with
-//! the authorities that a context pins. What is spoken over the stream is `client`'s.
+//! An [`Endpoint`] is the unix socket of a local daemon, plain TCP on loopback, or TLS with the CA
+//! that a context pins. `client` implements the protocol on top of the stream.
 
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
@@ -30,12 +30,12 @@ pub enum Endpoint {
     Socket(std::path::PathBuf),
     /// `HOST:PORT`, only on loopback.
     Plain { authority: String },
-    /// `HOST:PORT`, with the name that the certificate must show.
+    /// `HOST:PORT`, with the host name that the certificate must match.
     Tls { authority: String, host: String, config: Arc<ClientConfig> },
 }
 
 impl Endpoint {
-    /// Opens a connection, or says why there is none and what to do.
+    /// Opens a connection. The error includes the cause and a hint.
     pub async fn dial(&self) -> Result<Box<dyn Stream>> {
         match self {
             Self::Socket(path) => match socket::connect(path).await {
@@ -56,21 +56,21 @@ impl Endpoint {
         }
     }
 
-    /// Whether an open file can be handed over.
+    /// Whether the endpoint is a unix socket, which can pass file descriptors.
     pub fn is_local(&self) -> bool {
         matches!(self, Self::Socket(_))
     }
 
-    /// Opens a connection that hands over an open file beside the first request.
+    /// Opens a connection that passes an open file descriptor with its first request.
     pub async fn dial_with(&self, file: OwnedFd) -> Result<Handing> {
         let Self::Socket(path) = self else {
-            return Err(Failure::usage("files are handed over on this machine only"));
+            return Err(Failure::usage("file descriptors can be passed only to a local daemon"));
         };
         let stream = socket::connect(path).await.map_err(|error| no_daemon(path, &error))?;
         Ok(Handing::new(stream, file))
     }
 
-    /// What goes into the `Host` header.
+    /// The value of the `Host` header.
     pub fn authority(&self) -> &str {
         match self {
             Self::Socket(_) => "localhost",
@@ -91,8 +91,8 @@ async fn tcp(authority: &str) -> Result<TcpStream> {
 fn no_daemon(path: &std::path::Path, error: &std::io::Error) -> Failure {
     let directory = path.parent().unwrap_or(path).display();
     if error.kind() == std::io::ErrorKind::PermissionDenied {
-        return Failure::new(DENIED, format!("{} is not yours to open", path.display()))
-            .hint("ask as the user who started the daemon, or as root");
+        return Failure::new(DENIED, format!("permission denied for {}", path.display()))
+            .hint("run the command as the user who started the daemon, or as root");
     }
     Failure::unreachable(format!("no NovaCron at {directory}")).hint(format!(
         "start one with `novacron server --data-dir {directory}`, or name another with --data-dir \

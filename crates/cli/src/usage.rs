@@ -1,4 +1,4 @@
-//! `novacron usage`: hours of vCPUs, memory and storage that projects have used.
+//! `novacron usage`: metered vCPU, memory and storage hours per project.
 
 use std::path::PathBuf;
 
@@ -27,19 +27,19 @@ fn hours(row: &Value, of: &str) -> String {
 
 #[derive(Debug, Clone, Args)]
 pub struct UsageArgs {
-    /// From then on: 7d ago, or 2026-01-01 [default: the first of the month]
+    /// Start of the report: a duration (7d) or 2026-01-01 [default: the first of the month]
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     since: Option<Time>,
-    /// Only before then
+    /// End of the report (exclusive)
     #[arg(long, value_name = "WHEN", value_parser = moment)]
     until: Option<Time>,
-    /// What a row stands for, in UTC
+    /// Period that each row covers, in UTC
     #[arg(long, value_parser = ["hour", "day", "month"], default_value = "month")]
     by: String,
-    /// Of all projects, also those that are gone
+    /// Include all projects, even deleted ones
     #[arg(long)]
     all: bool,
-    /// Write it for a spreadsheet; - for stdout
+    /// Write the report as CSV to this file, or - for stdout
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
 }

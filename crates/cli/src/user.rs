@@ -1,4 +1,4 @@
-//! `novacron user …`: people who sign in, and services with tokens.
+//! `novacron user …`: user accounts and service accounts.
 
 use clap::{Args, Subcommand};
 use novacron_model::{Time, User};
@@ -29,7 +29,7 @@ pub const NOUN: Noun = Noun::of::<User>(&[
     Column::detail("UID", |user, _| text(user, "/meta/uid")),
 ]);
 
-/// Whether one comes in as this user, and if not, why.
+/// The account state: whether the user can sign in and, if not, why.
 fn state(user: &Value, now: Time) -> String {
     let until = text(user, "/status/lock/until");
     if user["spec"]["disabled"] == true {
@@ -51,15 +51,15 @@ fn second_factor(user: &Value) -> &'static str {
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum UserCommand {
-    /// Create a user; prints a link with which a person chooses a password
+    /// Create a user and print an invitation link for setting a password
     Create {
-        /// Name to sign in with
+        /// User name for signing in
         #[arg(value_name = "USER")]
         name: String,
-        /// A program, which has tokens and never signs in
+        /// Create a service account, which uses tokens and cannot sign in
         #[arg(long)]
         service: bool,
-        /// Whose administrators look after the user; those of the system unless said
+        /// Organization whose administrators manage the user [default: none, system administrators]
         #[arg(long, value_name = "NAME")]
         organization: Option<String>,
         #[command(flatten)]
@@ -75,37 +75,37 @@ pub enum UserCommand {
         #[arg(value_name = "USER")]
         name: String,
     },
-    /// Change a user's particulars, or keep it out
+    /// Change a user's details, or disable the account
     Set {
         /// Name of the user
         #[arg(value_name = "USER")]
         name: String,
         #[command(flatten)]
         person: PersonArgs,
-        /// Whether nobody comes in as this user; who is in is signed out at once
+        /// Disable the account and sign out its sessions immediately
         #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
         disabled: Option<bool>,
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Change a user in your editor
+    /// Edit a user in your text editor
     Edit {
         /// Name of the user
         #[arg(value_name = "USER")]
         name: String,
     },
-    /// Delete users with their tokens; what they made stays
+    /// Delete users and their tokens; resources that they created are kept
     Delete(DeleteArgs),
-    /// End a user's password and sessions; prints a link for choosing another one
+    /// Invalidate a user's password and sessions and print a reset link
     ResetPassword {
         /// Name of the user
         #[arg(value_name = "USER")]
         name: String,
-        /// Forget the second factor, too
+        /// Also reset two-factor authentication (2FA)
         #[arg(long)]
         second_factor: bool,
     },
-    /// Let a user sign in at once who has typed too many wrong passwords
+    /// Unlock an account that was locked after too many failed sign-ins
     Unlock {
         /// Name of the user
         #[arg(value_name = "USER")]
@@ -115,10 +115,10 @@ pub enum UserCommand {
 
 #[derive(Debug, Clone, Args)]
 pub struct PersonArgs {
-    /// As people call them
+    /// Full name of the user
     #[arg(long, value_name = "TEXT")]
     full_name: Option<String>,
-    /// Where they are reached
+    /// Email address of the user
     #[arg(long, value_name = "ADDRESS")]
     email: Option<String>,
 }
@@ -146,7 +146,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
             let link = invite(session, &name, false).await?;
             if session.is_table() {
                 output::note(format!(
-                    "{created}; a password is chosen here, once, within three days:"
+                    "{created}; set a password with this one-time link within three days:"
                 ));
             }
             let url = text(&link, "/url");
@@ -165,19 +165,19 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
         UserCommand::ResetPassword { name, second_factor } => {
             let link = invite(session, &name, second_factor).await?;
             if session.is_table() {
-                output::note("a password is chosen here, once, within three days:");
+                output::note("set a password with this one-time link within three days:");
             }
             output::value(session.format, &link, || text(&link, "/url"))
         }
         UserCommand::Unlock { name } => {
             let path = format!("{}/unlock", NOUN.path(&session.project, &name));
             let user = session.client.call(Call::post(path, &json!({}))).await?.value;
-            session.report(&format!("{} may sign in", NOUN.called(&name)), &user)
+            session.report(&format!("{} unlocked", NOUN.called(&name)), &user)
         }
     }
 }
 
-/// A link with which the user chooses a password.
+/// Creates a one-time link for setting the user's password.
 async fn invite(session: &Session, name: &str, second_factor: bool) -> Result<Value> {
     let path = format!("{}/reset-password", NOUN.path(&session.project, name));
     let body = json!({"second_factor": second_factor});

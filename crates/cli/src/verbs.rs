@@ -1,4 +1,4 @@
-//! The verbs that every noun has: list, show, set, edit, delete.
+//! The verbs that all resource kinds share: list, show, set, edit, delete.
 
 pub mod chosen;
 pub mod delete;

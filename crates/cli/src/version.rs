@@ -1,4 +1,4 @@
-//! `novacron version`: of this program, and of the daemon where one answers.
+//! `novacron version`: the client version, and the server version if the server is reachable.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::table::text;
 
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// Never fails because nobody answers.
+/// Prints the versions. An unreachable server is not an error.
 pub async fn run(globals: &Globals) -> Result<()> {
     let server = match Session::open(globals) {
         Ok(session) => session.client.get("/v1/system").await.ok(),

@@ -1,4 +1,4 @@
-//! `novacron vm …`, whose noun may be left out.
+//! `novacron vm …`. These commands also work without the word `vm`.
 
 use clap::Subcommand;
 use novacron_model::Vm;
@@ -79,7 +79,7 @@ pub enum VmCommand {
     Launch(Box<create::LaunchArgs>),
     /// Create a VM without starting it
     Create(Box<create::CreateArgs>),
-    /// Create a VM like another one, with copies of its disks
+    /// Clone a VM, including its disks
     Clone(clone::CloneArgs),
     /// List VMs
     List(ListArgs),
@@ -90,63 +90,63 @@ pub enum VmCommand {
         #[arg(value_name = "VM")]
         name: String,
     },
-    /// Explain why a VM is where it is, or nowhere
+    /// Explain the scheduler's placement of a VM, or why it cannot be placed
     Explain {
         /// Name of the VM
         #[arg(value_name = "VM")]
         name: String,
     },
-    /// Show what VMs use now, the busiest first
+    /// Show current VM metrics, sorted by CPU usage
     Top(TopArgs),
-    /// Show what a VM has used in the last hour
+    /// Show a VM's metrics for the last hour
     Figures {
         /// Name of the VM
         #[arg(value_name = "VM")]
         name: String,
     },
-    /// Change a VM; what a running guest cannot take waits for its restart
+    /// Change a VM; changes that cannot be applied live take effect at the next restart
     Set(Box<set::SetArgs>),
-    /// Take back the changes that wait for a restart
+    /// Discard a VM's pending changes that wait for a restart
     Revert {
         /// Name of the VM
         #[arg(value_name = "VM")]
         name: String,
     },
-    /// Change a VM in your editor
+    /// Edit a VM in your text editor
     Edit {
         /// Name of the VM
         #[arg(value_name = "VM")]
         name: String,
     },
-    /// Delete VMs and the volumes that were made with them
+    /// Delete VMs and the volumes created with them
     Delete(DeleteArgs),
     /// Start VMs
     Start(lifecycle::Names),
-    /// Press the power button; with --force cut the power when the time is up
+    /// Shut down VMs gracefully (ACPI); --force powers them off after the timeout
     Stop(lifecycle::Stop),
-    /// Stop and start VMs
+    /// Shut down VMs and start them again
     Restart(lifecycle::Stop),
-    /// Press the reset button
+    /// Hard-reset VMs without shutting down the guest
     Reset(lifecycle::Reset),
-    /// Halt the CPUs of VMs
+    /// Pause VMs
     Pause(lifecycle::Names),
-    /// Let paused VMs go on
+    /// Resume paused VMs
     Resume(lifecycle::Names),
-    /// Bring a VM to another node, while it runs if it does
+    /// Live-migrate a VM to another node, or move a stopped VM
     Migrate(migrate::MigrateArgs),
-    /// Open the serial console; Ctrl-] leaves
+    /// Attach to a VM's serial console; Ctrl-] detaches
     Console(console::ConsoleArgs),
-    /// Offer the screen to a VNC viewer on this machine
+    /// Open a local VNC endpoint for a VM's screen
     Screen(screen::ScreenArgs),
-    /// Run a program in the guest and exit with its code
+    /// Run a program in the guest and return its exit code
     Exec(exec::ExecArgs),
-    /// Print what the serial line or QEMU wrote
+    /// Print a VM's serial console, QEMU or node agent log
     Logs(logs::LogsArgs),
-    /// Save a stopped VM, or a snapshot of it, as one file that `import` takes
+    /// Export a stopped VM, or a snapshot, to a single file
     Export(transfer::ExportArgs),
-    /// Make a VM from a file that `export` has saved
+    /// Create a VM from a file written by `export`
     Import(Box<transfer::ImportArgs>),
-    /// Copy files into and out of the guest
+    /// Copy files to and from the guest
     #[command(subcommand)]
     File(file::FileCommand),
 }
@@ -182,7 +182,8 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
     }
 }
 
-/// What the guest agent tells. Without one nobody knows what DHCP gave to a guest on a bridge.
+/// The addresses that the guest agent reports. Without an agent, the DHCP address of a bridged
+/// guest is unknown.
 fn addresses(vm: &Value) -> String {
     let nics = vm.pointer("/status/runtime/nics").and_then(Value::as_array);
     let bridged = nics.into_iter().flatten().any(|nic| nic["bridge"].is_string());
@@ -193,7 +194,7 @@ fn addresses(vm: &Value) -> String {
     joined(vm, "/status/runtime/agent/addresses")
 }
 
-/// Network and MAC of each NIC, a line for each, and what a bridge lacks.
+/// Formats each NIC on one line: network, model, MAC address and, if it is unplugged, why.
 fn nics(vm: &Value) -> String {
     let list = |pointer| vm.pointer(pointer).and_then(Value::as_array).map(Vec::as_slice);
     let states = list("/status/runtime/nics").unwrap_or_default();
@@ -211,7 +212,7 @@ fn nics(vm: &Value) -> String {
     nics.iter().enumerate().map(row).collect::<Vec<_>>().join("\n")
 }
 
-/// `8080:80, 0.0.0.0:53:53/udp`, as they are typed.
+/// Formats port forwards in `--port` syntax: `8080:80, 0.0.0.0:53:53/udp`.
 fn ports(vm: &Value) -> String {
     let nics = vm.pointer("/spec/nics").and_then(Value::as_array);
     let ports = nics.into_iter().flatten().filter_map(|nic| nic.get("ports")?.as_array()).flatten();
@@ -236,7 +237,7 @@ fn disks(vm: &Value) -> String {
         .flatten()
         .map(|disk| {
             let bus = disk["bus"].as_str().map(|bus| format!(", {bus}")).unwrap_or_default();
-            let goes = if disk["owned"] == true { ", goes with the VM" } else { "" };
+            let goes = if disk["owned"] == true { ", deleted with the VM" } else { "" };
             format!("{} (volume {}{bus}{goes})", text(disk, "/name"), text(disk, "/volume"))
         })
         .collect();
@@ -252,7 +253,7 @@ fn cdroms(vm: &Value) -> String {
     shown.collect::<Vec<_>>().join("\n")
 }
 
-/// What it boots with, as people say it.
+/// The display name of the VM's firmware.
 fn firmware(vm: &Value) -> String {
     match text(vm, "/spec/firmware").as_str() {
         "bios" => "BIOS".to_owned(),
@@ -267,7 +268,7 @@ fn tpm(vm: &Value) -> String {
     tpm.map_or(NONE, |has| if has { "2.0" } else { "no" }).to_owned()
 }
 
-/// `nodes of zone east, disk=nvme`, where the VM's owner has said so.
+/// Formats the VM's node constraints, if any: `nodes of zone east, disk=nvme`.
 fn asked_of_node(vm: &Value) -> String {
     let Some(on) = vm.pointer("/spec/on").filter(|on| on.is_object()) else {
         return NONE.to_owned();
@@ -279,7 +280,7 @@ fn asked_of_node(vm: &Value) -> String {
     if asked.is_empty() {
         return NONE.to_owned();
     }
-    let preferred = if on["preferred"] == true { ", if it can" } else { "" };
+    let preferred = if on["preferred"] == true { ", preferred" } else { "" };
     format!("nodes of {asked}{preferred}")
 }
 
@@ -313,7 +314,7 @@ mod tests {
         let machine = shown.lines().skip_while(|line| !line.starts_with("Disks"));
         let machine: Vec<_> = machine.take_while(|line| !line.starts_with("Restart:")).collect();
         expect![[r"
-            Disks:       root (volume web-root, goes with the VM)
+            Disks:       root (volume web-root, deleted with the VM)
                          data (volume data, sata)
             NICs:        lan, virtio
             Preset:      windows
@@ -365,7 +366,7 @@ mod tests {
             Image:     debian
             Node:      n1
             Age:       60m
-            Disks:     root (volume web-root, goes with the VM)
+            Disks:     root (volume web-root, deleted with the VM)
                        data (volume data)
             Restart:   on_failure
             Restarts:  1

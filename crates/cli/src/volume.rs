@@ -19,7 +19,7 @@ use crate::task;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::vm;
 
-/// How often a volume that grows is looked at.
+/// Polling interval while waiting for a resize.
 const LOOK: Duration = Duration::from_millis(200);
 
 pub const NOUN: Noun = Noun::of::<Volume>(&[
@@ -46,7 +46,7 @@ pub const NOUN: Noun = Noun::of::<Volume>(&[
 pub enum VolumeCommand {
     /// Create a volume
     Create(CreateArgs),
-    /// Copy a volume that no running VM has, or one of a snapshot
+    /// Clone a volume that no running VM uses, or a volume's snapshot
     Clone(CloneArgs),
     /// List volumes
     List(ListArgs),
@@ -56,7 +56,7 @@ pub enum VolumeCommand {
         #[arg(value_name = "VOLUME")]
         name: String,
     },
-    /// Change labels and limits of a volume, also while its VM runs
+    /// Change a volume's labels and I/O limits, even while its VM runs
     Set {
         /// Name of the volume
         #[arg(value_name = "VOLUME")]
@@ -66,34 +66,34 @@ pub enum VolumeCommand {
         #[command(flatten)]
         labels: LabelArgs,
     },
-    /// Make a volume larger, also while its VM runs
+    /// Grow a volume, even while its VM runs
     Resize(ResizeArgs),
-    /// Save what a volume holds as a disk file
+    /// Export a volume as a disk image file
     Export(ExportArgs),
-    /// Change a volume in your editor
+    /// Edit a volume in your text editor
     Edit {
         /// Name of the volume
         #[arg(value_name = "VOLUME")]
         name: String,
     },
-    /// Delete volumes and what is on them
+    /// Delete volumes and their data
     Delete(DeleteArgs),
-    /// Give a volume to a VM, also while it runs
+    /// Attach a volume to a VM, by hot-plug if the VM is running
     Attach {
         /// Name of the volume
         volume: String,
         /// Name of the VM
         vm: String,
-        /// Name of the disk in the VM; the volume's unless said
+        /// Name of the disk in the VM [default: the volume's name]
         #[arg(long)]
         disk: Option<String>,
-        /// What the disk sits on; the preset's own unless said. SATA takes it at the next start
+        /// Disk bus; a SATA disk is attached at the next start [default: the preset's bus]
         #[arg(long, value_enum)]
         bus: Option<DiskBus>,
         #[command(flatten)]
         wait: WaitArgs,
     },
-    /// Take a volume from a VM, also while it runs
+    /// Detach a volume from a VM, by hot-unplug if the VM is running
     Detach {
         /// Name of the volume
         volume: String,
@@ -104,19 +104,19 @@ pub enum VolumeCommand {
     },
 }
 
-/// What a guest may ask of a volume in a second.
+/// I/O throttling limits of a volume.
 #[derive(Debug, Clone, Default, Args)]
 pub struct LimitArgs {
-    /// At most this many operations per second; 0 for no limit
+    /// Maximum I/O operations per second; 0 for no limit
     #[arg(long, value_name = "N")]
     iops: Option<u32>,
-    /// At most this many bytes per second (100MiB); 0 for no limit
+    /// Maximum throughput in bytes per second (100MiB); 0 for no limit
     #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
     bandwidth: Option<Bytes>,
 }
 
 impl LimitArgs {
-    /// Adds what was said to a spec; `null` takes a limit away.
+    /// Adds the given limits to `spec`; `null` removes a limit.
     fn put(&self, spec: &mut Value) {
         let mut limits = json!({});
         let some = |number: u64| if number == 0 { Value::Null } else { json!(number) };
@@ -143,17 +143,17 @@ pub struct CreateArgs {
     /// Name of the volume
     #[arg(value_name = "VOLUME")]
     name: String,
-    /// Size that the guest sees (20GiB); the image's unless said
+    /// Virtual size (20GiB) [default: the image's size]
     #[arg(long, value_name = "SIZE", required_unless_present = "image",
         value_parser = typed::<Bytes>)]
     size: Option<Bytes>,
-    /// Image whose content it starts with
+    /// Image to initialize the volume from
     #[arg(long)]
     image: Option<String>,
-    /// Pool that it lies on
+    /// Storage pool for the volume
     #[arg(long)]
     pool: Option<String>,
-    /// Format of its file; qcow2 unless said
+    /// Disk format [default: qcow2]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
     #[command(flatten)]
@@ -172,7 +172,7 @@ pub struct CloneArgs {
     /// Name of the new volume
     #[arg(value_name = "NEW")]
     name: String,
-    /// Copy what it was at this snapshot of its VM, which may run
+    /// Clone from this snapshot of the volume's VM, which may be running
     #[arg(long)]
     snapshot: Option<String>,
     /// Larger size for the copy (40GiB)
@@ -189,7 +189,7 @@ pub struct ResizeArgs {
     /// Name of the volume
     #[arg(value_name = "VOLUME")]
     name: String,
-    /// Size that the guest is to see (40GiB); volumes do not shrink
+    /// New virtual size (40GiB); volumes cannot shrink
     #[arg(value_name = "SIZE", value_parser = typed::<Bytes>)]
     size: Bytes,
     #[command(flatten)]
@@ -198,15 +198,15 @@ pub struct ResizeArgs {
 
 #[derive(Debug, Clone, Args)]
 pub struct ExportArgs {
-    /// Name of the volume; its VM must be stopped unless a snapshot is named
+    /// Name of the volume; its VM must be stopped unless --snapshot is given
     #[arg(value_name = "VOLUME")]
     name: String,
-    /// File here, or - for stdout
+    /// File to write, or - for stdout
     file: PathBuf,
-    /// Format of the file; qcow2 unless said
+    /// Format of the file [default: qcow2]
     #[arg(long, value_enum)]
     format: Option<DiskFormat>,
-    /// Snapshot of the volume's VM to read in place of what it holds now
+    /// Export from this snapshot of the volume's VM instead of the current data
     #[arg(long)]
     snapshot: Option<String>,
 }
@@ -282,7 +282,7 @@ async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     let from = session.read(&NOUN, &args.from).await?;
     let mut source = json!({"volume": args.from});
     put(&mut source, "snapshot", args.snapshot.as_deref());
-    // A copy is like its source.
+    // A clone inherits the pool and format of its source.
     let (pool, format) = (&from["spec"]["pool"], &from["spec"]["format"]);
     let mut spec = json!({"source": source, "pool": pool, "format": format});
     put(&mut spec, "size", args.size.map(|size| size.0));
@@ -297,13 +297,13 @@ async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
     let answer = session.client.call(call).await?;
     let (called, size) = (NOUN.called(&args.name), args.size);
     if answer.task.is_some() {
-        let (wait, sentence) = (args.wait.clone(), format!("{called} has {size}"));
+        let (wait, sentence) = (args.wait.clone(), format!("{called} resized to {size}"));
         return task::conclude(session, answer, &wait, &sentence, Some((&NOUN, &args.name))).await;
     }
-    // It was asked for before.
+    // No task was created, because this size had already been requested.
     let mut volume = answer.value;
     if args.wait.no_wait {
-        return session.report(&format!("{called} is to have {size}"), &volume);
+        return session.report(&format!("{called} is resizing to {size}"), &volume);
     }
     let generation = number(&volume, "/meta/generation");
     while number(&volume, "/status/data/observed_generation") < generation {
@@ -311,24 +311,25 @@ async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
         volume = session.read(&NOUN, &args.name).await?;
     }
     match ["error", "grow_error"].iter().find_map(|field| trouble(&volume, field)) {
-        None => session.report(&format!("{called} has {size}"), &volume),
+        None => session.report(&format!("{called} resized to {size}"), &volume),
         Some(error) => {
-            let message = format!("{called} has not grown: {}", error.message);
-            let again = "it is tried again by itself; `novacron volume show` tells when it has";
+            let message = format!("{called} was not resized: {}", error.message);
+            let again = "the resize is retried automatically; see `novacron volume show`";
             let hint = error.hint.iter().map(String::as_str).chain([again]).collect::<Vec<_>>();
             Err(Failure { message, ..error.clone() }.hint(hint.join("; ")))
         }
     }
 }
 
-/// What the node could not do about the volume.
+/// The error that the node reports in a status field of the volume, if any.
 fn trouble(volume: &Value, field: &str) -> Option<Failure> {
     let error =
         volume.pointer(&format!("/status/data/{field}")).filter(|error| !error.is_null())?;
-    Some(reported(error, "the node does not say why"))
+    Some(reported(error, "the node reported no reason"))
 }
 
-/// `data`, `data at before`: also after that has changed or is gone.
+/// Formats a clone's source (`data`, `data at before`), even if the source has since changed or
+/// been deleted.
 fn source(volume: &Value) -> String {
     let of = text(volume, "/spec/source/volume");
     match text(volume, "/spec/source/snapshot").as_str() {
@@ -358,7 +359,7 @@ async fn attach(
 ) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/attach";
     let answer = session.client.call(Call::post(path, body)).await?;
-    let sentence = format!("{} is a disk of {}", NOUN.called(volume), vm::NOUN.called(vm));
+    let sentence = format!("{} attached to {}", NOUN.called(volume), vm::NOUN.called(vm));
     task::conclude(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await?;
     if !wait.no_wait && session.is_table() {
         set::tell_pending(session, &session.read(&vm::NOUN, vm).await?);
@@ -369,6 +370,6 @@ async fn attach(
 async fn detach(session: &Session, volume: &str, vm: &str, wait: &WaitArgs) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/detach";
     let answer = session.client.call(Call::post(path, &json!({"volume": volume}))).await?;
-    let sentence = format!("{} was taken from {}", NOUN.called(volume), vm::NOUN.called(vm));
+    let sentence = format!("{} detached from {}", NOUN.called(volume), vm::NOUN.called(vm));
     task::conclude(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await
 }

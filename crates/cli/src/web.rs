@@ -1,4 +1,4 @@
-//! `novacron web`: a one-time link into the web console.
+//! `novacron web`: prints a one-time sign-in link for the web console.
 
 use serde_json::json;
 
@@ -8,7 +8,7 @@ use crate::output;
 use crate::session::{Session, now};
 use crate::table::{duration, text};
 
-/// In milliseconds; rounds to full minutes.
+/// In milliseconds; added to round the link's lifetime to whole minutes.
 const HALF_A_MINUTE: u64 = 30_000;
 
 pub async fn run(session: &Session) -> Result<()> {
@@ -17,7 +17,7 @@ pub async fn run(session: &Session) -> Result<()> {
         let expires = text(&link, "/expires").parse::<novacron_model::Time>();
         let life = expires
             .map_or_else(|_| "5m".to_owned(), |time| duration(time.since(now()) + HALF_A_MINUTE));
-        output::note(format!("good for one sign-in within {life}:"));
+        output::note(format!("this link is valid for one sign-in within {life}:"));
     }
     output::value(session.format, &link, || text(&link, "/url"))
 }

@@ -1,4 +1,4 @@
-//! `novacron what-if`: rehearsals, which change nothing.
+//! `novacron what-if`: dry runs of a node failure or drain.
 
 use clap::Subcommand;
 use serde_json::Value;
@@ -10,13 +10,13 @@ use crate::{node, output};
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum WhatIf {
-    /// Say where the VMs of a node would go without it
+    /// Show where a node's VMs would be placed if the node failed
     NodeDown {
         /// Name of the node
         #[arg(value_name = "NODE")]
         name: String,
     },
-    /// Say where the VMs of a node would go if it were drained, and which could not leave
+    /// Show where a drain would migrate a node's VMs, and which cannot migrate
     NodeDrained {
         /// Name of the node
         #[arg(value_name = "NODE")]

@@ -1,4 +1,4 @@
-//! Bodies that are not held in memory: files on their way out, streams on their way in.
+//! Streaming HTTP bodies: file uploads and streamed responses.
 
 use std::path::Path;
 
@@ -13,10 +13,10 @@ use tokio_util::io::ReaderStream;
 use super::{Body, broken};
 use crate::failure::{Failure, Result};
 
-/// Each read of a file is a trip to another thread, so few and long ones are fast.
+/// Read buffer size in bytes. Each file read runs on a blocking thread, so large reads are faster.
 const READ: usize = 1 << 20;
 
-/// A regular file with its length.
+/// Opens a regular file and returns it with its length in bytes.
 pub async fn open(path: &Path) -> Result<(File, u64)> {
     let unreadable = |error: std::io::Error| {
         Failure::usage(format!("{} cannot be read: {error}", path.display()))
@@ -34,7 +34,7 @@ pub fn reading(reader: impl AsyncRead + Send + 'static) -> Body {
     StreamBody::new(frames).boxed_unsync()
 }
 
-/// The next bytes of a streamed answer; none at its end.
+/// Reads the next chunk of a streamed response; `None` at its end.
 pub async fn next(content: &mut Incoming) -> Result<Option<Bytes>> {
     while let Some(frame) = content.frame().await {
         if let Ok(bytes) = frame.map_err(|error| broken(&error))?.into_data() {

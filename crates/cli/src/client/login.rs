@@ -1,4 +1,4 @@
-//! What a request shows of who asks: a token, or a session that is renewed in time.
+//! Request credentials: an API token, or a login session that is refreshed before it expires.
 
 use novacron_model::session::{Session, SessionTokens};
 use serde_json::{Value, json};
@@ -10,24 +10,24 @@ use crate::failure::{DENIED, Failure, Result};
 use crate::session::now;
 use crate::transport::Endpoint;
 
-/// So long before its end an access token is renewed.
+/// An access token is refreshed this many milliseconds before it expires.
 const SPARE_MS: u64 = 60_000;
 
 pub enum Credential {
-    /// The system says who asks, or nobody has signed in yet.
+    /// No credential: the unix socket identifies the caller, or the user has not signed in yet.
     None,
     Token(String),
     Login(Login),
 }
 
-/// The session of a context.
+/// The login session stored in a context.
 pub struct Login {
     context: String,
     tokens: Mutex<SessionTokens>,
 }
 
 impl Credential {
-    /// What to show now.
+    /// The bearer token for the next request, refreshed if necessary.
     pub async fn bearer(&self, endpoint: &Endpoint) -> Result<Option<String>> {
         match self {
             Self::None => Ok(None),
@@ -50,8 +50,8 @@ impl Login {
         Ok(tokens.access.clone())
     }
 
-    /// Another command may have renewed them, so those of the file count. If two ask at the same time,
-    /// both are given the same.
+    /// Refreshes the tokens. It rereads the contexts file first, because another command may have
+    /// refreshed them already. Two concurrent refreshes receive the same tokens.
     async fn renewed(&self, endpoint: &Endpoint) -> Result<SessionTokens> {
         let stored = |contexts: &Contexts| {
             contexts.contexts.get(&self.context).and_then(|context| context.session.clone())
@@ -74,12 +74,12 @@ impl Login {
     }
 }
 
-/// The tokens that came with a session.
+/// Extracts the tokens from a session response.
 pub fn tokens(session: Value) -> Result<SessionTokens> {
     let session = serde_json::from_value::<Session>(session).ok();
     session
         .and_then(|session| session.tokens)
-        .ok_or_else(|| Failure::failed("the server's answer holds no session"))
+        .ok_or_else(|| Failure::failed("the server's response contains no session"))
 }
 
 fn is_fresh(tokens: &SessionTokens) -> bool {

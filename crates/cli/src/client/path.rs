@@ -1,15 +1,15 @@
-//! Paths of the API, with whatever a user typed made harmless.
+//! Builds API paths and query strings, escaping all user input.
 
 use std::fmt::Write;
 
-/// One segment of a path, percent-encoded (RFC 3986), so that a name never means another path.
+/// Percent-encodes one path segment (RFC 3986), so that a name cannot address another path.
 pub fn segment(text: &str) -> String {
     let encoded = encode(text);
-    // Dot segments would be taken as a way up.
+    // An unescaped dot segment would be resolved as a relative path.
     if text == "." || text == ".." { encoded.replace('.', "%2E") } else { encoded }
 }
 
-/// The pairs as a query, with its question mark; empty when there are none.
+/// Encodes the pairs as a query string with a leading `?`; empty if there are no pairs.
 pub fn query<'a>(pairs: impl IntoIterator<Item = (&'a str, &'a str)>) -> String {
     let mut text = String::new();
     for (name, value) in pairs {

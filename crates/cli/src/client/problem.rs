@@ -1,4 +1,4 @@
-//! Reading RFC 9457 problems.
+//! Converts RFC 9457 problem responses into failures.
 
 use http::StatusCode;
 use novacron_model::Code;
@@ -20,12 +20,12 @@ struct Problem {
     code: Option<String>,
 }
 
-/// What an answer that is not a success means.
+/// Converts an error response into a [`Failure`].
 pub fn failure(status: StatusCode, body: &[u8]) -> Failure {
     let problem: Problem = serde_json::from_slice(body).unwrap_or_default();
     let code = problem.code.and_then(|code| serde_json::from_value::<Code>(code.into()).ok());
     let message =
-        problem.detail.or(problem.title).unwrap_or_else(|| format!("the server answered {status}"));
+        problem.detail.or(problem.title).unwrap_or_else(|| format!("the server returned {status}"));
     let hint = problem.hint.or_else(|| default_hint(status).map(str::to_owned));
     Failure {
         exit: code.map_or_else(|| exit_for(status), exit_code),
@@ -40,7 +40,8 @@ fn default_hint(status: StatusCode) -> Option<&'static str> {
         .then_some("sign in with `novacron login`, or give the context a token that is valid")
 }
 
-/// For answers that carry no code: something between us and NovaCron, or a newer one.
+/// The exit code for a response without a known error code, such as one from a proxy or a newer
+/// server.
 fn exit_for(status: StatusCode) -> u8 {
     match status.as_u16() {
         401 | 403 => failure::DENIED,

@@ -11,7 +11,7 @@ use crate::failure::{Failure, Result};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Event {
-    /// `message` unless the server said otherwise.
+    /// The event type; `message` by default.
     pub name: String,
     pub data: String,
     pub id: Option<String>,
@@ -20,13 +20,12 @@ pub struct Event {
 impl Event {
     /// The data as JSON.
     pub fn json(&self) -> Result<Value> {
-        serde_json::from_str(&self.data).map_err(|error| {
-            Failure::failed(format!("an event of the server is not JSON: {error}"))
-        })
+        serde_json::from_str(&self.data)
+            .map_err(|error| Failure::failed(format!("invalid JSON in a server event: {error}")))
     }
 }
 
-/// Events as they arrive.
+/// An incremental reader of server-sent events.
 pub struct EventStream {
     body: Incoming,
     parser: Parser,
@@ -38,7 +37,7 @@ impl EventStream {
         Self { body, parser: Parser::default(), ready: VecDeque::new() }
     }
 
-    /// The next event; none when the server ended the stream.
+    /// The next event; `None` once the server has closed the stream.
     pub async fn next(&mut self) -> Result<Option<Event>> {
         loop {
             if let Some(event) = self.ready.pop_front() {
@@ -97,7 +96,7 @@ impl Parser {
                 }
                 self.event.data.push_str(value);
             }
-            // Comments keep the connection awake; `retry` is the browser's.
+            // Comments are keep-alives, and `retry` is only for browsers.
             _ => {}
         }
     }

@@ -1,4 +1,4 @@
-//! Web sockets to a guest: serial console and screen.
+//! WebSocket connections to a guest's serial console and VNC screen.
 
 use http::header::AUTHORIZATION;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
@@ -13,13 +13,13 @@ use crate::transport::Stream;
 pub type Socket = WebSocketStream<Box<dyn Stream>>;
 
 impl Client {
-    /// Opens a WebSocket; a refusal is told as the problem that it is.
+    /// Opens a WebSocket. A rejected handshake is reported like any other error response.
     pub async fn websocket(&self, path: &str) -> Result<Socket> {
         let url = format!("ws://{}{path}", self.endpoint.authority());
         let mut request = url.into_client_request().map_err(failure)?;
         if let Some(token) = self.credential.bearer(&self.endpoint).await? {
             let value = HeaderValue::from_str(&format!("Bearer {token}"))
-                .map_err(|_| Failure::usage("the context's token is not a token"))?;
+                .map_err(|_| Failure::usage("the context's token contains invalid characters"))?;
             request.headers_mut().insert(AUTHORIZATION, value);
         }
         let stream = self.endpoint.dial().await?;
@@ -28,13 +28,13 @@ impl Client {
     }
 }
 
-/// What the server closes with when the token has ended.
+/// The close code that the server sends when the token has expired or was revoked.
 const UNAUTHENTICATED: u16 = 4401;
 
-/// What a server has closed a WebSocket for.
+/// The reason why the server closed a WebSocket.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Farewell {
-    /// `: ` and its words; empty where it has said nothing.
+    /// The close reason prefixed with `: `, or empty if the server gave none.
     pub words: String,
     unauthenticated: bool,
 }
@@ -49,22 +49,23 @@ impl Farewell {
         }
     }
 
-    /// The connection has ended without a word.
+    /// A connection that closed without a reason.
     pub fn silent() -> Self {
         Self { words: String::new(), unauthenticated: false }
     }
 
-    /// The end of `what`, which is a failure if it was not allowed to go on.
+    /// Formats the message that `what` was closed. It is an error if the credential is no longer
+    /// valid.
     pub fn conclude(&self, what: &str) -> Result<String> {
         let sentence = format!("{what} was closed{}", self.words);
         if self.unauthenticated {
-            return Err(Failure::new(DENIED, sentence).hint("go on with another token"));
+            return Err(Failure::new(DENIED, sentence).hint("reconnect with a valid token"));
         }
         Ok(sentence)
     }
 }
 
-/// What a broken or refused WebSocket means.
+/// Converts a WebSocket error or a rejected handshake into a [`Failure`].
 pub fn failure(error: Error) -> Failure {
     match error {
         Error::Http(response) => {

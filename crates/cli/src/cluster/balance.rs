@@ -1,4 +1,4 @@
-//! `cluster balance`: which VMs would have to move, and their moves.
+//! `cluster balance`: proposes and applies migrations that balance load across nodes.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -14,10 +14,10 @@ const PATH: &str = "/v1/cluster/balance";
 
 #[derive(Debug, Clone, Args)]
 pub struct BalanceArgs {
-    /// By how many percentage points the imbalance is to go down; as far as it is worth it unless said
+    /// Reduce the imbalance by this many percentage points [default: as far as worthwhile]
     #[arg(long, value_name = "PERCENT", value_parser = percent)]
     gain: Option<u32>,
-    /// Make the moves
+    /// Perform the proposed migrations
     #[arg(long)]
     apply: bool,
     #[command(flatten)]
@@ -54,19 +54,19 @@ fn written(balance: &Value) -> String {
     if moves.is_empty() {
         return summary;
     }
-    format!("{summary}\n\n{}\n\n--apply makes them", table::list(MOVES, moves, now()))
+    format!("{summary}\n\n{}\n\nadd --apply to migrate", table::list(MOVES, moves, now()))
 }
 
-/// `5.9 %`, from thousandths.
+/// Formats thousandths as a percentage: `5.9 %`.
 fn share(thousandths: &Value) -> String {
     let share = thousandths.as_u64().unwrap_or(0);
     format!("{}.{} %", share / 10, share % 10)
 }
 
-/// `10%` or `10`
+/// Parses a percentage written as `10%` or `10`.
 fn percent(text: &str) -> std::result::Result<u32, String> {
     let number = text.strip_suffix('%').unwrap_or(text).trim_end().parse().ok();
-    number.filter(|it| (1..=100).contains(it)).ok_or("write a share between 1% and 100%".to_owned())
+    number.filter(|it| (1..=100).contains(it)).ok_or("expected a value from 1% to 100%".to_owned())
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
             VM   PROJECT  FROM  TO  IMBALANCE THEN
             web  team     a     b            5.9 %
 
-            --apply makes them"]]
+            add --apply to migrate"]]
         .assert_eq(&written(&balance));
         assert_eq!([percent("10%"), percent("7")], [Ok(10), Ok(7)]);
         assert!(percent("0").is_err() && percent("much").is_err());

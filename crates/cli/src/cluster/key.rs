@@ -1,4 +1,4 @@
-//! `novacron cluster key …`: the key that seals secrets.
+//! `novacron cluster key …`: shows and rotates the data key that encrypts secrets.
 
 use clap::Subcommand;
 use serde_json::json;
@@ -18,11 +18,11 @@ const FACTS: &[Column] = &[
 
 #[derive(Debug, Clone, Subcommand)]
 pub enum KeyCommand {
-    /// Say which key is in use, and since when
+    /// Show the current data key and when it was created
     Show,
-    /// Seal all secrets under a new key; everybody signs in again
+    /// Rotate the data key and re-encrypt all secrets; signs out all users
     Rotate {
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
     },
@@ -32,7 +32,7 @@ pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
     let call = match command {
         KeyCommand::Show => Call::get("/v1/cluster/key"),
         KeyCommand::Rotate { yes } => {
-            prompt::confirm_on_terminal("Change the data key, and sign everybody out?", yes)?;
+            prompt::confirm_on_terminal("Rotate the data key and sign out all users?", yes)?;
             Call::post("/v1/cluster/key/rotate", &json!({}))
         }
     };

@@ -1,4 +1,4 @@
-//! `novacron cluster status`: the sentence, and the members as they are now.
+//! `novacron cluster status`: the quorum summary and the current state of each member.
 
 use serde_json::Value;
 

@@ -1,4 +1,4 @@
-//! URLs of clusters: `https://HOST[:PORT]`, or `http://` on loopback.
+//! Cluster URLs: `https://HOST[:PORT]`, or `http://` on loopback.
 
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -9,13 +9,13 @@ use rustls::ClientConfig;
 use crate::failure::{Failure, Result};
 use crate::transport::Endpoint;
 
-/// NovaCron's port for API and console.
+/// The default port of the API and the web console.
 const PORT: u16 = 7600;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Address {
     pub secure: bool,
-    /// Without the brackets of IPv6.
+    /// Host name or IP address; an IPv6 address has no brackets.
     pub host: String,
     pub port: u16,
 }
@@ -72,7 +72,7 @@ impl Address {
         }
     }
 
-    /// `config` is used only where the address is secure.
+    /// Builds the endpoint. `config` is called only for an `https` address.
     pub fn endpoint(&self, config: impl FnOnce() -> Result<Arc<ClientConfig>>) -> Result<Endpoint> {
         let authority = self.authority();
         if !self.secure {

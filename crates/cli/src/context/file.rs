@@ -1,4 +1,4 @@
-//! The file of contexts: clusters by name, with their tokens. Mode 0600.
+//! The contexts file (mode 0600), which stores named clusters and their tokens.
 
 use std::collections::BTreeMap;
 use std::io::{ErrorKind, Write};
@@ -15,7 +15,7 @@ use crate::transport::{Endpoint, tls};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Contexts {
-    /// The one in use; none means the daemon on this machine.
+    /// The current context; `None` means the daemon on this machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub current: Option<String>,
     #[serde(default)]
@@ -29,10 +29,10 @@ pub struct Context {
     pub project: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token: Option<String>,
-    /// PEM of the only authority that is trusted; absent means those of the system.
+    /// The pinned CA certificate (PEM); `None` means the system's trust store.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// Of whoever has signed in, in place of a token.
+    /// The tokens of a login session, used instead of an API token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionTokens>,
 }
@@ -51,7 +51,7 @@ impl Context {
 }
 
 impl Contexts {
-    /// What the file says; empty when there is none.
+    /// Loads the contexts file. A missing file yields no contexts.
     pub fn load() -> Result<Self> {
         Self::load_from(&path())
     }
@@ -66,11 +66,11 @@ impl Contexts {
         };
         toml::from_str(&text).map_err(|error| {
             Failure::usage(format!(
-                "{} is not a file of contexts: {}",
+                "{} is not a valid contexts file: {}",
                 path.display(),
                 error.message()
             ))
-            .hint("mend it, or move it away and add the contexts again")
+            .hint("fix the file, or move it away and add the contexts again")
         })
     }
 
@@ -78,7 +78,7 @@ impl Contexts {
         self.save_to(&path())
     }
 
-    /// Replaces the file as a whole, readable by its owner only from its first byte.
+    /// Replaces the file atomically. The new file has mode 0600 from its creation.
     fn save_to(&self, path: &Path) -> Result<()> {
         let text = toml::to_string_pretty(self)
             .map_err(|error| Failure::failed(format!("contexts cannot be written: {error}")))?;

@@ -1,5 +1,5 @@
-//! First trust: fetching a cluster's certificate authority and letting a person (or a script with
-//! `--fingerprint`) compare it before anything secret is sent.
+//! Trust on first use: fetches a cluster's CA certificate and has the user (or a script, with
+//! `--fingerprint`) verify it before any secret is sent.
 
 use std::io::IsTerminal;
 
@@ -11,16 +11,17 @@ use crate::output;
 use crate::prompt;
 use crate::transport::tls;
 
-/// Larger than any chain of authorities.
+/// Size limit of the CA file in bytes; larger than any real certificate chain.
 const PEM_MAX: usize = 64 << 10;
 
-/// The PEM to pin; none where TLS is not used or the system's authorities vouch for the server.
+/// Returns the CA certificate to pin (PEM), or `None` if the address uses no TLS or the server
+/// relies on the system's trust store.
 pub async fn authority(address: &Address, expected: Option<&str>) -> Result<Option<String>> {
     if !address.secure {
         return Ok(None);
     }
     let pem = match fetch(address).await {
-        // A server with a certificate that was given to it has no authority of its own.
+        // A server with an externally issued certificate has no CA of its own.
         Err(failure) if failure.exit == NOT_FOUND && expected.is_none() => return Ok(None),
         fetched => fetched?,
     };
@@ -31,27 +32,27 @@ pub async fn authority(address: &Address, expected: Option<&str>) -> Result<Opti
         Some(_) => {
             return Err(Failure::new(
                 DENIED,
-                format!("{} is not who it should be", address.authority()),
+                format!("fingerprint mismatch for {}", address.authority()),
             )
             .hint(format!("its certificate authority has the SHA-256 fingerprint {found}")));
         }
         None => ask(address, &found)?,
     }
-    // What else the file holds was not compared, so it is not trusted.
+    // Only the first certificate was verified, so the rest of the file is not trusted.
     Ok(Some(tls::pem(&certificates[0])))
 }
 
 fn ask(address: &Address, found: &str) -> Result<()> {
     output::note(format!(
-        "{} shows a certificate authority with the SHA-256 fingerprint\n  {found}\n\
-         The daemon printed its own when it started.",
+        "{} presents a certificate authority with the SHA-256 fingerprint\n  {found}\n\
+         Compare it with the fingerprint that the daemon printed at startup.",
         address.authority()
     ));
     if !std::io::stdin().is_terminal() {
-        return Err(Failure::usage("there is no terminal to ask on")
-            .hint("add --fingerprint with what the daemon printed when it started"));
+        return Err(Failure::usage("cannot ask for confirmation without a terminal")
+            .hint("add --fingerprint with the fingerprint that the daemon printed at startup"));
     }
-    prompt::confirm("Are they the same?", false)
+    prompt::confirm("Do the fingerprints match?", false)
 }
 
 async fn fetch(address: &Address) -> Result<String> {
@@ -62,7 +63,7 @@ async fn fetch(address: &Address) -> Result<String> {
         pem.extend_from_slice(&bytes);
         if pem.len() > PEM_MAX {
             return Err(Failure::failed(
-                "the server's certificate authority is too large to be one",
+                "the server's certificate authority file exceeds the size limit",
             ));
         }
     }
@@ -70,7 +71,8 @@ async fn fetch(address: &Address) -> Result<String> {
         .map_err(|_| Failure::failed("the server's certificate authority is not PEM"))
 }
 
-/// Uses the context once. A token that is missing is remarked on, one that is wrong refused.
+/// Tests the context with one request. A missing token yields a remark to print; a wrong token is
+/// an error.
 pub async fn check(context: &Context) -> Result<&'static str> {
     let client = Client::new(context.endpoint()?, context.token.clone());
     match client.get("/v1/system").await {

@@ -1,4 +1,4 @@
-//! The catalogue: `image catalogue`, and imports by name.
+//! The image catalogue: `image catalogue`, and imports by name.
 
 use serde_json::{Value, json};
 
@@ -34,7 +34,7 @@ async fn entries(session: &Session) -> Result<Vec<Value>> {
         .unwrap_or_default())
 }
 
-/// Creates the image of an entry. What its draft says beside is the caller's.
+/// Creates an image from a catalogue entry. The caller supplies the rest of the spec.
 pub async fn begin(
     session: &Session,
     entry: &str,
@@ -45,7 +45,7 @@ pub async fn begin(
     let entries = entries(session).await?;
     let found = entries.iter().find(|found| text(found, "/name") == entry).ok_or_else(|| {
         Failure::new(NOT_FOUND, format!("the catalogue has no \"{entry}\""))
-            .hint("`novacron image catalogue` lists what there is")
+            .hint("`novacron image catalogue` lists the available images")
     })?;
     spec["source"] = json!({"catalogue": entry});
     if spec.get("os").is_none() {

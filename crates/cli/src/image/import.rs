@@ -1,6 +1,6 @@
-//! `image import`: a file is sent with progress, a URL is fetched by the node.
+//! `image import`: uploads a file with progress, or has the node download a URL.
 //!
-//! Whether the bytes are an image, and the right one (`--sha256`), only the node checks, once.
+//! Only the node validates the image format and its checksum (`--sha256`), and only once.
 
 use std::path::Path;
 
@@ -18,20 +18,19 @@ use crate::task;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ImportArgs {
-    /// File (qcow2, raw, VMDK, VHDX, ISO, or a bundle), http(s) URL, or a name of the
-    /// catalogue (debian/12)
+    /// File (qcow2, raw, VMDK, VHDX, ISO or bundle), http(s) URL, or catalogue name (debian/12)
     #[arg(value_name = "PATH|URL|NAME")]
     source: String,
-    /// Name of the image; from the source unless said
+    /// Name of the image [default: derived from the source]
     #[arg(long, value_name = "IMAGE")]
     name: Option<String>,
-    /// SHA-256 that the source must have (hex)
+    /// Expected SHA-256 checksum of the source (hex)
     #[arg(long, value_name = "HEX")]
     sha256: Option<String>,
-    /// What is in it, such as "Debian 12"
+    /// Operating system of the image, such as "Debian 12"
     #[arg(long, value_name = "TEXT")]
     os: Option<String>,
-    /// Pool that it lies on
+    /// Storage pool for the image
     #[arg(long)]
     pool: Option<String>,
     #[command(flatten)]
@@ -47,11 +46,11 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, &name))).await
 }
 
-/// The name of the image that a file or URL makes, imported now unless it is there already.
+/// Imports a file or URL unless an image with the derived name exists, and returns that name.
 pub async fn bring(session: &Session, source: &str) -> Result<String> {
     let name = name_from(source)?;
     match session.read(&NOUN, &name).await {
-        Ok(_) => output::note(format!("taking {}, which is there already", NOUN.called(&name))),
+        Ok(_) => output::note(format!("using the existing {}", NOUN.called(&name))),
         Err(failure) if failure.exit == NOT_FOUND => {
             let args = ImportArgs { source: source.to_owned(), ..ImportArgs::default() };
             let answer = begin(session, &args, &name).await?;
@@ -62,7 +61,8 @@ pub async fn bring(session: &Session, source: &str) -> Result<String> {
     Ok(name)
 }
 
-/// Imports the file of an exported VM as an image, whose name it gives; with that the machine in it.
+/// Imports an exported VM as an image. Returns the image name and the machine description that the
+/// export contains.
 pub async fn bring_vm(
     session: &Session,
     source: &str,
@@ -76,8 +76,8 @@ pub async fn bring_vm(
     task::finish(session, answer).await?;
     let image = session.read(&NOUN, &name).await?;
     let Some(machine) = image.pointer("/status/content/machine") else {
-        let message = format!("{source} holds no VM; it is {} now", NOUN.called(&name));
-        let hint = format!("`novacron launch {name} VM` makes one from it");
+        let message = format!("{source} contains no VM; it was imported as {}", NOUN.called(&name));
+        let hint = format!("`novacron launch {name} VM` creates a VM from it");
         return Err(Failure::failed(message).hint(hint));
     };
     Ok((name, machine.clone()))
@@ -100,7 +100,7 @@ async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<Answe
     upload::send(session, name, Path::new(&args.source), &draft).await
 }
 
-/// A file of that name comes first.
+/// Whether `source` names a catalogue entry. A local file with the same name takes precedence.
 fn is_published(source: &str) -> bool {
     is_entry(source) && !Path::new(source).exists()
 }
@@ -109,7 +109,8 @@ fn is_url(source: &str) -> bool {
     source.starts_with("http://") || source.starts_with("https://")
 }
 
-/// `https://x/debian-12.qcow2?y` and `./Debian_12.qcow2` are both `debian-12`.
+/// Derives an image name: `https://x/debian-12.qcow2?y` and `./Debian_12.qcow2` both give
+/// `debian-12`.
 fn name_from(source: &str) -> Result<String> {
     if is_published(source) {
         return Ok(image_name(source));
@@ -126,7 +127,7 @@ fn name_from(source: &str) -> Result<String> {
         stem.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
     let label: String = label.trim_matches('-').chars().take(63).collect();
     if label.is_empty() {
-        return Err(Failure::usage(format!("\"{source}\" gives no name")).hint("say --name NAME"));
+        return Err(Failure::usage(format!("\"{source}\" gives no name")).hint("add --name NAME"));
     }
     Ok(label.trim_end_matches('-').to_owned())
 }

@@ -1,6 +1,6 @@
-//! Sending an image's content. A daemon on this machine is handed the open file and reads it itself;
-//! others, and older ones, get the bytes. When the connection breaks or the daemon restarts, the node says how
-//! much has arrived, and the rest follows.
+//! Resumable image upload. A local daemon receives the open file descriptor and reads the file
+//! itself; remote and older daemons receive the bytes. After a broken connection or a daemon
+//! restart, the upload resumes at the offset that the node reports.
 
 use std::io::SeekFrom;
 use std::path::Path;
@@ -25,16 +25,17 @@ use crate::task::{self, Progress};
 const OFFSET: HeaderName = HeaderName::from_static("upload-offset");
 const FROM: HeaderName = HeaderName::from_static("upload-from");
 const LENGTH: HeaderName = HeaderName::from_static("upload-length");
-/// How long a new image may be without a node.
+/// How long to wait for a new image to be assigned to a node.
 const NODE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// A node is chosen within milliseconds, unless there is none.
+/// The first polling interval. Assignment takes milliseconds unless no node is available.
 const FIRST_LOOK: Duration = Duration::from_millis(2);
-/// How long an upload is tried again without a new byte arriving.
+/// How long an upload is retried without progress.
 const PATIENCE: Duration = Duration::from_mins(2);
 const RETRY: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
-/// The file is opened before anything is made; an upload that fails leaves no image behind.
+/// Creates the image and uploads its content. The file is opened before the image is created, and a
+/// failed upload deletes the image.
 pub async fn send(session: &Session, name: &str, path: &Path, draft: &Value) -> Result<Answer> {
     let (_, length) = body::open(path).await?;
     let mut signals = Signals::watch()?;
@@ -56,13 +57,13 @@ struct Upload<'a> {
     name: &'a str,
     path: &'a Path,
     length: u64,
-    /// The import.
+    /// ID of the import task.
     task: Option<&'a str>,
 }
 
 impl Upload<'_> {
-    /// Waits for the image's node, which is chosen after the image was made, and goes on after
-    /// every break until all is there.
+    /// Waits until the new image is assigned to a node, then uploads the file, resuming after each
+    /// interruption.
     async fn run(&self) -> Result<Answer> {
         let placed_by = Instant::now() + NODE_WAIT_MAX;
         let mut pause = FIRST_LOOK;
@@ -73,14 +74,14 @@ impl Upload<'_> {
         let mut by_hand = self.session.client.is_local();
         let (mut offset, mut furthest) = (0, 0);
         pause = RETRY;
-        // Runs from the first break after which no new byte has arrived.
+        // The retry deadline. It starts at the first interruption and resets on progress.
         let mut patience = None;
         loop {
             let handed = by_hand && offset == 0;
             let sent = if handed { self.hand_over().await } else { self.send_from(offset).await };
             let broken = match sent {
                 Ok(answer) if answer.task.is_some() => return Ok(answer),
-                // An older daemon took it for a part without a byte.
+                // An older daemon treated the request as an empty chunk.
                 Ok(_) if handed => {
                     by_hand = false;
                     continue;
@@ -89,7 +90,7 @@ impl Upload<'_> {
                     by_hand = false;
                     continue;
                 }
-                Ok(_) => Failure::failed("not all of the file has arrived"),
+                Ok(_) => Failure::failed("the upload is incomplete"),
                 Err(failure) if can_go_on(&failure) => failure,
                 Err(failure) => return Err(failure),
             };
@@ -115,7 +116,8 @@ impl Upload<'_> {
         }
     }
 
-    /// The answer comes when the image is made, so the progress is the task's.
+    /// Passes the file descriptor to the daemon. The response arrives only when the import is done,
+    /// so progress is read from the task.
     async fn hand_over(&self) -> Result<Answer> {
         let file = self.open().await?.into_std().await;
         let call = Call::new(Method::PUT, self.path_of_content())
@@ -134,7 +136,7 @@ impl Upload<'_> {
         if length == self.length {
             return Ok(file);
         }
-        let message = format!("{} has changed while it was sent", self.path.display());
+        let message = format!("{} changed during the upload", self.path.display());
         Err(Failure::failed(message).hint("import it again"))
     }
 
@@ -153,7 +155,7 @@ impl Upload<'_> {
         self.session.client.call(call).await
     }
 
-    /// Where to go on.
+    /// The offset at which to resume the upload.
     async fn arrived(&self) -> Result<u64> {
         let uploaded = self.session.client.get(&self.path_of_content()).await?;
         Ok(uploaded.pointer("/offset").and_then(Value::as_u64).unwrap_or(0))
@@ -169,12 +171,13 @@ impl Upload<'_> {
     }
 }
 
-/// The node cannot be reached now, or has another idea of where to go on.
+/// Whether the upload can resume: the node is temporarily unreachable or expects another offset.
 fn can_go_on(failure: &Failure) -> bool {
     failure.is_unreachable() || failure.field.as_deref() == Some("Upload-Offset")
 }
 
-/// Deletes the image that was made, and no other one that took its name meanwhile.
+/// Deletes the image that this upload created. `If-Match` protects another image that has since
+/// taken its name.
 async fn give_up(session: &Session, name: &str, made: &Answer) {
     let mut call = Call::delete(NOUN.path(&session.project, name) + "?force=true");
     if let Some(etag) = &made.etag {
@@ -182,13 +185,13 @@ async fn give_up(session: &Session, name: &str, made: &Answer) {
     }
     if session.client.call(call).await.is_err() {
         output::note(format!(
-            "{} stays; `novacron image delete {name}` removes it",
+            "{} was left behind; remove it with `novacron image delete {name}`",
             NOUN.called(name)
         ));
     }
 }
 
-/// A reader that tells how far it is.
+/// A reader that reports upload progress.
 struct Counted<R> {
     inner: R,
     done: u64,

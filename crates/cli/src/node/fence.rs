@@ -1,4 +1,4 @@
-//! `node fence`: the word of whoever stands before the machine that it is off.
+//! `node fence`: manual fencing, in which an operator confirms that a lost node is powered off.
 
 use clap::Args;
 use serde_json::json;
@@ -14,7 +14,7 @@ pub struct FenceArgs {
     /// Name of the node
     #[arg(value_name = "NODE")]
     name: String,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -22,12 +22,12 @@ pub struct FenceArgs {
 pub async fn fence(session: &Session, args: &FenceArgs) -> Result<()> {
     let name = &args.name;
     let question = format!(
-        "VMs of node \"{name}\" will start elsewhere. If its machine runs still, they run twice, and \
-         that destroys their disks.\nIs the machine off?"
+        "VMs of node \"{name}\" will restart elsewhere. If the node is still up, they will run \
+         twice and corrupt their disks.\nIs the machine powered off?"
     );
     prompt::confirm(&question, args.yes)?;
     let path = NOUN.path(&session.project, name) + "/fence";
     let node = session.client.call(Call::post(path, &json!({}))).await?.value;
-    let sentence = format!("{} is fenced: its VMs need not wait for it", NOUN.called(name));
+    let sentence = format!("{} is fenced; its VMs can start elsewhere", NOUN.called(name));
     session.report(&sentence, &node)
 }

@@ -1,5 +1,5 @@
-//! `node stop-guests` and `start-guests`: all guests of a node down before its host goes, and up
-//! again.
+//! `node stop-guests` and `start-guests`: shut down all guests of a node before the host powers
+//! off, and start them again.
 
 use std::time::Duration;
 
@@ -18,35 +18,35 @@ use crate::verbs::ListArgs;
 use crate::verbs::list::objects;
 use crate::{project, prompt, vm};
 
-/// How often it is looked whether guests are down.
+/// Polling interval while waiting for guests to stop.
 const LOOK: Duration = Duration::from_millis(500);
-/// What a node may take beyond the guests' own time.
+/// Extra time allowed for the node, on top of the guest shutdown timeout.
 const GRACE: Duration = Duration::from_mins(1);
-/// Unless said otherwise; the server's own.
+/// The default shutdown timeout; matches the server's default.
 const STOP_TIMEOUT: Seconds = Seconds(60);
 
 #[derive(Debug, Clone, Args)]
 pub struct StopGuests {
-    /// Name of the node; the one that answers unless said
+    /// Name of the node [default: the node that serves the request]
     #[arg(value_name = "NODE")]
     name: Option<String>,
-    /// How long each guest may take; 60s unless said
+    /// Time allowed for each guest to shut down [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     timeout: Option<Seconds>,
-    /// Cut the power of guests that are not down in time; otherwise they run on
+    /// Power off guests that do not shut down in time; otherwise they keep running
     #[arg(long)]
     force: bool,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
-    /// Do not wait until the guests are down
+    /// Do not wait for the guests to stop
     #[arg(long)]
     no_wait: bool,
 }
 
 pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
     let name = named(session, args.name).await?;
-    let question = format!("All guests of node \"{name}\" are shut down. Go on?");
+    let question = format!("Shut down all guests on node \"{name}\"?");
     prompt::confirm_on_terminal(&question, args.yes)?;
     let mut body = json!({"force": args.force});
     put(&mut body, "timeout", args.timeout.map(|timeout| timeout.0));
@@ -54,7 +54,7 @@ pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
     let node = session.client.call(Call::post(path, &body)).await?.value;
     let called = NOUN.called(&name);
     if args.no_wait {
-        return session.report(&format!("{called} shuts its guests down"), &node);
+        return session.report(&format!("{called} is stopping its guests"), &node);
     }
     let hold = node.pointer("/status/hold/number").and_then(Value::as_u64).unwrap_or(0);
     let patience = Duration::from_secs(args.timeout.unwrap_or(STOP_TIMEOUT).0) + GRACE;
@@ -69,7 +69,7 @@ pub async fn start(session: &Session, name: Option<String>) -> Result<()> {
     let name = named(session, name).await?;
     let path = format!("{}/start-guests", NOUN.path(&session.project, &name));
     let node = session.client.call(Call::post(path, &json!({}))).await?.value;
-    session.report(&format!("{} starts its guests", NOUN.called(&name)), &node)
+    session.report(&format!("{} is starting its guests", NOUN.called(&name)), &node)
 }
 
 async fn named(session: &Session, name: Option<String>) -> Result<String> {
@@ -79,7 +79,8 @@ async fn named(session: &Session, name: Option<String>) -> Result<String> {
     Ok(text(&session.client.get("/v1/system").await?, "/node"))
 }
 
-/// Waits for the end of every guest. None starts any more: a start holds only without the hold.
+/// Waits until every guest has stopped. No guest can start meanwhile, because a start commits only
+/// if the node has no hold.
 async fn until_down(session: &Session, node: &str, hold: u64, patience: Duration) -> Result<()> {
     let deadline = Instant::now() + patience;
     loop {
@@ -89,18 +90,19 @@ async fn until_down(session: &Session, node: &str, hold: u64, patience: Duration
         }
         let (deaf, going): (Vec<_>, Vec<_>) = up.iter().partition(|vm| gave_up(vm, hold));
         if going.is_empty() && !deaf.is_empty() {
-            let message = format!("did not shut down in time and run on: {}", names(&deaf));
-            return Err(Failure::new(TIMEOUT, message).hint("--force cuts their power"));
+            let message =
+                format!("did not shut down in time and are still running: {}", names(&deaf));
+            return Err(Failure::new(TIMEOUT, message).hint("use --force to power them off"));
         }
         if Instant::now() > deadline {
-            let message = format!("still not down: {}", names(&going));
+            let message = format!("timed out waiting for VMs to stop: {}", names(&going));
             return Err(Failure::new(TIMEOUT, message).hint("see `novacron node show`"));
         }
         sleep(LOOK).await;
     }
 }
 
-/// VMs of the node that have a process, or are about to.
+/// The node's VMs that have a QEMU process or are about to start one.
 async fn guests(session: &Session, node: &str) -> Result<Vec<Value>> {
     let all = ListArgs::default();
     let projects = objects(session, &project::NOUN.collection(""), &all, |_| true).await?;
@@ -120,13 +122,13 @@ fn is_up(vm: &Value) -> bool {
     matches!(state.as_str(), "starting" | "running" | "paused" | "stopping")
 }
 
-/// It has left by post-copy, and some of its memory has not.
+/// Whether the VM left `node` by post-copy migration and `node` still serves some of its memory.
 fn is_served(vm: &Value, node: &str) -> bool {
     let migration = &vm["status"]["migration"];
     migration["split"] == true && migration["from"] == node
 }
 
-/// The guest did not listen, and its node leaves it alone.
+/// Whether the guest ignored the shutdown request and its node has stopped trying.
 fn gave_up(vm: &Value, hold: u64) -> bool {
     let done = vm.pointer("/status/runtime/done/hold").and_then(Value::as_u64).unwrap_or(0);
     let state = text(vm, "/status/runtime/state");

@@ -1,4 +1,4 @@
-//! `node drain` and `restore`: a node without VMs, and with its own again.
+//! `node drain` and `restore`: enter and leave maintenance mode.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -17,13 +17,13 @@ pub struct DrainArgs {
     /// Name of the node
     #[arg(value_name = "NODE")]
     name: String,
-    /// How many VMs may be on their way at the same time; 2 unless said
+    /// Maximum number of concurrent migrations [default: 2]
     #[arg(long, value_name = "COUNT")]
     at_once: Option<u32>,
-    /// Shut guests down that cannot leave; otherwise they run on, and the drain waits for them
+    /// Shut down guests that cannot migrate; otherwise they keep running and the drain waits
     #[arg(long)]
     stop: bool,
-    /// Cut the power of those that are not down in time
+    /// Power off guests that do not shut down in time
     #[arg(long, requires = "stop")]
     force: bool,
     #[command(flatten)]
@@ -48,7 +48,7 @@ pub async fn drain(session: &Session, args: &DrainArgs) -> Result<()> {
     let mut body = json!({"stop": args.stop, "force": args.force});
     put(&mut body, "at_once", args.at_once);
     let answer = session.client.call(Call::post(format!("{path}/drain"), &body)).await?;
-    let empty = format!("no guest runs on {} any more", NOUN.called(name));
+    let empty = format!("{} is drained", NOUN.called(name));
     let sentence = format!("{empty}; `novacron node restore {name}` brings its VMs back");
     task::conclude(session, answer, &args.wait, &sentence, None).await
 }
@@ -56,31 +56,31 @@ pub async fn drain(session: &Session, args: &DrainArgs) -> Result<()> {
 pub async fn restore(session: &Session, args: &RestoreArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/restore";
     let answer = session.client.call(Call::post(path, &json!({}))).await?;
-    let sentence = format!("{} takes VMs again and has its own back", NOUN.called(&args.name));
+    let sentence = format!("{} is in service and its VMs are back", NOUN.called(&args.name));
     task::conclude(session, answer, &args.wait, &sentence, None).await
 }
 
-/// Whom the drain will wait for, and what helps.
+/// Lists the VMs that will block the drain, followed by a hint.
 fn staying(rehearsal: &Value) -> Vec<String> {
     let vms = rehearsal["vms"].as_array().into_iter().flatten();
     let stuck = vms.filter(|each| text(each, "/reason") != NONE);
     let say = |each: &Value| {
-        format!("VM \"{}\" stays: {}", text(each, "/vm/name"), text(each, "/reason"))
+        format!("VM \"{}\" cannot migrate: {}", text(each, "/vm/name"), text(each, "/reason"))
     };
     let mut said: Vec<String> = stuck.map(say).collect();
     if !said.is_empty() {
-        said.push("--stop shuts down who cannot leave".to_owned());
+        said.push("use --stop to shut down these VMs".to_owned());
     }
     said
 }
 
-/// What is wanted of the node, for its fact sheet.
+/// Formats the node's maintenance state for `node show`.
 pub fn written(node: &Value) -> String {
     let wanted = &node["status"]["maintenance"];
     let since = text(wanted, "/since");
     match wanted["returning"].as_bool() {
         None => NONE.to_owned(),
-        Some(true) => format!("over since {since}; its VMs come back"),
+        Some(true) => format!("ended at {since}; its VMs are migrating back"),
         Some(false) => format!("since {since}"),
     }
 }
@@ -94,8 +94,8 @@ mod tests {
         let mut rehearsal = json!({"vms": [
             {"vm": {"name": "db"}, "reason": "volume \"data\" is on node \"n1\""},
             {"vm": {"name": "web"}, "node": "n2"}]});
-        let stays = "VM \"db\" stays: volume \"data\" is on node \"n1\"";
-        assert_eq!(staying(&rehearsal), [stays, "--stop shuts down who cannot leave"]);
+        let stays = "VM \"db\" cannot migrate: volume \"data\" is on node \"n1\"";
+        assert_eq!(staying(&rehearsal), [stays, "use --stop to shut down these VMs"]);
         rehearsal["vms"].as_array_mut().unwrap().remove(0);
         assert_eq!(staying(&rehearsal), [""; 0]);
     }

@@ -1,5 +1,4 @@
-//! `novacron snapshot schedule`: which snapshots of a VM are taken by themselves, and how many are
-//! kept.
+//! `novacron snapshot schedule`: a VM's automatic snapshots and their retention.
 
 use clap::Args;
 use novacron_model::vm::schedule::{Cadence, TimeOfDay};
@@ -16,28 +15,28 @@ use crate::vm;
 pub struct ScheduleArgs {
     /// Name of the VM
     vm: String,
-    /// How many to keep of those taken every hour
+    /// Number of hourly snapshots to keep
     #[arg(long, value_name = "N")]
     hourly: Option<u32>,
-    /// How many to keep of those taken every day
+    /// Number of daily snapshots to keep
     #[arg(long, value_name = "N")]
     daily: Option<u32>,
-    /// How many to keep of those taken every Monday
+    /// Number of weekly snapshots to keep, taken on Mondays
     #[arg(long, value_name = "N")]
     weekly: Option<u32>,
-    /// How many to keep of those taken on the first of every month
+    /// Number of monthly snapshots to keep, taken on the first of the month
     #[arg(long, value_name = "N")]
     monthly: Option<u32>,
-    /// When they are taken, in UTC; of hourly ones only the minute counts [default: 00:00]
+    /// Time of day in UTC; hourly snapshots use only the minute [default: 00:00]
     #[arg(long, value_name = "HH:MM", value_parser = typed::<TimeOfDay>)]
     at: Option<TimeOfDay>,
-    /// Take no more; those that were taken stay
+    /// Remove the schedule and keep existing snapshots
     #[arg(long, conflicts_with_all = ["hourly", "daily", "weekly", "monthly", "at"])]
     none: bool,
 }
 
 impl ScheduleArgs {
-    /// The whole schedule, as the API has it; nothing if none was given.
+    /// The schedule in the API's format, or `None` if no option was given.
     fn wanted(&self) -> Option<Value> {
         let mut schedule = json!({});
         put(&mut schedule, "hourly", self.hourly);
@@ -49,7 +48,7 @@ impl ScheduleArgs {
     }
 }
 
-/// Replaces what is kept, the time, or both; shows them where nothing is said.
+/// Replaces the retention counts, the time of day, or both. Without options, prints the schedule.
 pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
     let name = vm::NOUN.called(&args.vm);
     let path = vm::NOUN.path(&session.project, &args.vm);
@@ -61,7 +60,7 @@ pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
             return session.report(&sentence(&name, &answer.value), &answer.value);
         }
     };
-    // What is not kept any more is to be taken back: a merge alone would keep it.
+    // Set omitted cadences to null, because a merge patch would otherwise keep them.
     let mut whole = schedule;
     if let Some(fields) = whole.as_object_mut().filter(|fields| !fields.keys().eq(["at"])) {
         for cadence in Cadence::ALL {
@@ -75,7 +74,7 @@ pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
 
 fn sentence(name: &str, vm: &Value) -> String {
     match wanted(vm) {
-        None => format!("{name} has no schedule of snapshots"),
+        None => format!("{name} has no snapshot schedule"),
         Some(wanted) => format!("{name} keeps {wanted}"),
     }
 }
@@ -103,7 +102,7 @@ fn wanted(vm: &Value) -> Option<String> {
     Some(format!("{list} snapshots, taken at {when}"))
 }
 
-/// For a VM's fact sheet: what is wanted, then a line for each kind.
+/// Formats the schedule for `vm show`: a summary, then one line per cadence.
 pub fn facts(vm: &Value) -> String {
     let Some(wanted) = wanted(vm) else { return String::new() };
     let runs = vm.pointer("/status/schedule/runs").and_then(Value::as_array);
@@ -119,7 +118,7 @@ fn run_line(run: &Value) -> String {
     if run.get("error").is_some() {
         parts.push(format!("failed: {}", text(run, "/error/message")));
         if run.get("retry_at").is_some() {
-            parts.push(format!("tried again at {}", text(run, "/retry_at")));
+            parts.push(format!("retry at {}", text(run, "/retry_at")));
         }
     }
     parts.join("; ")
@@ -142,7 +141,7 @@ mod tests {
         let expected = "7 daily and 4 weekly snapshots, taken at 02:00 UTC\n\
             daily: last auto-daily-20261123, next 2026-11-24T02:00:00Z\n\
             weekly: last none yet, next 2026-11-30T02:00:00Z; failed: no room; \
-            tried again at 2026-11-23T02:05:00Z";
+            retry at 2026-11-23T02:05:00Z";
         assert_eq!(facts(&vm), expected);
         assert_eq!(facts(&json!({"spec": {}})), "");
         let hourly = json!({"spec": {"snapshots": {"hourly": 24, "at": "02:30"}}});

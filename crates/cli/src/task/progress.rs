@@ -1,4 +1,4 @@
-//! Showing how far something is: a bar on a terminal, a line per step elsewhere. On stderr.
+//! Progress output on stderr: a bar on a terminal, otherwise one line per step.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -34,7 +34,7 @@ impl Progress {
         }
     }
 
-    /// `total` is zero when nobody knows how much there is.
+    /// Updates the progress. `total` is zero if it is unknown.
     pub fn at(&mut self, step: &str, done: u64, total: u64) {
         match &self.bar {
             Some(bar) => draw(bar, &format!("{}: {step}", self.title), done, total),
@@ -46,7 +46,7 @@ impl Progress {
         }
     }
 
-    /// Without a terminal every step is said once, and every tenth of it.
+    /// Without a terminal, prints one line per step and one per 10 % of progress.
     fn next_line(&mut self, step: &str, done: u64, total: u64) -> Option<String> {
         let tenths = (u128::from(done) * 10).checked_div(u128::from(total));
         let line = match tenths {

@@ -1,4 +1,4 @@
-//! Waiting for a task through the watch, over restarts of the daemon.
+//! Waits for a task using the watch stream, and survives daemon restarts.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -16,13 +16,13 @@ use crate::output;
 use crate::session::Session;
 use crate::signals::Signals;
 
-/// How long a daemon may be away (restarting, say) before waiting is given up.
+/// How long the daemon may be unreachable (during a restart, for example) before the wait fails.
 const AWAY_MAX: Duration = Duration::from_secs(30);
 /// How long the stream may be silent before the task is read again.
 const LOOK_AGAIN: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(500);
 
-/// The task once it has succeeded. Its failure, the end of the patience and Ctrl-C are failures.
+/// Waits for a task and returns it if it succeeds. A failed task, a timeout and Ctrl-C are errors.
 pub async fn until_done(session: &Session, id: &str, timeout: Option<Seconds>) -> Result<Value> {
     let mut signals = Signals::watch()?;
     let progress = Progress::new("waiting");
@@ -32,11 +32,11 @@ pub async fn until_done(session: &Session, id: &str, timeout: Option<Seconds>) -
             None => std::future::pending().await,
         }
     };
-    let back = format!("it goes on; `novacron task wait {id}` waits for it again");
+    let back = format!("the task continues; resume waiting with `novacron task wait {id}`");
     tokio::select! {
         task = follow(session, id, progress) => judged(task?),
         () = patience => {
-            Err(Failure::new(TIMEOUT, "the task has not ended in time").hint(back))
+            Err(Failure::new(TIMEOUT, "timed out waiting for the task").hint(back))
         }
         number = signals.next() => {
             output::note(format!("\nno longer waiting for task {id}: {back}"));
@@ -66,7 +66,7 @@ fn why(task: &Value) -> Failure {
     reported(error, &format!("{} failed", described(task)))
 }
 
-/// Reads the task, then watches it; a broken connection is made again.
+/// Reads the task, then watches it, reconnecting after a broken connection.
 async fn follow(session: &Session, id: &str, mut progress: Progress) -> Result<Value> {
     let mut away_since = None::<Instant>;
     loop {
@@ -76,7 +76,7 @@ async fn follow(session: &Session, id: &str, mut progress: Progress) -> Result<V
             Err(failure) if failure.is_unreachable() => {
                 if away_since.get_or_insert_with(Instant::now).elapsed() > AWAY_MAX {
                     return Err(failure.hint(format!(
-                        "the task may go on; `novacron task wait {id}` waits for it again"
+                        "the task may still be running; resume with `novacron task wait {id}`"
                     )));
                 }
             }
@@ -86,7 +86,8 @@ async fn follow(session: &Session, id: &str, mut progress: Progress) -> Result<V
     }
 }
 
-/// Shows how far a task is, for as long as this is polled. What is over at once shows nothing.
+/// Shows a task's progress for as long as the future is polled. A task that finishes immediately
+/// shows nothing.
 pub async fn show(session: &Session, id: &str) -> Infallible {
     let mut shown = None;
     loop {
@@ -98,7 +99,7 @@ pub async fn show(session: &Session, id: &str) -> Infallible {
     }
 }
 
-/// The ended task; none when the stream ended first.
+/// Watches the task until it finishes; `None` if the stream closes first.
 async fn watch(session: &Session, id: &str, progress: &mut Progress) -> Result<Option<Value>> {
     let task = session.read(&NOUN, id).await?;
     if ended(&task) {
@@ -106,8 +107,8 @@ async fn watch(session: &Session, id: &str, progress: &mut Progress) -> Result<O
     }
     progress.rename(described(&task));
     tell(progress, task.pointer("/status/live"));
-    // The stream begins with the task's own record, so that older tasks are not sent, and this one
-    // is: only of tasks that it has told does the server tell the progress.
+    // Start at the task's own revision: that skips older tasks but includes this one. The server
+    // streams progress only for tasks that it has sent on the stream.
     let revision = task.pointer("/meta/revision").and_then(Value::as_u64).unwrap_or(0);
     let from = revision.saturating_sub(1).to_string();
     let pairs = [("project", session.project.as_str()), ("kinds", "tasks"), ("from", &from)];
@@ -115,7 +116,7 @@ async fn watch(session: &Session, id: &str, progress: &mut Progress) -> Result<O
     let mut events = EventStream::new(body);
     loop {
         let Ok(event) = tokio::time::timeout(LOOK_AGAIN, events.next()).await else {
-            // What nobody works on sends no progress, but may tell what it waits for.
+            // An idle task sends no progress, but its status may say what it is waiting for.
             tell(progress, session.read(&NOUN, id).await?.pointer("/status/live"));
             continue;
         };

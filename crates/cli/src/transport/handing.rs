@@ -1,5 +1,5 @@
-//! A connection to the daemon on this machine that hands over an open file beside the first bytes that
-//! are sent on it: `SCM_RIGHTS` of unix(7). A daemon that takes none closes it.
+//! A unix socket connection that passes an open file descriptor with the first bytes written
+//! (`SCM_RIGHTS` in unix(7)). A daemon that does not accept descriptors closes it.
 
 use std::io::{self, IoSlice};
 use std::mem::MaybeUninit;
@@ -14,7 +14,7 @@ use tokio::net::UnixStream;
 
 pub struct Handing {
     stream: UnixStream,
-    /// Until it has been sent.
+    /// The descriptor to pass; `None` once it has been sent.
     file: Option<OwnedFd>,
 }
 
@@ -49,7 +49,7 @@ impl AsyncWrite for Handing {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        // A descriptor goes with a byte.
+        // A descriptor can only be sent together with at least one byte.
         let Some(file) = self.file.as_ref().filter(|_| !bytes.is_empty()) else {
             return Pin::new(&mut self.stream).poll_write(context, bytes);
         };
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// The next bytes, and what came beside them.
+    /// Receives the next bytes and any descriptors sent with them.
     async fn received(stream: &UnixStream) -> (Vec<u8>, Vec<OwnedFd>) {
         stream.readable().await.unwrap();
         let mut bytes = vec![0; 64];

@@ -1,4 +1,4 @@
-//! Connecting to a unix socket, however long its path is.
+//! Connects to a unix socket, even if its path exceeds the kernel's length limit.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -7,7 +7,7 @@ use std::path::Path;
 use rustix::fs::{Mode, OFlags};
 use tokio::net::UnixStream;
 
-/// Longest path that fits `sockaddr_un.sun_path` (unix(7)), without the closing zero.
+/// Longest path that fits `sockaddr_un.sun_path` (unix(7)), without the terminating NUL.
 const PATH_MAX: usize = 107;
 
 /// Connects. A long path is reached through a descriptor of its directory.

@@ -1,4 +1,4 @@
-//! TLS with pinned authorities, and the fingerprint by which people compare them.
+//! TLS client configuration with a pinned CA, and certificate fingerprints.
 
 use std::fmt::Write;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use sha2::{Digest, Sha256};
 
 use crate::failure::{Failure, Result};
 
-/// Trusts exactly the authorities in `pem`.
+/// Trusts only the CA certificates in `pem`.
 pub fn pinned(pem: &str) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     for authority in authorities(pem)? {
@@ -26,16 +26,17 @@ pub fn pinned(pem: &str) -> Result<Arc<ClientConfig>> {
     Ok(Arc::new(config))
 }
 
-/// Trusts the authorities that this system trusts.
+/// Trusts the system's CA certificates.
 pub fn system() -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
-    // What cannot be read or parsed is not trusted, which is all that matters.
+    // A certificate that cannot be read or parsed is simply not trusted, so errors are ignored.
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
     let config = builder()?.with_root_certificates(roots).with_no_client_auth();
     Ok(Arc::new(config))
 }
 
-/// Trusts whoever answers: only to fetch an authority that a person then compares.
+/// Accepts any server certificate. Use it only to fetch a CA certificate whose fingerprint the user
+/// then verifies.
 pub fn unverified() -> Result<Arc<ClientConfig>> {
     let provider = Arc::new(aws_lc_rs::default_provider());
     let config = builder()?
@@ -51,7 +52,7 @@ fn builder() -> Result<rustls::ConfigBuilder<ClientConfig, rustls::WantsVerifier
         .map_err(|error| Failure::failed(format!("TLS cannot be used: {error}")))
 }
 
-/// The certificates of a PEM file; at least one.
+/// Parses the certificates of a PEM file. Fails if there are none.
 pub fn authorities(pem: &str) -> Result<Vec<CertificateDer<'static>>> {
     let certificates: std::result::Result<Vec<_>, _> =
         CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
@@ -86,7 +87,7 @@ pub fn fingerprint(certificate: &[u8]) -> String {
     text
 }
 
-/// Whether two fingerprints are the same, in whatever form they were copied.
+/// Compares two fingerprints, ignoring case, separators and a `sha256:` prefix.
 pub fn same_fingerprint(one: &str, other: &str) -> bool {
     let plain = |text: &str| {
         let text = text.trim().to_ascii_lowercase();
@@ -140,7 +141,7 @@ mod tests {
 
     #[test]
     fn fingerprints_compare_in_any_form() {
-        // SHA-256 of nothing, FIPS 180-4.
+        // SHA-256 of the empty input, FIPS 180-4.
         let shown = fingerprint(b"");
         assert!(shown.starts_with("E3:B0:C4:42") && shown.ends_with("B8:55"), "{shown}");
         let bare = shown.replace(':', "").to_lowercase();

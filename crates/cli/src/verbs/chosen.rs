@@ -1,4 +1,4 @@
-//! What a verb is for: objects by name, or all that have certain labels.
+//! Selects the objects that a command acts on, by name or by label.
 
 use clap::Args;
 use novacron_model::key::display_kind;
@@ -14,7 +14,7 @@ pub struct Chosen {
     /// One or more names
     #[arg(required_unless_present = "labels", value_name = "NAME")]
     names: Vec<String>,
-    /// All with this label (KEY=VALUE) in place of names; may be repeated
+    /// Select all objects with this label (KEY=VALUE) instead of by name; may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE", conflicts_with = "names")]
     labels: Vec<String>,
 }
@@ -24,7 +24,7 @@ impl Chosen {
         Self { names, labels: Vec::new() }
     }
 
-    /// At least one.
+    /// Resolves the selection to names. Fails if no object matches.
     pub async fn names(&self, session: &Session, noun: &Noun) -> Result<Vec<String>> {
         if !self.names.is_empty() {
             return Ok(self.names.clone());

@@ -1,4 +1,5 @@
-//! `delete`: says what goes and what stays, asks, and waits until it is gone.
+//! `delete`: previews what will be deleted and kept, asks for confirmation, and waits for the
+//! deletion.
 
 use std::fmt::Write;
 
@@ -22,15 +23,16 @@ pub struct DeleteArgs {
     #[command(flatten)]
     pub chosen: Chosen,
 
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(short, long)]
     pub yes: bool,
 
-    /// Also where it is in use: a running VM loses its power
+    /// Power off and delete a running VM, or delete a provider with its users; no effect on other
+    /// kinds
     #[arg(long)]
     pub force: bool,
 
-    /// Also what is protected against deletion
+    /// Delete a VM that has deletion protection; no effect on other kinds
     #[arg(long)]
     pub unprotect: bool,
 
@@ -77,14 +79,14 @@ fn path(session: &Session, noun: &Noun, name: &str, args: &DeleteArgs) -> String
 }
 
 fn described(noun: &Noun, name: &str, preview: &Value) -> String {
-    let mut text = format!("{} goes", noun.called(name));
+    let mut text = format!("{} will be deleted", noun.called(name));
     let others = references(preview, "goes", |kind, other| kind != noun.kind || other != name);
     if !others.is_empty() {
-        let _ = write!(text, ", and with it {}", others.join(", "));
+        let _ = write!(text, ", along with {}", others.join(", "));
     }
     let stays = references(preview, "stays", |_, _| true);
     if !stays.is_empty() {
-        let verb = if stays.len() == 1 { "stays" } else { "stay" };
+        let verb = if stays.len() == 1 { "is kept" } else { "are kept" };
         let _ = write!(text, "; {} {verb}", stays.join(", "));
     }
     text
@@ -118,8 +120,8 @@ mod tests {
         });
         assert_eq!(
             described(&noun, "web", &preview),
-            "VM \"web\" goes, and with it volume \"web-root\"; volume \"data\" stays"
+            "VM \"web\" will be deleted, along with volume \"web-root\"; volume \"data\" is kept"
         );
-        assert_eq!(described(&noun, "web", &Value::Null), "VM \"web\" goes");
+        assert_eq!(described(&noun, "web", &Value::Null), "VM \"web\" will be deleted");
     }
 }

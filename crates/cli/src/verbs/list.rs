@@ -1,4 +1,4 @@
-//! `list`: all pages of a collection, as a table or as they came.
+//! `list`: fetches all pages of a collection and prints them as a table, JSON or YAML.
 
 use clap::Args;
 use serde_json::Value;
@@ -10,26 +10,26 @@ use crate::output;
 use crate::session::{Session, now};
 use crate::table::{self, text};
 
-/// The API's largest page.
+/// The API's maximum page size.
 const PAGE: usize = 1000;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct ListArgs {
-    /// Only objects with this label (KEY=VALUE); may be repeated
+    /// Show only objects with this label (KEY=VALUE); may be repeated
     #[arg(long = "label", value_name = "KEY=VALUE")]
     pub labels: Vec<String>,
 
-    /// Order by name, -name, created or -created
+    /// Sort by this field; a leading minus reverses the order
     #[arg(long, value_name = "FIELD", allow_hyphen_values = true,
         value_parser = ["name", "-name", "created", "-created"])]
     pub sort: Option<String>,
 
-    /// Show at most this many
+    /// Show at most this many objects
     #[arg(long, value_name = "N")]
     pub limit: Option<usize>,
 }
 
-/// Prints the objects that `keep` lets through.
+/// Prints the objects for which `keep` returns true.
 pub async fn list(
     session: &Session,
     noun: &Noun,
@@ -46,7 +46,7 @@ pub async fn list(
     output::value(session.format, &shown, || table::list(noun.columns, objects, now()))
 }
 
-/// Reads page after page until the end, or until there are as many as asked for.
+/// Fetches pages until the collection ends or the limit is reached.
 pub async fn objects(
     session: &Session,
     collection: &str,
@@ -63,7 +63,7 @@ pub async fn objects(
         pairs.extend(page_token.iter().map(|token| ("page_token", token.as_str())));
         let mut page = session.client.get(&format!("{collection}{}", query(pairs))).await?;
         let Some(Value::Array(items)) = page.get_mut("items").map(Value::take) else {
-            return Err(Failure::failed("the server's answer is not a page of a list"));
+            return Err(Failure::failed("the server's response contains no list of items"));
         };
         objects.extend(items.into_iter().filter(|item| keep(item)));
         unreadable(&page);
@@ -75,7 +75,7 @@ pub async fn objects(
     }
 }
 
-/// Says on stderr what is there and cannot be shown.
+/// Reports on stderr the objects that exist but that the server cannot read.
 fn unreadable(page: &Value) {
     for object in page.get("unreadable").and_then(Value::as_array).into_iter().flatten() {
         output::note(format!("\"{}\": {}", text(object, "/name"), text(object, "/reason")));

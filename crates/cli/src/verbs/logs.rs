@@ -1,4 +1,4 @@
-//! `logs`, of a VM or of a node: the end of a log, and what comes.
+//! `logs` for VMs and nodes: prints the tail of a log and optionally follows it.
 
 use clap::Args;
 use novacron_model::Bytes;
@@ -12,15 +12,15 @@ use crate::session::Session;
 
 #[derive(Debug, Clone, Args)]
 pub struct LogArgs {
-    /// Begin this far before the end
+    /// Print this much from the end of the log
     #[arg(long, value_name = "SIZE", default_value = "64KiB", value_parser = typed::<Bytes>)]
     tail: Bytes,
-    /// Go on with what comes
+    /// Keep printing new output
     #[arg(short, long)]
     follow: bool,
 }
 
-/// Prints the log below the path of an object.
+/// Prints the log of the object whose API path is `object`.
 pub async fn print(
     session: &Session,
     object: &str,

@@ -1,4 +1,4 @@
-//! `set`: changes fields and labels by a merge patch.
+//! `set`: changes fields and labels with a merge patch.
 
 use serde_json::{Value, json};
 
@@ -25,7 +25,9 @@ pub async fn set(
         patch["spec"] = spec;
     }
     if patch == json!({}) {
-        return Err(Failure::usage("nothing to set").hint("say what, such as --label KEY=VALUE"));
+        return Err(
+            Failure::usage("nothing to set").hint("add an option, such as --label KEY=VALUE")
+        );
     }
     let call = Call::patch(noun.path(&session.project, name), &patch);
     let answer = session.client.call(call).await?;
@@ -34,7 +36,7 @@ pub async fn set(
     Ok(())
 }
 
-/// Says what of a change waits for a restart of the guest.
+/// Prints the changes that take effect only after the guest restarts.
 pub fn tell_pending(session: &Session, object: &Value) {
     let pending = crate::vm::pending(object);
     if session.is_table() && !pending.is_empty() {

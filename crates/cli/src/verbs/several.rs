@@ -1,4 +1,5 @@
-//! One verb on several names: every one is tried, and what failed is said at once.
+//! Runs one verb on several objects. Every object is attempted, and each failure is printed
+//! immediately.
 
 use crate::failure::{Failure, Result};
 use crate::output;
@@ -9,7 +10,8 @@ pub struct Several {
 }
 
 impl Several {
-    /// Takes a result; a failure is printed and the first one's exit code kept. A signal ends all.
+    /// Records a result: prints a failure and keeps the first exit code. A signal aborts the whole
+    /// command.
     pub fn take<T>(&mut self, result: Result<T>) -> Result<Option<T>> {
         match result {
             Ok(value) => Ok(Some(value)),

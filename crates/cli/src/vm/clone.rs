@@ -1,4 +1,4 @@
-//! `clone`: a VM like another one, with copies of its disks.
+//! `clone`: creates a VM from another VM, with copies of its disks.
 
 use clap::Args;
 use serde_json::{Value, json};
@@ -13,13 +13,13 @@ use crate::task;
 
 #[derive(Debug, Clone, Args)]
 pub struct CloneArgs {
-    /// Name of the VM to clone; of one that runs a snapshot is taken, which goes afterwards
+    /// Name of the VM to clone; a running VM is cloned from a temporary snapshot
     #[arg(value_name = "VM")]
     from: String,
     /// Name of the new VM
     #[arg(value_name = "NEW")]
     name: String,
-    /// Clone the disks as they were at this snapshot
+    /// Clone the disks from this snapshot
     #[arg(long)]
     snapshot: Option<String>,
     /// Start the new VM

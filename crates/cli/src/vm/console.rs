@@ -1,12 +1,12 @@
-//! `console`: the guest's serial line in the user's terminal.
+//! `console`: attaches the user's terminal to the guest's serial console.
 //!
 //! ```text
 //!  keys ──▶ until Ctrl-] ──▶ WebSocket ──▶ guest
 //!  screen ◀── replay, then live ◀── WebSocket ◀── guest
 //! ```
 //!
-//! Without a terminal (pipes) bytes pass as they are and nothing means "leave"; the command ends
-//! with the guest's line or with a signal.
+//! Without a terminal (in a pipe), all bytes pass through and there is no detach key. The command
+//! then exits when the console closes or on a signal.
 
 use clap::Args;
 use futures::{SinkExt, StreamExt};
@@ -31,7 +31,7 @@ pub struct ConsoleArgs {
     /// Name of the VM
     #[arg(value_name = "VM")]
     name: String,
-    /// First print up to this much of what was written before
+    /// Replay up to this much earlier console output
     #[arg(long, value_name = "SIZE", default_value = "64KiB", value_parser = typed::<Bytes>)]
     replay: Bytes,
 }
@@ -42,12 +42,12 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
     let socket = session.client.websocket(&path).await?;
     let mut signals = Signals::watch()?;
     let raw = Raw::enter()?;
-    let leaves = if raw.is_some() { "; Ctrl-] leaves" } else { "" };
+    let leaves = if raw.is_some() { "; Ctrl-] detaches" } else { "" };
     output::note(format!("serial console of {}{leaves}\r", NOUN.called(&args.name)));
     let end = relay(socket, raw.is_some(), &mut signals).await;
     drop(raw);
     match end? {
-        End::Left => output::note(format!("\nleft {}; it goes on", NOUN.called(&args.name))),
+        End::Left => output::note(format!("\ndetached from {}", NOUN.called(&args.name))),
         End::Closed(farewell) => {
             output::note(format!("\n{}", farewell.conclude("the console")?));
         }
@@ -58,7 +58,7 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
 
 enum End {
     Left,
-    /// By the server.
+    /// The server closed the connection.
     Closed(Farewell),
     Signal(u8),
 }
@@ -84,7 +84,7 @@ async fn relay(mut socket: Socket, leave_on_key: bool, signals: &mut Signals) ->
                         socket.send(Message::binary(send.to_vec())).await.map_err(failure)?;
                     }
                     if leave {
-                        // Politeness only: the connection goes with us.
+                        // A courtesy only: the connection closes when the process exits.
                         let _ = socket.close(None).await;
                         return Ok(End::Left);
                     }
@@ -95,7 +95,7 @@ async fn relay(mut socket: Socket, leave_on_key: bool, signals: &mut Signals) ->
     }
 }
 
-/// What goes to the guest, and whether the user left.
+/// Splits input at the detach key. Returns the bytes for the guest and whether the user detached.
 fn until_leave(bytes: &[u8], leave_on_key: bool) -> (&[u8], bool) {
     match bytes.iter().position(|byte| leave_on_key && *byte == LEAVE) {
         Some(end) => (&bytes[..end], true),

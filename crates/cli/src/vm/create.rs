@@ -1,4 +1,4 @@
-//! `launch` and `create`: from flags to a new VM.
+//! `launch` and `create`: build a new VM's spec from flags.
 
 use std::path::{Path, PathBuf};
 
@@ -21,7 +21,7 @@ use crate::task;
 
 #[derive(Debug, Clone, Args)]
 pub struct LaunchArgs {
-    /// Image to start from, or a name of the catalogue such as debian/12
+    /// Image to create the VM from, or a catalogue name such as debian/12
     image: String,
     /// Name of the new VM
     #[arg(value_name = "VM")]
@@ -35,7 +35,7 @@ pub struct CreateArgs {
     /// Name of the new VM
     #[arg(value_name = "VM")]
     name: String,
-    /// Image to start from
+    /// Image to create the VM from
     #[arg(long)]
     image: Option<String>,
     #[command(flatten)]
@@ -44,28 +44,28 @@ pub struct CreateArgs {
 
 #[derive(Debug, Clone, Default, Args)]
 struct SpecArgs {
-    /// Number of virtual CPUs
+    /// Number of virtual CPUs [default: 2]
     #[arg(long, value_name = "N")]
     cpus: Option<u32>,
-    /// Memory (512MiB, 4GiB)
+    /// Memory size (512MiB, 4GiB) [default: 2GiB]
     #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
     memory: Option<Bytes>,
-    /// Size of the root disk (20GiB)
+    /// Size of the root disk (20GiB) [default: 10GiB, or the image's size if larger]
     #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
     disk: Option<Bytes>,
-    /// Pool of the root disk
+    /// Storage pool for the root disk
     #[arg(long)]
     pool: Option<String>,
     /// Existing volume to attach; may be repeated
     #[arg(long = "volume", value_name = "VOLUME")]
     volumes: Vec<String>,
-    /// Lead a port of the host into the guest ([ADDR:]HOST:GUEST[/udp]); may be repeated
+    /// Forward a host port to the guest ([ADDR:]HOST:GUEST[/udp]); may be repeated
     #[arg(long = "port", value_name = "PORTS", value_parser = typed::<PortText>)]
     ports: Vec<PortText>,
-    /// Network to plug into
+    /// Network to attach the VM to
     #[arg(long)]
     network: Option<String>,
-    /// When a guest that ended by itself is started again; always means after a shutdown, too
+    /// Restart policy when the guest exits; always includes a clean shutdown [default: on-failure]
     #[arg(long, value_enum)]
     restart: Option<Restart>,
     #[command(flatten)]
@@ -82,28 +82,28 @@ struct SpecArgs {
     guest: GuestArgs,
 }
 
-/// What the guest is told at its first boot.
+/// The cloud-init settings for the guest's first boot.
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "First boot")]
 struct GuestArgs {
-    /// File with cloud-init's user data
+    /// File with cloud-init user data
     #[arg(long, value_name = "FILE")]
     cloud_init: Option<PathBuf>,
-    /// File with additional lines of cloud-init's meta-data
+    /// File with additional cloud-init meta-data
     #[arg(long, value_name = "FILE")]
     meta_data: Option<PathBuf>,
-    /// File with cloud-init's network-config
+    /// File with cloud-init network-config
     #[arg(long, value_name = "FILE")]
     network_config: Option<PathBuf>,
-    /// Host name in the guest; the VM's name unless said
+    /// Host name of the guest [default: the VM's name]
     #[arg(long)]
     hostname: Option<String>,
-    /// File of public keys that may sign in; may be repeated
+    /// File with SSH public keys to authorize; may be repeated
     #[arg(long = "ssh-key", value_name = "FILE")]
     ssh_keys: Vec<PathBuf>,
     #[arg(long, help = "Do not add your own public keys (~/.ssh/*.pub)")]
     no_ssh_key: bool,
-    /// Password of the default user; others on this machine may see it while this command runs
+    /// Password of the default user; visible in this machine's process list while the command runs
     #[arg(long, conflicts_with = "password_stdin")]
     password: Option<String>,
     /// Read the password of the default user from stdin
@@ -156,13 +156,13 @@ async fn make(
     }
     let answer = session.create(&NOUN, &draft(name, &args.labels, &spec)).await?;
     if args.ha.may_move() && !args.ports.is_empty() {
-        output::note("its ports do not follow it to another node: they are open wherever it runs");
+        output::note("after a failover, forwarded ports listen on the new node's address");
     }
     let sentence = format!("{} {done}", NOUN.called(name));
     task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, name))).await
 }
 
-/// Only what was said: the rest is the server's to decide.
+/// Builds a spec with only the fields that were given; the server fills in the defaults.
 fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     let mut spec = json!({});
     put(&mut spec, "image", image);
@@ -178,7 +178,7 @@ fn spec(image: Option<&str>, args: &SpecArgs) -> Result<Value> {
     Ok(spec)
 }
 
-/// The server adds the disk that an image with a disk starts from.
+/// The disks given by flags. The server adds a root disk itself if the image contains one.
 fn disks(args: &SpecArgs) -> Option<Vec<Value>> {
     let mut disks = Vec::new();
     if args.disk.is_some() || args.pool.is_some() {

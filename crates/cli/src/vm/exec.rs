@@ -1,4 +1,4 @@
-//! `exec`: a program in the guest, with its output and exit code as our own.
+//! `exec`: runs a program in the guest and passes through its output and exit code.
 
 use std::io::{self, IsTerminal, Read, Write};
 use std::os::unix::fs::FileTypeExt;
@@ -22,16 +22,16 @@ pub struct ExecArgs {
     /// Name of the VM
     #[arg(value_name = "VM")]
     name: String,
-    /// Environment variable in the guest; may be repeated
+    /// Set an environment variable in the guest; may be repeated
     #[arg(long = "env", value_name = "NAME=VALUE")]
     env: Vec<String>,
-    /// How long the program may take; 60s unless said
+    /// Time limit for the program [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     timeout: Option<Seconds>,
-    /// Do not read stdin, even where it is a pipe or a file
+    /// Do not read stdin, even if it is a pipe or a file
     #[arg(short, long)]
     no_stdin: bool,
-    /// Program and arguments, after --; no shell reads them
+    /// Program and arguments, after --; run without a shell
     #[arg(required = true, last = true, value_name = "PROGRAM")]
     argv: Vec<String>,
 }
@@ -46,7 +46,7 @@ pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/exec";
     let answer = session.client.call(Call::post(path, &json!(request))).await?;
     let result: ExecResult = serde_json::from_value(answer.value.clone()).map_err(|error| {
-        Failure::failed(format!("the server's answer is not a result: {error}"))
+        Failure::failed(format!("invalid exec response from the server: {error}"))
     })?;
     if session.is_table() {
         output::bytes(&decoded(&result.stdout)?)?;
@@ -55,9 +55,9 @@ pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
         output::value(session.format, &answer.value, String::new)?;
     }
     if result.truncated {
-        output::note("the guest agent kept only a part of the output");
+        output::note("the guest agent truncated the output");
     }
-    // Codes beyond a byte cannot be an exit code here.
+    // A local exit code must fit in one byte.
     match u8::try_from(result.exit_code) {
         Ok(0) => Ok(()),
         Ok(code) => Err(Failure::silent(code)),
@@ -65,7 +65,7 @@ pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
     }
 }
 
-/// A pipe or file is the program's input; a terminal or device is not.
+/// Reads stdin as the program's input if it is a pipe or file, but not a terminal or device.
 fn stdin() -> Result<Option<Vec<u8>>> {
     let input = io::stdin();
     if input.is_terminal() {
@@ -83,5 +83,5 @@ fn stdin() -> Result<Option<Vec<u8>>> {
 fn decoded(text: &str) -> Result<Vec<u8>> {
     STANDARD
         .decode(text)
-        .map_err(|error| Failure::failed(format!("the program's output is spoilt: {error}")))
+        .map_err(|error| Failure::failed(format!("cannot decode the program's output: {error}")))
 }

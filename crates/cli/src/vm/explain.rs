@@ -1,4 +1,4 @@
-//! `novacron explain`: why a VM is where it is, or nowhere.
+//! `novacron explain`: the scheduler's reasons for a VM's placement, or for not placing it.
 
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ pub async fn explain(session: &Session, name: &str) -> Result<()> {
     output::value(session.format, &explanation, || written(&explanation))
 }
 
-/// The sentence, then each node with its points, or with a line for everything against it.
+/// Formats the summary, then each node with its score or with one line per reason for rejecting it.
 fn written(explanation: &Value) -> String {
     let nodes = explanation["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
     let widest = nodes.iter().map(|node| text(node, "/node").len()).max().unwrap_or(0);
@@ -35,7 +35,7 @@ fn reasons(node: &Value) -> Vec<String> {
     reasons.map(|reason| one_line(reason.as_str().unwrap_or_default())).collect()
 }
 
-/// `room 750 of 1000, balance 200 of 250`; what gives no points is left out.
+/// Formats a node's scores, omitting zeros: `room 750 of 1000, balance 200 of 250`.
 fn points(node: &Value) -> String {
     let scores = node["scores"].as_array().into_iter().flatten();
     let given = scores.filter(|score| score["points"] != 0);

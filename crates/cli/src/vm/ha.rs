@@ -1,4 +1,4 @@
-//! Flags that say what becomes of a VM when its node is lost.
+//! High availability (HA) flags: what happens to a VM when its node fails.
 
 use clap::{Args, ValueEnum};
 use serde_json::Value;
@@ -8,10 +8,10 @@ use crate::table::{NONE, text};
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct HaArgs {
-    /// What happens when its node is lost: nothing, or a start on another node
+    /// High availability policy: on node failure, do nothing or restart the VM on another node
     #[arg(long, value_enum)]
     ha: Option<Ha>,
-    /// Of the VMs of a lost node the one with the lowest number is started first
+    /// Restart order after a node failure; the lowest number starts first
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     restart_order: Option<i32>,
 }
@@ -24,7 +24,7 @@ enum Ha {
 }
 
 impl HaArgs {
-    /// What was said.
+    /// Adds the given flags to `spec`.
     pub fn put(&self, spec: &mut Value) {
         let wire = |ha| if ha == Ha::Stay { "none" } else { "restart" };
         put(spec, "ha", self.ha.map(wire));

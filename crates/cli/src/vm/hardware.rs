@@ -1,4 +1,4 @@
-//! Flags that describe a VM's machine, for `create`, `launch` and `set`; what waits for a restart.
+//! Virtual hardware flags for `create`, `launch` and `set`, and the display of pending changes.
 
 use clap::{Args, ValueEnum};
 use novacron_model::vm::Cpu;
@@ -15,28 +15,29 @@ use crate::table::{NONE, text};
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Machine")]
 pub struct HardwareArgs {
-    /// Which guests the machine is made for: windows has SATA disks, an e1000e NIC and local time
+    /// Hardware preset for the guest OS; windows uses SATA disks, an e1000e NIC and a local-time
+    /// clock
     #[arg(long, value_enum)]
     pub preset: Option<Preset>,
-    /// What boots the machine
+    /// Boot firmware
     #[arg(long, value_enum)]
     pub firmware: Option<Firmware>,
-    /// Which CPU the guest sees: what those of all nodes have in common, or all that its host's has
+    /// CPU model: the features common to all nodes (baseline), or all features of the host
     #[arg(long, value_enum)]
     pub cpu_model: Option<CpuModel>,
-    /// Whether it has a TPM 2.0
+    /// Add a virtual TPM 2.0
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub tpm: Option<bool>,
-    /// ISO in a CD-ROM drive: an image, or a file that is imported first; may be repeated
+    /// ISO for a CD-ROM drive: an image name, or a file to import first; may be repeated
     #[arg(long = "iso", value_name = "IMAGE|FILE")]
     pub isos: Vec<String>,
-    /// Drives in the order in which they are tried (cd0,root)
+    /// Boot order as a list of drives (cd0,root)
     #[arg(long, value_name = "DRIVES", value_delimiter = ',')]
     pub boot: Vec<String>,
-    /// Whether it refuses to be deleted
+    /// Protect the VM against deletion
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub protected: Option<bool>,
-    /// Free text
+    /// Free-form notes
     #[arg(long, value_name = "TEXT")]
     pub notes: Option<String>,
 }
@@ -51,7 +52,7 @@ pub enum Preset {
 pub enum Firmware {
     Bios,
     Uefi,
-    /// UEFI that boots only what is signed
+    /// UEFI with Secure Boot
     UefiSecure,
 }
 
@@ -64,10 +65,10 @@ pub enum CpuModel {
 pub async fn revert(session: &Session, name: &str) -> Result<()> {
     let path = format!("{}/revert", NOUN.path(&session.project, name));
     let answer = session.client.call(Call::post(path, &json!({}))).await?;
-    session.report(&format!("{} is as its guest has it", NOUN.called(name)), &answer.value)
+    session.report(&format!("pending changes of {} discarded", NOUN.called(name)), &answer.value)
 }
 
-/// `baseline: x86-64-v3 adx aes`, as far as the guest has one.
+/// Formats the CPU model and, if known, the guest's features: `baseline: x86-64-v3 adx aes`.
 pub fn cpu(vm: &Value) -> String {
     let model = text(vm, "/spec/cpu_model");
     match vm.pointer("/status/runtime/hardware/cpu") {
@@ -82,7 +83,7 @@ pub fn features(cpu: &Value) -> String {
     cpu.map_or_else(|_| NONE.to_owned(), |cpu| cpu.to_string())
 }
 
-/// What waits for a restart, a line for each; nothing where nothing does.
+/// Formats the changes that wait for a restart, one per line; empty if there are none.
 pub fn pending(vm: &Value) -> String {
     let pending = vm.pointer("/status/pending").and_then(Value::as_array);
     let lines = pending.into_iter().flatten().map(|each| {
@@ -94,7 +95,7 @@ pub fn pending(vm: &Value) -> String {
 }
 
 impl HardwareArgs {
-    /// What was said, but for the ISOs, which may have to be imported.
+    /// Adds the given flags to `spec`, except the ISOs, which may need importing first.
     pub fn put(&self, spec: &mut Value) {
         put(spec, "preset", self.preset.as_ref().map(wire));
         put(spec, "firmware", self.firmware.as_ref().map(wire));
@@ -106,7 +107,7 @@ impl HardwareArgs {
     }
 }
 
-/// Names of the images; a file is imported first.
+/// Resolves `--iso` values to image names, importing files first.
 pub async fn images(session: &Session, isos: &[String]) -> Result<Vec<String>> {
     let mut names = Vec::with_capacity(isos.len());
     for iso in isos {
@@ -116,8 +117,8 @@ pub async fn images(session: &Session, isos: &[String]) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The drives with these media: those that are there first, then further ones. A drive for which
-/// there is none is empty.
+/// Inserts the ISOs into the existing CD-ROM drives, adding drives as needed. Drives without an ISO
+/// are left empty.
 pub fn cdroms(had: Option<&Value>, isos: &[String]) -> Value {
     let had = had.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
     let drives = (0..had.len().max(isos.len())).map(|n| {
@@ -129,7 +130,7 @@ pub fn cdroms(had: Option<&Value>, isos: &[String]) -> Value {
     Value::Array(drives.collect())
 }
 
-/// As the API spells it.
+/// The API's spelling of a flag value.
 pub fn wire(value: &impl ValueEnum) -> String {
     value.to_possible_value().map(|value| value.get_name().replace('-', "_")).unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Verbs that change what a VM does: start, stop, restart, reset, pause, resume.
+//! VM power operations: start, stop, restart, reset, pause, resume.
 
 use clap::Args;
 use novacron_model::Seconds;
@@ -26,7 +26,7 @@ pub struct Names {
 pub struct Reset {
     #[command(flatten)]
     names: Names,
-    /// Do not ask
+    /// Skip the confirmation prompt
     #[arg(long)]
     yes: bool,
 }
@@ -35,16 +35,16 @@ pub struct Reset {
 pub struct Stop {
     #[command(flatten)]
     chosen: Chosen,
-    /// How long the guest may take; 60s unless said
+    /// Time allowed for the guest to shut down [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     timeout: Option<Seconds>,
-    /// Cut the power when the time is up; otherwise the guest runs on
+    /// Power off the VM after the timeout; otherwise the guest keeps running
     #[arg(long)]
     force: bool,
-    /// Do not ask before --force
+    /// Skip the confirmation prompt for --force
     #[arg(long)]
     yes: bool,
-    /// Print the task's id and do not wait for it
+    /// Print the task ID instead of waiting for the task
     #[arg(long)]
     no_wait: bool,
 }
@@ -53,16 +53,16 @@ pub async fn plain(session: &Session, verb: &str, done: &str, args: &Names) -> R
     perform(session, verb, done, &args.chosen, &args.wait, &json!({})).await
 }
 
-/// The guest has no say in it.
+/// Hard-resets VMs. The guest is not notified.
 pub async fn reset(session: &Session, args: &Reset) -> Result<()> {
-    prompt::confirm_on_terminal("What the guests have not written yet is lost. Reset?", args.yes)?;
+    prompt::confirm_on_terminal("The guests will lose unsaved data. Reset?", args.yes)?;
     plain(session, "reset", "reset", &args.names).await
 }
 
 pub async fn stop(session: &Session, verb: &str, done: &str, args: &Stop) -> Result<()> {
     if args.force {
         let question =
-            "A guest that does not stop in time loses what it has not written yet. Go on?";
+            "A guest that does not stop in time is powered off and loses unsaved data. Continue?";
         prompt::confirm_on_terminal(question, args.yes)?;
     }
     let mut body = json!({"force": args.force});
@@ -71,7 +71,7 @@ pub async fn stop(session: &Session, verb: &str, done: &str, args: &Stop) -> Res
     perform(session, verb, done, &args.chosen, &wait, &body).await
 }
 
-/// Asks for all, then waits for all.
+/// Sends the request for every VM first, then waits for all the tasks.
 async fn perform(
     session: &Session,
     verb: &str,

@@ -1,4 +1,4 @@
-//! `logs`: what the serial line, QEMU or the node's agent wrote.
+//! `logs`: a VM's serial console, QEMU or node agent log.
 
 use clap::{Args, ValueEnum};
 
@@ -12,7 +12,7 @@ pub struct LogsArgs {
     /// Name of the VM
     #[arg(value_name = "VM")]
     name: String,
-    /// Which log
+    /// Log to print
     #[arg(long, value_enum, default_value_t)]
     source: Source,
     #[command(flatten)]
@@ -21,12 +21,12 @@ pub struct LogsArgs {
 
 #[derive(Debug, Clone, Copy, Default, ValueEnum)]
 enum Source {
-    /// The serial line
+    /// Serial console output
     #[default]
     Serial,
-    /// What QEMU said
+    /// QEMU's own output
     Qemu,
-    /// What the node did with the VM since its daemon was started
+    /// The node agent's log for this VM since the daemon started
     Agent,
 }
 

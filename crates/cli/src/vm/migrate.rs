@@ -1,4 +1,4 @@
-//! `migrate`: a VM goes to another node, and runs on meanwhile if it does.
+//! `migrate`: live migration of a running VM, or offline migration of a stopped one.
 
 use clap::{Args, ValueEnum};
 use novacron_model::{Bytes, Error, Seconds};
@@ -17,22 +17,22 @@ pub struct MigrateArgs {
     /// Name of the VM
     #[arg(value_name = "VM")]
     name: String,
-    /// The node to go to; the one that suits it best unless said
+    /// Target node [default: chosen by the scheduler]
     #[arg(long, value_name = "NODE")]
     to: Option<String>,
-    /// The pool there into which disks come that lie on its node alone; that of the same name unless said
+    /// Target pool for storage migration of local disks [default: the pool with the same name]
     #[arg(long, value_name = "POOL")]
     pool: Option<String>,
-    /// For how long the guest may stand still; 300ms unless said
+    /// Maximum downtime of the guest [default: 300ms]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Millis>)]
     max_downtime: Option<Millis>,
-    /// It is undone unless the guest has arrived by then; 10m unless said, and more for disks
+    /// Roll back the migration if it takes longer than this [default: 10m, plus time for disks]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     deadline: Option<Seconds>,
-    /// Whether the guest may go on before all of its memory has arrived; auto unless said
+    /// Live migration method [default: auto]
     #[arg(long, value_enum)]
     mode: Option<Mode>,
-    /// How much of the line its memory may take in a second, such as 100MiB; all of it unless said
+    /// Bandwidth limit per second for memory transfer, such as 100MiB [default: unlimited]
     #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
     bandwidth: Option<Bytes>,
     #[command(flatten)]
@@ -42,11 +42,11 @@ pub struct MigrateArgs {
 #[derive(Debug, Clone, Copy, ValueEnum, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Mode {
-    /// Only where the goal cannot be met otherwise
+    /// Use post-copy only if pre-copy cannot meet the goal
     Auto,
-    /// Never: whatever fails, the guest goes on
+    /// Never use post-copy; the guest survives a failed migration
     PreCopy,
-    /// At once; it starts anew if either node is lost meanwhile
+    /// Switch over immediately; the guest restarts if either node fails during the migration
     PostCopy,
 }
 
@@ -67,7 +67,8 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
     session.report(&arrived(&args.name, &done), &done)
 }
 
-/// `VM "web" is on node "b"; 182 MiB in 2.1 s, standing still for 41 ms`, and what was expected
+/// Formats the result, followed by the forecast if there is one:
+/// `VM "web" is on node "b"; 182 MiB in 2.1 s, downtime 41 ms`.
 fn arrived(name: &str, done: &Value) -> String {
     let migrated = &done["status"]["migration"];
     let to = migrated["to"].as_str().unwrap_or_default();
@@ -83,14 +84,14 @@ fn arrived(name: &str, done: &Value) -> String {
     }
 }
 
-/// Milliseconds, as people write them.
+/// A duration in milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Millis(u64);
 
 impl std::str::FromStr for Millis {
     type Err = Error;
 
-    /// `300ms`, or whatever a number of seconds may be.
+    /// Parses `300ms`, or any duration that [`Seconds`] accepts.
     fn from_str(text: &str) -> std::result::Result<Self, Error> {
         match text.strip_suffix("ms").map(str::parse::<u64>) {
             Some(Ok(millis)) => Ok(Self(millis)),
@@ -115,12 +116,12 @@ mod tests {
         let task = json!({"status": {"migration": {"to": "b", "measured": &measured}}});
         assert_eq!(
             arrived("web", &task),
-            "VM \"web\" is on node \"b\"; 182 MiB in 2.1 s, standing still for 41 ms"
+            "VM \"web\" is on node \"b\"; 182 MiB in 2.1 s, downtime 41 ms"
         );
         let forecast = json!({"total_ms": 2000, "downtime_ms": 30, "bytes": 188_743_680});
         let both = json!({"status": {"migration":
             {"to": "b", "measured": measured, "forecast": forecast}}});
-        let expected = "(expected: 180 MiB in 2.0 s, standing still for 30 ms)";
+        let expected = "(expected: 180 MiB in 2.0 s, downtime 30 ms)";
         assert!(arrived("web", &both).ends_with(expected));
         let stopped = json!({"status": {"migration": {"to": "b"}}});
         assert_eq!(arrived("web", &stopped), "VM \"web\" is on node \"b\"");

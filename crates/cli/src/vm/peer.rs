@@ -1,10 +1,10 @@
-//! Whose a connection on loopback is. A screen has no password, and every user of a machine can
-//! reach its loopback.
+//! Finds the user who owns a loopback TCP connection. The VNC endpoint has no password, and every
+//! local user can connect to loopback.
 
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
 
-/// Whether the peer's end of a TCP connection belongs to us (or to root). Unknown means no.
+/// Whether the peer socket belongs to the current user or root. An unknown owner is rejected.
 pub fn is_ours(peer: SocketAddr, own: SocketAddr) -> bool {
     let table = if peer.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" };
     let text = std::fs::read_to_string(table).unwrap_or_default();
@@ -22,7 +22,7 @@ fn owner(table: &str, peer: SocketAddr, own: SocketAddr) -> Option<u32> {
     })
 }
 
-/// Words of the address in host order, as the kernel prints them.
+/// Formats an address as `/proc/net/tcp` does: 32-bit words in host byte order.
 fn end(address: SocketAddr) -> String {
     let bytes = match address.ip() {
         IpAddr::V4(v4) => v4.octets().to_vec(),

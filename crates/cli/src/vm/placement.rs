@@ -1,4 +1,4 @@
-//! Flags that say where a VM may run, for `create`, `launch` and `set`.
+//! VM placement flags for `create`, `launch` and `set`.
 
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value, json};
@@ -10,33 +10,33 @@ use crate::table::{size, text};
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Placement")]
 pub struct PlacementArgs {
-    /// Placement group to belong to; may be repeated
+    /// Placement group to join; may be repeated
     #[arg(long = "group", value_name = "GROUP")]
     pub groups: Vec<String>,
-    /// Only nodes of this zone
+    /// Run only on nodes in this zone
     #[arg(long)]
     pub zone: Option<String>,
-    /// Only nodes that carry this label; may be repeated
+    /// Run only on nodes with this label; may be repeated
     #[arg(long = "node-label", value_name = "KEY=VALUE", value_parser = label)]
     pub node_labels: Vec<(String, String)>,
-    /// Take another node when none of these has room
+    /// Fall back to other nodes if no matching node has capacity
     #[arg(long)]
     pub prefer: bool,
-    /// Where memory and CPUs lie on a node with several NUMA cells
+    /// NUMA policy for memory and vCPUs on nodes with several NUMA cells
     #[arg(long, value_enum, value_name = "POLICY")]
     pub numa: Option<Numa>,
-    /// Whether each virtual CPU has a physical one to itself
+    /// Pin each vCPU to a dedicated physical CPU
     #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
     pub pinned: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, ValueEnum)]
 pub enum Numa {
-    /// In one cell if there is room, else in as few as possible
+    /// Use one cell if the VM fits, otherwise as few as possible
     Preferred,
-    /// In one cell, or the VM waits
+    /// Use one cell; the VM stays pending until one has capacity
     Strict,
-    /// Spread evenly over all cells
+    /// Spread evenly across all cells
     Interleave,
 }
 
@@ -46,12 +46,12 @@ fn label(text: &str) -> Result<(String, String), String> {
 }
 
 impl PlacementArgs {
-    /// Nothing is asked of the node itself.
+    /// Whether no node constraint (zone or label) was given.
     pub fn is_empty(&self) -> bool {
         self.zone.is_none() && self.node_labels.is_empty()
     }
 
-    /// What was said, in place of what the VM has asked for before.
+    /// Adds the given flags to `spec`, replacing the VM's previous node constraints (`had`).
     pub fn put(&self, spec: &mut Value, had: Option<&Value>) {
         if !self.groups.is_empty() {
             spec["groups"] = json!(self.groups);
@@ -62,7 +62,7 @@ impl PlacementArgs {
             return;
         }
         let had = had.and_then(|had| had["labels"].as_object()).into_iter().flatten();
-        // A merge patch takes away what is null.
+        // In a merge patch, null removes a key.
         let mut labels: Map<String, Value> =
             had.map(|(key, _)| (key.clone(), Value::Null)).collect();
         labels.extend(self.node_labels.iter().map(|(key, value)| (key.clone(), json!(value))));
@@ -70,13 +70,13 @@ impl PlacementArgs {
     }
 }
 
-/// `strict: cell 0 with 4 GiB and CPUs 2-5 of its own`
+/// Formats the NUMA placement: `strict: cell 0 with 4 GiB and CPUs 2-5 pinned`.
 pub fn cells(vm: &Value) -> String {
     let policy = text(vm, "/spec/numa");
     let shares = vm.pointer("/status/placement/cells").and_then(Value::as_array);
     let share = |share: &Value| {
         let own = share["pinned"].as_str().filter(|cpus| !cpus.is_empty());
-        let own = own.map(|cpus| format!(" and CPUs {cpus} of its own")).unwrap_or_default();
+        let own = own.map(|cpus| format!(" and CPUs {cpus} pinned")).unwrap_or_default();
         format!("cell {} with {}{own}", text(share, "/cell"), size(share, "/memory"))
     };
     let shares: Vec<String> = shares.into_iter().flatten().map(share).collect();
@@ -118,7 +118,7 @@ mod tests {
         let vm = json!({"spec": {"numa": "strict"}, "status": {"placement": {"cells": [
             {"cell": 0, "memory": 4_u64 << 30, "pinned": "2-5"},
             {"cell": 1, "memory": 1 << 30, "pinned": ""}]}}});
-        let told = "strict: cell 0 with 4 GiB and CPUs 2-5 of its own, cell 1 with 1 GiB";
+        let told = "strict: cell 0 with 4 GiB and CPUs 2-5 pinned, cell 1 with 1 GiB";
         assert_eq!(cells(&vm), told);
         assert!(label("disk").is_err() && label("=nvme").is_err());
     }

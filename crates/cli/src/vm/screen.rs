@@ -1,5 +1,4 @@
-//! `screen`: offers the guest's RFB screen to a VNC viewer, through a port or socket of this
-//! machine.
+//! `screen`: proxies the guest's RFB (VNC) screen to a local TCP port or unix socket.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -23,21 +22,21 @@ pub struct ScreenArgs {
     /// Name of the VM
     #[arg(value_name = "VM")]
     name: String,
-    /// Loopback address for the viewer; port 0 takes a free one
+    /// Loopback address to listen on; port 0 picks a free port
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:0")]
     listen: SocketAddr,
-    /// Listen on a unix socket instead, which only you can open
+    /// Listen on a unix socket that only you can open, instead of a port
     #[arg(long, value_name = "PATH", conflicts_with = "listen")]
     socket: Option<PathBuf>,
 }
 
-/// What Ctrl-C sends.
+/// The number of SIGINT, which Ctrl-C sends.
 const INTERRUPT: u8 = 2;
 
 /// Serves viewers until Ctrl-C.
 pub async fn screen(session: &Session, args: &ScreenArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/screen";
-    // Whether there is a screen is better said now than to a viewer.
+    // Connect once now, so that an error reaches the user rather than a viewer.
     drop(session.client.websocket(&path).await?);
     let called = NOUN.called(&args.name);
     let mut signals = Signals::watch()?;
@@ -58,7 +57,7 @@ pub async fn screen(session: &Session, args: &ScreenArgs) -> Result<()> {
 async fn serve_port(session: &Session, path: &str, listen: SocketAddr, called: &str) -> Result<()> {
     if !listen.ip().is_loopback() {
         return Err(Failure::usage(format!(
-            "{listen} is open to others, a screen has no password"
+            "{listen} is not a loopback address, and VNC has no password here"
         ))
         .hint("listen on 127.0.0.1 and reach it through `ssh -L`"));
     }
@@ -94,7 +93,7 @@ async fn serve_socket(session: &Session, path: &str, socket: &PathBuf, called: &
     }
 }
 
-/// Removes the socket when nobody listens any more.
+/// Removes the socket file on drop.
 struct Removed(PathBuf);
 
 impl Drop for Removed {
@@ -105,7 +104,7 @@ impl Drop for Removed {
 
 fn announce(called: &str, address: &str, command: &str) -> Result<()> {
     output::note(format!(
-        "the screen of {called} is offered at the address below until Ctrl-C; for example:\n  {command}\n\
+        "serving the screen of {called} over VNC until Ctrl-C; for example:\n  {command}\n\
          `novacron web` shows it in a browser"
     ));
     output::line(address)
@@ -118,7 +117,7 @@ async fn serve(session: &Session, path: &str, viewer: impl Stream + 'static) {
     }
 }
 
-/// Until either side goes; the other then goes, too.
+/// Relays data until either side closes, then closes the other.
 async fn relay(viewer: impl Stream, guest: Socket) {
     let (mut viewer_in, mut viewer_out) = tokio::io::split(viewer);
     let (mut guest_out, mut guest_in) = guest.split();

@@ -1,5 +1,5 @@
-//! `novacron set`: changes of a VM. What its guest takes while it runs comes at once, the rest with
-//! its next start.
+//! `novacron set`: changes a VM. Changes apply live where the guest supports it, otherwise at the
+//! next start.
 
 use clap::Args;
 use novacron_model::Bytes;
@@ -21,10 +21,10 @@ pub struct SetArgs {
     /// Number of virtual CPUs
     #[arg(long, value_name = "N")]
     cpus: Option<u32>,
-    /// Memory (512MiB, 4GiB)
+    /// Memory size (512MiB, 4GiB)
     #[arg(long, value_name = "SIZE", value_parser = typed::<Bytes>)]
     memory: Option<Bytes>,
-    /// When a guest that ended by itself is started again; always means after a shutdown, too
+    /// Restart policy when the guest exits; always includes a clean shutdown
     #[arg(long, value_enum)]
     restart: Option<create::Restart>,
     #[command(flatten)]
@@ -32,24 +32,23 @@ pub struct SetArgs {
     /// Network of the first NIC
     #[arg(long)]
     network: Option<String>,
-    /// Ports of the host that lead into the first NIC, instead of those that do now
-    /// ([ADDR:]HOST:GUEST[/udp]); may be repeated
+    /// Replace the port forwards of the first NIC ([ADDR:]HOST:GUEST[/udp]); may be repeated
     #[arg(long = "port", value_name = "PORTS", value_parser = typed::<PortText>)]
     ports: Vec<PortText>,
-    /// No port of the host leads into the first NIC any more
+    /// Remove all port forwards from the first NIC
     #[arg(long, conflicts_with = "ports")]
     no_ports: bool,
     #[command(flatten)]
     hardware: hardware::HardwareArgs,
-    /// Take the ISOs out of the CD-ROM drives
+    /// Eject the ISOs from all CD-ROM drives
     #[arg(long, conflicts_with = "isos", help_heading = "Machine")]
     eject: bool,
     #[command(flatten)]
     placement: placement::PlacementArgs,
-    /// Any node will do
+    /// Remove the zone and node label constraints
     #[arg(long, conflicts_with_all = ["zone", "node_labels"], help_heading = "Placement")]
     anywhere: bool,
-    /// Belong to no placement group any more
+    /// Remove the VM from all placement groups
     #[arg(long, conflicts_with = "groups", help_heading = "Placement")]
     no_group: bool,
     #[command(flatten)]
@@ -76,7 +75,7 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
         args.placement.put(&mut spec, None);
     } else {
         let isos = hardware::images(session, &args.hardware.isos).await?;
-        // Lists are changed whole.
+        // A merge patch replaces lists as a whole, so start from the current ones.
         let vm = session.read(&NOUN, &args.name).await?;
         args.placement.put(&mut spec, vm.pointer("/spec/on"));
         if media {
@@ -94,7 +93,7 @@ pub async fn set(session: &Session, args: SetArgs) -> Result<()> {
     set::set(session, &NOUN, &args.name, &args.labels, spec).await
 }
 
-/// The NICs with these settings of the first of them, which is made if there is none.
+/// Applies `settings` to the first NIC, creating it if the VM has none.
 fn nics(had: Option<&Value>, settings: Value) -> Value {
     let mut nics = had.and_then(Value::as_array).cloned().unwrap_or_default();
     if nics.is_empty() {

@@ -1,10 +1,10 @@
-//! Finding public keys: the caller's own, and those in files that were named.
+//! Reads SSH public keys from the user's `~/.ssh` and from named files.
 
 use std::path::Path;
 
 use crate::failure::{Failure, Result};
 
-/// `~/.ssh/*.pub` by path, with the keys in each. What cannot be read is not there.
+/// The `~/.ssh/*.pub` files, sorted by path, with the keys in each. Unreadable files are skipped.
 pub fn own(directory: &Path) -> Vec<(String, Vec<String>)> {
     let entries = std::fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files: Vec<_> = entries
@@ -19,20 +19,20 @@ pub fn own(directory: &Path) -> Vec<(String, Vec<String>)> {
     files
 }
 
-/// The keys in a file that must have some.
+/// Reads the public keys in a file. Fails if there are none.
 pub fn read(path: &Path) -> Result<Vec<String>> {
     let text = std::fs::read_to_string(path)
         .map_err(|error| Failure::usage(format!("{} cannot be read: {error}", path.display())))?;
     let keys = keys(&text);
     if keys.is_empty() {
-        return Err(Failure::usage(format!("{} holds no public key", path.display()))
+        return Err(Failure::usage(format!("{} contains no public key", path.display()))
             .hint("give the file that ends with .pub"));
     }
     Ok(keys)
 }
 
-/// Lines that begin like a public key (`sshd(8)`). A private key that
-/// was given by mistake has none.
+/// The lines that start with a public key type (`sshd(8)`). A private key given by mistake has no
+/// such line.
 fn keys(text: &str) -> Vec<String> {
     let kinds = ["ssh-", "ecdsa-", "sk-ssh-", "sk-ecdsa-"];
     text.lines()

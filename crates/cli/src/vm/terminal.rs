@@ -1,15 +1,15 @@
-//! The user's terminal: raw or quiet for a while, and as it was afterwards, however that ends.
+//! Terminal mode guards: raw or no-echo mode, restored on drop.
 
 use std::io::{self, IsTerminal, Read};
 
 use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr};
 use tokio::sync::mpsc;
 
-/// Every key goes through untouched while this lives.
+/// Keeps the terminal in raw mode until dropped.
 pub struct Raw(Termios);
 
 impl Raw {
-    /// None when stdin is no terminal.
+    /// Enters raw mode; `None` if stdin is not a terminal.
     pub fn enter() -> io::Result<Option<Self>> {
         if !io::stdin().is_terminal() {
             return Ok(None);
@@ -28,7 +28,7 @@ impl Drop for Raw {
     }
 }
 
-/// Typed keys are not shown while this lives.
+/// Disables echo until dropped.
 pub struct Quiet(Termios);
 
 impl Quiet {
@@ -48,12 +48,12 @@ impl Drop for Quiet {
 }
 
 fn restore(before: &Termios) {
-    // The terminal may have gone away; there is nobody to tell.
+    // The terminal may be gone, in which case the error cannot be reported.
     let _ = tcsetattr(io::stdin(), OptionalActions::Now, before);
 }
 
-/// What arrives on stdin, until its end. A thread of its own reads, since nothing can take back a
-/// read of a terminal; it ends with the process.
+/// Streams stdin until EOF. A dedicated thread reads it, because a terminal read cannot be
+/// cancelled; the thread exits with the process.
 pub fn keyboard() -> mpsc::Receiver<Vec<u8>> {
     let (sender, receiver) = mpsc::channel(16);
     std::thread::spawn(move || {

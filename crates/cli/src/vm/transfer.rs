@@ -1,4 +1,4 @@
-//! `export` and `import`: a whole VM as one file, and back.
+//! `export` and `import`: a complete VM as a single file.
 
 use std::path::PathBuf;
 
@@ -14,31 +14,31 @@ use crate::{download, image, task};
 
 #[derive(Debug, Clone, Args)]
 pub struct ExportArgs {
-    /// Name of the VM, which must be stopped unless a snapshot is named
+    /// Name of the VM; it must be stopped unless --snapshot is given
     #[arg(value_name = "VM")]
     name: String,
-    /// File here, or - for stdout
+    /// File to write, or - for stdout
     file: PathBuf,
-    /// Snapshot of the VM to read in place of what its disks hold now
+    /// Export this snapshot instead of the current disks
     #[arg(long)]
     snapshot: Option<String>,
 }
 
 #[derive(Debug, Clone, Args)]
 pub struct ImportArgs {
-    /// File that `export` has saved, or its http(s) URL
+    /// File written by `export`, or its http(s) URL
     #[arg(value_name = "PATH|URL")]
     source: String,
-    /// Name of the VM; the one that it was exported with unless said
+    /// Name of the VM [default: the name stored in the file]
     #[arg(value_name = "VM")]
     name: Option<String>,
-    /// Name of the image that the VM's disks then lie over; the VM's, or the file's, unless said
+    /// Name of the image that backs the VM's disks [default: the VM argument, or the file's name]
     #[arg(long)]
     image: Option<String>,
-    /// Pool that the image lies on
+    /// Storage pool for the image
     #[arg(long)]
     pool: Option<String>,
-    /// Start the VM, too
+    /// Start the VM after the import
     #[arg(long)]
     start: bool,
     #[command(flatten)]
@@ -51,21 +51,21 @@ pub async fn export(session: &Session, args: &ExportArgs) -> Result<()> {
     download::save(session, path, &args.file, Some(NOUN.called(&args.name))).await
 }
 
-/// What is left out of the VM's draft the server takes from the image.
+/// Imports a VM. The server fills in the rest of its spec from the image.
 pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     let image = args.image.as_deref().or(args.name.as_deref());
     let pool = args.pool.as_deref();
     let (image, machine) = image::bring_vm(session, &args.source, image, pool).await?;
     let name = args.name.as_deref().or_else(|| machine.pointer("/name").and_then(Value::as_str));
     let name = name.ok_or_else(|| {
-        Failure::failed("the file does not tell the VM's name").hint("say it after the file")
+        Failure::failed("the file contains no VM name").hint("add a name after the file")
     })?;
     let run = if args.start { "running" } else { "stopped" };
     let spec = json!({"image": image, "run": run});
     let draft = draft(name, &LabelArgs::default(), &spec);
     let answer = session.create(&NOUN, &draft).await.map_err(|failure| {
         failure
-            .hint(format!("the image stays; `novacron vm create VM --image {image}` tries again"))
+            .hint(format!("the image was kept; retry with `novacron vm create VM --image {image}`"))
     })?;
     let done = if args.start { "is running" } else { "created" };
     let sentence = format!("{} {done}", NOUN.called(name));

@@ -19,7 +19,8 @@ async fn nothing_is_deleted_without_a_yes() {
     let server = Server::start(|_| ok(preview()));
     let did = run(&server, "delete web").await;
     assert_eq!(did.code, 2, "{did:?}");
-    let goes = "VM \"web\" goes, and with it volume \"web-root\"; volume \"data\" stays\n";
+    let goes =
+        "VM \"web\" will be deleted, along with volume \"web-root\"; volume \"data\" is kept\n";
     assert!(did.err.starts_with(goes) && did.err.contains("--yes"), "{}", did.err);
     assert_eq!(server.shared.lines(), ["DELETE /v1/projects/default/vms/web?dry_run=true"]);
 }
@@ -352,7 +353,7 @@ async fn members_are_promoted_and_removed_by_name() {
     server.shared.only("POST /v1/members/a/promote");
     assert_eq!(run(&server, "cluster remove c").await.code, 2, "it asks");
     let did = run(&server, "cluster remove c --yes --force").await;
-    assert!(did.err.contains("member \"c\" goes, and with it node \"c\""), "{did:?}");
+    assert!(did.err.contains("member \"c\" will be deleted, along with node \"c\""), "{did:?}");
     server.shared.only("DELETE /v1/members/c?force=true");
 }
 
@@ -377,7 +378,7 @@ async fn resize_waits_for_its_task() {
         _ => Reply::Json(200, vec![("novacron-task", ID.to_owned())], json!({"meta": {}})),
     });
     let did = run(&server, "volume resize data 2GiB").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "volume \"data\" has 2 GiB\n"), "{did:?}");
+    assert_eq!((did.code, did.out.as_str()), (0, "volume \"data\" resized to 2 GiB\n"), "{did:?}");
     let did = run(&server, "volume resize data 2GiB --no-wait").await;
     assert_eq!((did.code, did.out), (0, format!("{ID}\n")));
 }
@@ -393,14 +394,14 @@ async fn a_resize_that_was_asked_for_before_waits_until_the_volume_has_grown_or_
         _ => volume(2, Value::Null),
     });
     let did = run(&server, "volume resize data 2GiB").await;
-    assert_eq!((did.code, did.out.as_str()), (0, "volume \"data\" has 2 GiB\n"), "{did:?}");
+    assert_eq!((did.code, did.out.as_str()), (0, "volume \"data\" resized to 2 GiB\n"), "{did:?}");
     let sent = server.shared.only("PATCH /v1/projects/default/volumes/data").json();
     assert_eq!(sent, json!({"spec": {"size": 2_u64 << 30}}));
 
     let server = Server::start(move |_| volume(2, json!({"message": "the disk is full"})));
     let did = run(&server, "volume resize data 2GiB").await;
     assert_eq!(did.code, 1, "{did:?}");
-    assert!(did.err.contains("has not grown: the disk is full"), "{did:?}");
+    assert!(did.err.contains("was not resized: the disk is full"), "{did:?}");
 }
 
 #[tokio::test]
@@ -498,7 +499,7 @@ async fn figures_of_the_last_hour_stand_line_by_line() {
     let line = did.out.lines().last().unwrap_or_default();
     assert!(line.starts_with("2030-01-31T12:00:15Z  25%"), "{did:?}");
     let did = run(&server, "node figures none").await;
-    let said = "nothing is known of the last hour of node \"none\"\n";
+    let said = "no metrics in the last hour for node \"none\"\n";
     assert_eq!((did.code, did.out.as_str(), did.err.as_str()), (0, "", said), "{did:?}");
 }
 

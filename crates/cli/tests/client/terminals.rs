@@ -94,7 +94,7 @@ async fn every_key_reaches_the_guest_until_one_leaves() {
     let (_server, mut terminal, mut child, mut guest) = console();
     let before = terminal.modes();
     assert!(before.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG));
-    terminal.await_text("Ctrl-] leaves");
+    terminal.await_text("Ctrl-] detaches");
     terminal.await_text("login: ");
     assert!(!terminal.modes().intersects(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG));
     terminal.keys.write_all(b"\x03\x04\x1a\r").unwrap();
@@ -105,7 +105,7 @@ async fn every_key_reaches_the_guest_until_one_leaves() {
     assert_eq!(got, b"\x03\x04\x1a\r");
     terminal.keys.write_all(b"\x1d").unwrap();
     assert_eq!(child.wait().await.unwrap().code(), Some(0));
-    terminal.await_text("left VM \"web\"");
+    terminal.await_text("detached from VM \"web\"");
     assert_eq!(terminal.modes(), before);
 }
 
