@@ -1,5 +1,5 @@
-//! Where memory comes from. A commit copies some nodes of persistent maps and frees as many: with glibc's allocator
-//! that is a quarter of a busy member's time.
+//! The global allocator. Each commit copies and frees nodes of persistent maps, which takes a
+//! quarter of a busy member's time with glibc's allocator.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const TRIM_EVERY: Duration = Duration::from_millis(500);
 
-/// Mimalloc gives free memory back while it is used: a daemon at rest would keep what its last burst took.
+/// Periodically returns free memory to the OS. Mimalloc does so only while it is in use, so an idle
+/// daemon would otherwise keep the memory of its last burst.
 pub async fn keep_trimmed() {
     loop {
         tokio::time::sleep(TRIM_EVERY).await;
@@ -17,7 +18,7 @@ pub async fn keep_trimmed() {
 }
 
 fn trim() {
-    // SAFETY: it takes no pointer, touches free memory alone, and may be called on any thread at any time.
+    // SAFETY: it takes no pointer, touches only free memory, and is safe on any thread at any time.
     unsafe { libmimalloc_sys::mi_collect(true) };
 }
 

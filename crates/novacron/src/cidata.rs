@@ -1,4 +1,4 @@
-//! Where guests' `cidata` disks lie: `<data>/cidata/<uid>.iso`.
+//! Stores guests' cloud-init (`cidata`) disks as `<data>/cidata/<uid>.iso`.
 
 use std::path::{Path, PathBuf};
 
@@ -13,7 +13,7 @@ pub struct CidataDisks {
 }
 
 impl CidataDisks {
-    /// `data`: the data directory, absolute.
+    /// `data` is the absolute path of the data directory.
     pub fn new(data: &Path) -> Self {
         Self { dir: data.join("cidata") }
     }

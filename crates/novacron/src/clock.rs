@@ -1,4 +1,4 @@
-//! The wall clock: where time enters the system.
+//! The system clocks: the only source of time for the rest of the daemon.
 
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, SystemTime};
@@ -12,7 +12,7 @@ pub fn now() -> Time {
     Time(i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
 }
 
-/// This machine's clocks, for agent and leader.
+/// The host's wall clock and monotonic clock, for the agent and the leader.
 pub struct HostClocks;
 
 impl Clock for HostClocks {

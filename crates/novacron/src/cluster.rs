@@ -1,19 +1,19 @@
-//! This node as a member of its cluster.
+//! This node's cluster membership: joining, serving peers, leases and keys.
 //!
 //! ```text
-//!  joining ─▶ membership (which number am I) ─┬─▶ Member: with a copy of the state, and the cluster's keys
-//!                                             └─▶ Worker: with neither, until it is to vote
-//!  of both:    around ─▶ the other members     port, inside ─▶ what those find here
-//!  of Member:  door ◀── other members, joiners, workers (`tending`)
-//!              removal ─▶ its end, once it is no member any more
-//!              leases ─▶ who is there, and may run what would start elsewhere
-//!              keys ─▶ the cluster's keys for the others
-//!              view ─▶ what the API says of the cluster
-//!  of Worker:  uplink ─▶ the members with a copy, one of which feeds its store
+//!  joining ─▶ membership (member number) ─┬─▶ Member: holds a replica and the cluster's keys
+//!                                         └─▶ Worker: holds neither, until it is promoted
+//!  both:    around ─▶ connections to peers     port, inside ─▶ services offered to peers
+//!  Member:  door ◀── RPCs from members, joining nodes and workers (`tending`)
+//!           removal ─▶ shuts down once the member is removed
+//!           leases ─▶ node liveness, and the right to run HA guests
+//!           keys ─▶ distributes the cluster's keys
+//!           view ─▶ cluster status for the API
+//!  Worker:  uplink ─▶ the replicas, one of which feeds the worker's store
 //! ```
 //!
-//! A node that is alone opens no port to others. The first join token, or `--cluster-listen`, opens
-//! it; so does having others.
+//! A single node does not open the cluster port. The port opens with the first join token, with
+//! `--cluster-listen`, or when the cluster has other members.
 
 mod address;
 mod around;
@@ -67,12 +67,12 @@ use around::Around;
 use inside::Inside;
 use port::Port;
 
-/// A member's certificate lasts this long
+/// Lifetime of a member's certificate.
 const LASTS: Duration = Duration::from_hours(30 * 24);
-/// and is made anew after this long.
+/// Interval at which the certificate is renewed.
 const RENEWED: Duration = Duration::from_hours(10 * 24);
 
-/// What this node is to others, with a copy of the state.
+/// This node as a cluster member that holds a replica of the state.
 pub struct Member {
     pub name: Name,
     pub number: u64,
@@ -83,19 +83,20 @@ pub struct Member {
     pub around: Arc<Around>,
     inside: Inside,
     port: Port,
-    /// Held while a node is let in: of those that are decided on the same state all but one would be decided anew.
+    /// Serializes joins. Of concurrent joins planned on the same state, all but one would have to
+    /// be planned again.
     enlisting: Mutex<()>,
     store: OnceLock<Arc<RaftStore>>,
-    /// For members without a copy.
+    /// The partial views of the state that are streamed to workers.
     shares: OnceLock<Arc<Shares>>,
-    /// Tells them that somebody is there.
+    /// Triggers heartbeats to workers.
     beats: watch::Sender<()>,
     pub leases: Arc<Leases>,
 }
 
 impl Member {
-    /// Makes what the node shows to others: its key lies in the data directory, its certificate is
-    /// made at each start.
+    /// Sets up the member's TLS identity. The key is stored in the data directory; the certificate
+    /// is issued at each start.
     pub fn new(config: &Config, data: &DataDir, membership: Membership) -> Result<Arc<Self>> {
         let Membership { name, number, .. } = membership;
         let authority = Authority::load_or_make(&data.path().join("tls"))?;
@@ -122,40 +123,40 @@ impl Member {
         }))
     }
 
-    /// How the store of this member is opened.
+    /// The options and peer connections for opening this member's Raft store.
     pub fn store_options(&self) -> (Options, Arc<Links>) {
-        // Whoever has joined has another number than the founder.
+        // The founder is member 1; every node that joined has another number.
         let options = Options { node: self.number, found: self.number == 1, ..Options::default() };
         (options, self.around.links.clone())
     }
 
-    /// Serves other members no more.
+    /// Stops serving other members.
     pub fn close(&self) {
         self.port.end.cancel();
     }
 
-    /// From here on others are answered from this store.
+    /// Starts answering peers from this store.
     pub fn serve_from(&self, store: Arc<RaftStore>) {
         self.around.know(store.clone());
         let shares = Shares::new(store.clone(), Arc::new(Rights::default()));
         let sharing = shares.clone();
         tokio::spawn(async move { sharing.run().await });
-        // Given once, by the server that has opened it.
+        // Set once, by the server that opened the store.
         let _ = self.shares.set(shares);
         let _ = self.store.set(store);
     }
 
-    /// From here on other members reach this node's API.
+    /// Makes this node's API reachable by other members.
     pub fn serve_api(&self, api: ForMembers) {
         self.inside.serve_api(api);
     }
 
-    /// From here on agents of other members reach this node's.
+    /// Makes this node's agent reachable by other members' agents.
     pub fn serve_agent(&self, agent: AgentHandle) {
         self.inside.serve_agent(agent);
     }
 
-    /// What an agent of this node has around it.
+    /// The cluster services that this node's agent depends on.
     pub fn surroundings(self: &Arc<Self>) -> Surroundings {
         Surroundings {
             node: self.name.clone(),
@@ -169,14 +170,14 @@ impl Member {
         self.store.get().ok_or_else(|| Error::unavailable("the store is not open yet"))
     }
 
-    /// Whether this node votes and runs nothing.
+    /// Whether this node is a witness, which votes but runs no VMs.
     pub fn is_witness(&self) -> novacron_model::Result<bool> {
         let at = self.store()?.snapshot();
         let own = object::get::<Listed>(&at, None, self.name.as_str())?;
         Ok(own.is_some_and(|own| own.spec.role == MemberRole::Witness))
     }
 
-    /// Whether there are others, or will be as soon as they can reach this node.
+    /// Whether the cluster has other members, or a valid join token with which one may join.
     pub fn has_others(&self) -> novacron_model::Result<bool> {
         let store = self.store()?;
         let at = store.snapshot();
@@ -188,7 +189,7 @@ impl Member {
             || object::list::<JoinToken>(&at, None).iter().any(valid))
     }
 
-    /// Listens for others, if it does not yet; returns where they reach this node.
+    /// Opens the cluster port if it is not open yet, and returns the advertised address.
     pub async fn listen(self: &Arc<Self>) -> Result<String> {
         let door = Arc::new(door::Door { member: self.clone() });
         let (address, is_new) = self.port.open(&self.identity, door).await?;

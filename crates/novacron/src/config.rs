@@ -1,4 +1,5 @@
-//! Settings: embedded defaults, a TOML file, the command line; each overrides the former.
+//! Server settings. The command line overrides the TOML file, which overrides the embedded
+//! defaults.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -17,7 +18,7 @@ pub const DEFAULTS: &str = include_str!("defaults.toml");
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
-    /// Absent: `novacron_cli::default_data_dir`.
+    /// Default: `novacron_cli::default_data_dir`.
     pub data_dir: Option<PathBuf>,
     pub name: Option<Name>,
     #[serde(default)]
@@ -49,9 +50,9 @@ pub struct Config {
 pub struct Api {
     pub listen: SocketAddr,
     pub hosts: Vec<String>,
-    /// Absent: the address that is listened on.
+    /// Default: the listen address.
     pub public_url: Option<String>,
-    /// Absent: only the daemon's user and root use the socket.
+    /// Default: only the daemon's user and root can use the socket.
     pub group: Option<String>,
 }
 
@@ -66,7 +67,7 @@ impl Default for Api {
 #[serde(deny_unknown_fields, default)]
 pub struct Cluster {
     pub listen: SocketAddr,
-    /// `HOST` or `HOST:PORT`; absent: the address of the default route.
+    /// `HOST` or `HOST:PORT`. Default: the source address of the default route.
     pub advertise: Option<String>,
 }
 
@@ -127,7 +128,7 @@ impl Default for Qemu {
 #[serde(deny_unknown_fields, default)]
 pub struct Images {
     pub max_virtual_size: Bytes,
-    /// A file's path or a URL; absent: the built-in one.
+    /// A file path or URL. Default: the built-in catalogue.
     pub catalogue: Option<String>,
 }
 
@@ -146,7 +147,7 @@ impl Default for Images {
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Backup {
-    /// Absent: `backups` in the data directory.
+    /// Default: `backups` in the data directory.
     pub dir: Option<PathBuf>,
     pub keep: usize,
 }
@@ -160,7 +161,7 @@ impl Default for Backup {
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Figures {
-    /// Seconds.
+    /// Metrics sampling interval in seconds.
     pub interval: u64,
     pub metrics_vms: usize,
 }
@@ -181,7 +182,7 @@ impl Default for Figures {
 #[serde(deny_unknown_fields, default)]
 pub struct History {
     pub keep_days: u64,
-    /// Absent: only the embedded database.
+    /// URL of a PostgreSQL mirror. Default: only the embedded database.
     pub url: Option<String>,
 }
 
@@ -197,13 +198,13 @@ impl Default for History {
     }
 }
 
-/// Marks errors that only the user can mend, in the settings.
+/// Marks an error in the settings, which only the user can fix.
 #[derive(Debug, thiserror::Error)]
 #[error("the settings cannot be used")]
 pub struct Misconfigured;
 
 impl Config {
-    /// Reads a file over the defaults. Without a path: the defaults alone.
+    /// Reads a settings file on top of the defaults. Without a path, returns the defaults.
     pub fn read(path: Option<&Path>) -> Result<Self> {
         let Some(path) = path else { return Self::parse("") };
         let text = std::fs::read_to_string(path)
@@ -212,7 +213,7 @@ impl Config {
         Self::parse(&text).with_context(|| format!("in {}", path.display())).context(Misconfigured)
     }
 
-    /// The data directory: a flag stands over the file, the file over environment and default.
+    /// The data directory. Precedence: the flag, the settings file, the environment, the default.
     pub fn data_dir(&self, globals: &Globals) -> PathBuf {
         match &self.data_dir {
             Some(own) if globals.data_dir.is_none() => own.clone(),
@@ -226,10 +227,10 @@ impl Config {
             bail!("[tls] needs both cert and key, or neither");
         }
         if config.api.public_url.as_deref().is_some_and(|url| !novacron_api::is_public_url(url)) {
-            bail!("[api] public_url is https://HOST or https://HOST:PORT, without a path");
+            bail!("[api] public_url must be https://HOST or https://HOST:PORT, without a path");
         }
         if !(1..=15).contains(&config.figures.interval) {
-            bail!("[figures] interval is a number of seconds from 1 to 15");
+            bail!("[figures] interval must be a number of seconds from 1 to 15");
         }
         Ok(config)
     }

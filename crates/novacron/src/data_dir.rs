@@ -1,4 +1,4 @@
-//! The data directory: made private, and locked by one daemon.
+//! The data directory: created with mode 0700 and locked by one daemon at a time.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use rustix::fs::{FlockOperation, flock};
 
-/// How often and after which pauses the lock is tried before somebody is taken to hold it.
+/// Number of lock attempts, `LOCK_PAUSE` apart, before the directory counts as in use.
 const LOCK_TRIES: u32 = 20;
 const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
@@ -20,7 +20,7 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Creates the directory if need be and takes it for this process alone.
+    /// Creates the directory if necessary and locks it exclusively.
     pub fn open(path: &Path) -> Result<Self> {
         fs::DirBuilder::new()
             .recursive(true)
@@ -50,8 +50,8 @@ impl DataDir {
     }
 }
 
-/// Takes the lock. A daemon that was killed holds it until the last of its threads has ended, and if it
-/// was starting a guest, until that child has become QEMU: a moment is waited for it.
+/// Tries to take the lock, retrying briefly. A killed daemon holds it until its last thread exits
+/// and, if it was starting a guest, until that child process has executed QEMU.
 fn taken(lock: &File, how: FlockOperation) -> bool {
     (0..LOCK_TRIES).any(|attempt| {
         if attempt > 0 {

@@ -1,4 +1,4 @@
-//! `novacron db …`: the history's databases themselves, also when no server runs or can start.
+//! `novacron db …`: maintains the history databases directly, even if no server runs or can start.
 
 use std::path::PathBuf;
 
@@ -15,38 +15,38 @@ use crate::{clock, data_dir, history};
 
 #[derive(Subcommand)]
 pub enum Command {
-    /// Say how far the schema is, and what is kept
+    /// Show the schema version and the applied migrations
     Status(Which),
-    /// Bring the schema to what this program works with; a server does so when it starts
+    /// Migrate the schema to this release's version; the server also does this at startup
     Migrate(Which),
-    /// Take the schema back, for an older program
+    /// Roll back the schema for an older release
     Revert {
         #[command(flatten)]
         which: Which,
-        /// The version that is to be left; 0 deletes the whole history
+        /// Schema version to roll back to; 0 deletes the whole history
         #[arg(long, value_name = "VERSION")]
         to: i64,
-        /// Do not ask
+        /// Skip the confirmation prompt
         #[arg(short, long)]
         yes: bool,
     },
-    /// Check that no entry was removed, altered or moved
+    /// Verify that no history entry was removed, altered or reordered
     Verify {
         #[command(flatten)]
         which: Which,
-        /// What `audit verify` has printed: that entry of the audit must be there, and the same
+        /// Require this audit entry, as printed by `audit verify`, to be present and unchanged
         #[arg(long, value_name = "NUMBER:HASH")]
         head: Option<Head>,
     },
 }
 
-/// Of the embedded database, and of the one that the settings name.
+/// Selects the databases: by default the embedded one and the one in the settings.
 #[derive(Args)]
 pub struct Which {
-    /// Settings file (TOML) of the server
+    /// Server settings file (TOML)
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Only this PostgreSQL database
+    /// Use only this PostgreSQL database
     #[arg(long, value_name = "URL")]
     url: Option<String>,
 }
@@ -67,7 +67,7 @@ pub async fn run(command: Command, globals: &Globals) -> Result<()> {
             Command::Status(_) => {}
             Command::Migrate(_) => database.migrate_up().await?,
             Command::Revert { to, yes, .. } => {
-                let question = format!("Everything that is kept in {name} will be lost. Go on?");
+                let question = format!("All history in {name} will be deleted. Continue?");
                 confirm(&question, *yes || *to > 0)
                     .map_err(|no| anyhow::anyhow!(no.to_string()))?;
                 database.migrate_down(*to).await?;
@@ -87,7 +87,7 @@ pub async fn run(command: Command, globals: &Globals) -> Result<()> {
     let text = || told.iter().map(words).collect::<Vec<_>>().join("\n");
     print(globals.output, &value, text).map_err(|failure| anyhow::anyhow!(failure.message))?;
     if !whole {
-        bail!("the history is not as it was written");
+        bail!("history verification failed");
     }
     Ok(())
 }
@@ -98,7 +98,7 @@ async fn open(which: &Which, globals: &Globals, alone: bool) -> Result<Vec<(Stri
     if which.url.is_none() {
         let data = std::path::absolute(config.data_dir(globals))?;
         if alone && data_dir::in_use(&data) {
-            bail!("a novacron runs on {}; stop it first", data.display());
+            bail!("a novacron server is using {}; stop it first", data.display());
         }
         let file = history::file(&data);
         if !file.exists() {

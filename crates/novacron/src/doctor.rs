@@ -1,4 +1,4 @@
-//! `novacron doctor`: prints what `host` finds, and what to type.
+//! `novacron doctor`: prints the results of the `host` checks and the commands that fix problems.
 
 use std::io::{IsTerminal, stdout};
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ pub struct Args {
     config: Option<PathBuf>,
 }
 
-/// Exits 1 when something is missing without which no guest runs.
+/// Runs the checks. Exits with 1 if a requirement for running guests is missing.
 pub async fn run(args: &Args, globals: &Globals) -> ExitCode {
     let config = match Config::read(args.config.as_deref()) {
         Ok(config) => config,

@@ -1,5 +1,5 @@
-//! `novacron fleet`: many workers of one cluster in this process, whose machines are simulated. Each is a member
-//! with a certificate, connections, a store and a lease of its own, as a real one is. For measurements.
+//! `novacron fleet`: runs many workers with simulated hosts in one process, for benchmarks. Like a
+//! real worker, each has its own certificate, connections, store and lease.
 
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
@@ -19,22 +19,23 @@ use tokio::time::MissedTickBehavior;
 
 use crate::{clock, cluster};
 
-/// Workers that join at the same moment.
+/// Number of workers that join concurrently.
 const JOINING: usize = 8;
-/// Nobody calls these machines: a port that none listens on will do for all.
+/// Nothing connects to these workers, so all of them advertise the same unused port.
 const PORT: u16 = 1;
-/// What does not announce itself is looked at this seldom, so that the machines leave their CPU to others.
+/// Polling interval for state that sends no notifications. It is long so that idle workers use
+/// little CPU.
 const SELDOM: Duration = Duration::from_mins(10);
 
 #[derive(ClapArgs)]
 pub struct Args {
-    /// File with a join token for each worker, one a line
+    /// File with one join token per worker, one per line
     #[arg(long, value_name = "FILE")]
     tokens: PathBuf,
-    /// Directory for their keys
+    /// Directory for the workers' keys
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// Number of this process among others: from 0 to 255
+    /// Index of this process among several fleet processes, from 0 to 255
     #[arg(long, default_value_t = 0)]
     number: u8,
 }
@@ -46,7 +47,7 @@ pub async fn run(args: &Args) -> Result<()> {
     let joining = futures::stream::iter(joining).buffer_unordered(JOINING);
     let machines: Vec<SimNode> = joining.try_collect().await?;
     println!("{} workers", machines.len());
-    // The next line says how many guests are to tell something new in a second; the end ends all.
+    // Each stdin line starts guest status changes at that rate per second; EOF stops the fleet.
     let mut orders = BufReader::new(tokio::io::stdin()).lines();
     while let Some(order) = orders.next_line().await? {
         tokio::spawn(change(machines.clone(), order.parse()?));
@@ -78,7 +79,7 @@ async fn start(args: &Args, place: usize, token: &Invitation) -> Result<SimNode>
     Ok(machine)
 }
 
-/// Has one guest after the other tell what time it is, in milliseconds.
+/// Makes the guests, in turn, report the current time in milliseconds as their host name.
 async fn change(machines: Vec<SimNode>, each_second: f64) {
     let guests = machines.iter().flat_map(|machine| {
         machine.world.guests().into_iter().map(move |guest| (&machine.world, guest))

@@ -1,5 +1,5 @@
-//! This node's own history: opened before the node enters its cluster, kept up with the store, read by the API, and
-//! copied to PostgreSQL while this node leads.
+//! This node's history database. It is opened before the node enters its cluster, follows the
+//! store, serves the API, and is mirrored to PostgreSQL while this node is the leader.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,23 +20,23 @@ use crate::cluster::{Member, Others};
 use crate::state::restore::private;
 use crate::{clock, config};
 
-/// How often it is looked whether anything is missing that others have.
+/// Interval for fetching missing entries from other members.
 const LOOK: Duration = Duration::from_hours(1);
-/// And when one of them did not answer.
+/// Retry interval when a member did not respond.
 const AGAIN: Duration = Duration::from_mins(1);
 
-/// Where the embedded database lies.
+/// The path of the embedded database.
 pub fn file(data: &Path) -> PathBuf {
     data.join("history/history.sqlite")
 }
 
-/// Opens the embedded database and brings its schema up. One that a newer version has made is refused. Where the disk is
-/// full or the file damaged (`None`), guests and leases matter more.
+/// Opens the embedded database and migrates its schema. A schema from a newer release is an error.
+/// A full disk or damaged file yields `None`, because guests and leases matter more than history.
 pub async fn open(data: &Path) -> Result<Option<Database>> {
     match opened(data).await {
         Ok(database) => Ok(Some(database)),
         Err(error) if error.code == Code::Unavailable => {
-            warn!(%error, "no history is kept until the next start");
+            warn!(%error, "history is disabled until the next start");
             Ok(None)
         }
         Err(error) => Err(match &error.hint {
@@ -50,14 +50,14 @@ async fn opened(data: &Path) -> novacron_model::Result<Database> {
     let file = file(data);
     let folder = file.parent().unwrap_or(data);
     private(folder).map_err(|error| {
-        Error::unavailable(format!("{} cannot be made: {error}", folder.display()))
+        Error::unavailable(format!("cannot create {}: {error}", folder.display()))
     })?;
     let database = Database::file(&file).await?;
     database.migrate_up().await?;
     Ok(database)
 }
 
-/// Keeps the history until the store shuts down.
+/// Starts recording history until the store shuts down.
 pub fn keep(
     settings: &config::History,
     member: &Member,
@@ -93,7 +93,7 @@ async fn mirror_while_leading(
     }
 }
 
-/// Asks the other members for what this node has missed, at its start and now and then.
+/// Fetches entries that this node has missed from other members, at startup and periodically.
 async fn fill_gaps(keeper: Arc<Keeper>, store: Arc<RaftStore>, others: Others, own: String) {
     loop {
         let mut asked = true;
@@ -107,10 +107,10 @@ async fn fill_gaps(keeper: Arc<Keeper>, store: Arc<RaftStore>, others: Others, o
     }
 }
 
-/// Whether the other could be asked.
+/// Backfills from one member. Returns whether that succeeded.
 async fn fill_from(from: &Neighbour<'_>, keeper: &Keeper) -> bool {
     for stream in Stream::ALL {
-        // Only what the store has no more is missing.
+        // Catch up first: only entries that the store has already dropped count as missing.
         let filled = match keeper.catch_up(stream).await {
             Ok(()) => fill(from, &keeper.database, stream, keeper.oldest()).await,
             Err(error) => Err(error),
@@ -118,10 +118,10 @@ async fn fill_from(from: &Neighbour<'_>, keeper: &Keeper) -> bool {
         match filled {
             Ok(0) => {}
             Ok(count) => {
-                info!(node = from.node, stream = stream.name(), count, "the history was filled");
+                info!(node = from.node, stream = stream.name(), count, "history backfilled");
             }
             Err(error) => {
-                debug!(node = from.node, %error, "the history was not filled");
+                debug!(node = from.node, %error, "history backfill failed");
                 return false;
             }
         }
@@ -129,7 +129,7 @@ async fn fill_from(from: &Neighbour<'_>, keeper: &Keeper) -> bool {
     true
 }
 
-/// The history of another member.
+/// Another member's history, read through its API.
 struct Neighbour<'a> {
     others: &'a Others,
     own: &'a str,
@@ -151,19 +151,19 @@ impl Source for Neighbour<'_> {
     }
 }
 
-/// Says in the log and to everybody how the other database does.
+/// Reports changes in the PostgreSQL mirror's health to the log and as cluster events.
 fn tell(store: Arc<RaftStore>, node: String) -> impl Fn(Standing) + Send + Sync {
     move |standing| {
         let (level, kind, text) = match standing {
             Standing::Fails(why) => {
-                warn!(why, "PostgreSQL falls behind; it catches up when it is back");
+                warn!(why, "the PostgreSQL mirror is behind and will catch up");
                 let text =
-                    format!("the history in PostgreSQL falls behind, and catches up later: {why}");
+                    format!("the PostgreSQL history mirror is behind and will catch up: {why}");
                 (Level::Warning, "history.behind", text)
             }
             Standing::Recovered => {
-                info!("PostgreSQL takes the history again");
-                (Level::Info, "history.recovered", "PostgreSQL takes the history again".to_owned())
+                info!("the PostgreSQL mirror recovered");
+                (Level::Info, "history.recovered", "the PostgreSQL mirror recovered".to_owned())
             }
         };
         let event = Event {
@@ -181,20 +181,20 @@ fn tell(store: Arc<RaftStore>, node: String) -> impl Fn(Standing) + Send + Sync 
             if events::append(&mut txn, &event).is_ok()
                 && let Err(error) = store.commit(txn).await
             {
-                warn!(%error, "an event was not written");
+                warn!(%error, "failed to write an event");
             }
         });
     }
 }
 
-/// The history as the API reads it.
+/// Implements the API's `History` trait on the embedded database.
 struct Kept(Arc<Keeper>);
 
 impl Kept {
-    /// Old entries can be read also when new ones cannot be written.
+    /// Writes pending entries. A failure is only logged, so old entries stay readable.
     async fn catch_up(&self, stream: Stream) {
         if let Err(error) = self.0.catch_up(stream).await {
-            warn!(%error, "the newest entries are missing in what is shown");
+            warn!(%error, "history results lack the newest entries");
         }
     }
 }

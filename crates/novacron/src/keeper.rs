@@ -1,5 +1,5 @@
-//! `novacron keeper`: ends guests with the lease of their node. Started by the server, which it
-//! outlives; [`novacron_host::keeper`] does the work.
+//! `novacron keeper`: the fencing watchdog, which kills HA guests when their node's lease expires.
+//! The server starts it, and it outlives the server. [`novacron_host::keeper`] implements it.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,27 +9,28 @@ use clap::Args as ClapArgs;
 use novacron_host::keeper::{Kernel, Power, Untouched, watch};
 use tokio::process::Command;
 
-/// Under another name than the server's, so that who ends that by name does not end these.
+/// The process name differs from the server's, so that killing the server by name spares the
+/// watchdogs.
 const NAME: &str = "novacron-keeper";
 
 #[derive(ClapArgs)]
 pub struct Args {
-    /// Directory that the server writes leases and guests into
+    /// Directory where the server records its lease and guests
     #[arg(long)]
     dir: PathBuf,
-    /// Which of the keepers this is
+    /// Index of this watchdog
     #[arg(long)]
     place: u8,
-    /// Reset the machine if a guest does not die
+    /// Reset the machine if a guest cannot be killed
     #[arg(long)]
     reset: bool,
 }
 
 pub fn run(args: &Args) -> ExitCode {
-    // Neither is needed, and not everybody may do the latter: memory may run out, but not for this.
+    // Best effort. The second write needs privileges; it shields the watchdog from the OOM killer.
     let _ = std::fs::write("/proc/self/comm", NAME);
     let _ = std::fs::write("/proc/self/oom_score_adj", "-900");
-    // Fails where it leads a session already.
+    // Fails harmlessly if the process is already a session leader.
     let _ = rustix::process::setsid();
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -48,10 +49,10 @@ fn failed(error: &io::Error) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Starts the keeper of a place, in a process group of its own. To be called within a runtime, which
-/// reaps it.
+/// Starts watchdog number `place` in its own process group. Must be called within a Tokio runtime,
+/// which reaps the process.
 pub fn start(dir: &Path, place: u8, reset: bool) -> io::Result<()> {
-    // The program that runs now, also when another version lies in its place.
+    // The running executable, even if an upgrade has replaced the file on disk.
     let mut command = Command::new("/proc/self/exe");
     command.arg("keeper").arg("--dir").arg(dir).args(["--place", &place.to_string()]);
     if reset {

@@ -13,22 +13,22 @@ const NAME: &str = "data.key";
 
 #[derive(Debug)]
 pub struct KeyFile {
-    /// Nothing is in it that is not on the disk.
+    /// Contains only keys that are durable on disk.
     pub ring: Keyring,
-    /// The data directory; held while the file is written.
+    /// The data directory. The mutex is held while the file is written.
     data: Mutex<PathBuf>,
 }
 
 impl KeyFile {
-    /// The first key is made at the first start, before the store is.
+    /// Loads the keys. At the first start it generates the first key, before the store is created.
     pub fn open(data: &Path) -> Result<Self> {
         let path = data.join(NAME);
         let shown = path.display();
         if !path.exists() {
             if data.join("store").exists() {
                 bail!(
-                    "{shown} is missing beside an existing store, whose secrets it opens; \
-                     `novacron state restore` brings both back from a copy"
+                    "{shown} is missing, but the existing store needs it to decrypt secrets; \
+                     `novacron state restore` restores both from a backup"
                 );
             }
             let mut key = [0; 32];
@@ -39,18 +39,18 @@ impl KeyFile {
         let Some(ring) = Keyring::from_bytes(&bytes) else {
             bail!(
                 "{shown} is damaged: it must have 32 bytes for each key; \
-                 `novacron state restore` brings it back from a copy"
+                 `novacron state restore` restores it from a backup"
             );
         };
         Ok(Self { ring, data: Mutex::new(data.to_owned()) })
     }
 
-    /// Takes the keys of a cluster that this node joins.
+    /// Stores the keys of the cluster that this node is joining.
     pub fn adopt(data: &Path, ring: &Keyring) -> io::Result<()> {
         write(data, &ring.to_bytes())
     }
 
-    /// Returns once a further key is durable.
+    /// Adds a key and returns once it is durable.
     pub fn add(&self, key: DataKey) -> io::Result<()> {
         let data = self.data.lock().unwrap_or_else(PoisonError::into_inner);
         write(&data, &[self.ring.to_bytes().as_slice(), key.as_bytes()].concat())?;
@@ -59,7 +59,7 @@ impl KeyFile {
     }
 }
 
-/// After a crash all of it is there, or what was before.
+/// Replaces the file atomically and durably.
 fn write(data: &Path, keys: &[u8]) -> io::Result<()> {
     write_whole(&data.join(NAME), |file| file.write_all(keys))?;
     File::open(data)?.sync_all()

@@ -1,8 +1,7 @@
-//! The newest lines of the daemon's log, in memory and since its start, for who reads a node's log
-//! over the API.
+//! An in-memory ring buffer of the daemon's newest log lines, which the API serves as a node's log.
 //!
-//! One ring serves all nodes of the process. A line belongs to the node whose agent wrote it, or to
-//! none: those of the API, the planners and the store are part of every node's log.
+//! One ring serves all nodes in the process. A line belongs to the node whose agent wrote it. Lines
+//! from the API, the planners and the store belong to no node and appear in every node's log.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
@@ -13,19 +12,19 @@ use futures::StreamExt;
 use novacron_api::gateway::ByteStream;
 use tokio::sync::watch;
 
-/// What is kept: whichever is reached first.
+/// Capacity in lines and in bytes; whichever is reached first applies.
 const LINES: usize = 10_000;
 const BYTES: usize = 4 << 20;
-/// Longer lines are cut.
+/// Longer lines are truncated.
 const LINE_BYTES: usize = 8 << 10;
-/// Stands where a reader was too slow.
+/// Inserted where a slow reader has missed lines.
 const GAP: &str = "(lines are missing here: they came faster than they were read)\n";
 
-/// A cheap handle.
+/// A cheaply cloneable handle to the ring.
 #[derive(Clone)]
 pub struct LogRing {
     ring: Arc<Mutex<Ring>>,
-    /// Raised with every line.
+    /// Incremented for every line.
     changes: watch::Sender<u64>,
 }
 
@@ -33,7 +32,7 @@ pub struct LogRing {
 struct Ring {
     lines: VecDeque<Line>,
     bytes: usize,
-    /// Lines ever written.
+    /// Total number of lines written.
     written: u64,
 }
 
@@ -53,7 +52,7 @@ impl LogRing {
         Self { ring: Arc::default(), changes: watch::Sender::new(0) }
     }
 
-    /// `node`: whose line it is; nobody's is everybody's.
+    /// Appends a line for `node`. A line without a node appears in every node's log.
     pub fn write(&self, node: Option<Arc<str>>, text: &str) {
         let text = one_line(text);
         let mut ring = self.lock();
@@ -68,8 +67,8 @@ impl LogRing {
         self.changes.send_modify(|count| *count += 1);
     }
 
-    /// The newest lines of the node that fit into `tail` bytes, then, if `follow`, what is written
-    /// until the reader goes.
+    /// Streams the node's newest lines that fit in `tail` bytes. With `follow`, it continues with
+    /// new lines until the stream is dropped.
     pub fn read(&self, node: &str, tail: u64, follow: bool) -> ByteStream {
         let (before, next) = self.newest(node, tail);
         let first = futures::stream::iter([Ok(before)]);
@@ -85,7 +84,7 @@ impl LogRing {
         first.chain(futures::stream::unfold(reader, Reader::more)).boxed()
     }
 
-    /// And the number of the line that comes next.
+    /// The node's newest lines that fit in `tail` bytes, and the number of the next line.
     fn newest(&self, node: &str, tail: u64) -> (Bytes, u64) {
         let ring = self.lock();
         let mut room = tail;
@@ -99,7 +98,7 @@ impl LogRing {
         (newest.into_iter().rev().collect::<String>().into(), ring.written)
     }
 
-    /// What was written since line number `from`.
+    /// The node's lines since line number `from`, and the number of the next line.
     fn since(&self, node: &str, from: u64) -> (Bytes, u64) {
         let ring = self.lock();
         let kept = ring.written - ring.lines.len() as u64;
@@ -119,12 +118,12 @@ struct Reader {
     ring: LogRing,
     changes: watch::Receiver<u64>,
     node: String,
-    /// Number of the first line that was not read yet.
+    /// Number of the first unread line.
     next: u64,
 }
 
 impl Reader {
-    /// Waits for lines of the node.
+    /// Waits for new lines of the node.
     async fn more(mut self) -> Option<(novacron_model::Result<Bytes>, Self)> {
         loop {
             self.changes.borrow_and_update();
@@ -138,7 +137,8 @@ impl Reader {
     }
 }
 
-/// What guests and programs say may have several lines, and codes that act on a terminal.
+/// Flattens text to one line. Output of guests and programs may contain newlines and terminal
+/// escape codes.
 fn one_line(text: &str) -> String {
     let mut line = String::with_capacity(text.len() + 1);
     for char in text.chars() {
@@ -197,7 +197,7 @@ mod tests {
         write(&ring, "n2", "two");
         assert_eq!(all(&ring, "n1"), "one\nready\n");
         assert_eq!(all(&ring, "n2"), "ready\ntwo\n");
-        // The room is for lines that are shown.
+        // Only lines that are shown count towards `tail`.
         assert_eq!(next(&mut ring.read("n1", 6, false)).unwrap(), "ready\n");
     }
 

@@ -1,4 +1,4 @@
-//! Structured logs: on standard error, and the newest lines in memory. One filter decides for both.
+//! Structured logging to standard error and to the in-memory ring. One filter applies to both.
 
 use std::fmt::{Debug, Write};
 use std::io::{IsTerminal, stderr};
@@ -18,7 +18,7 @@ use crate::clock;
 use crate::config::{Log, LogFormat};
 use crate::log_ring::LogRing;
 
-/// Gives what the ring holds from now on.
+/// Installs the global subscriber and returns the ring that it writes to.
 pub fn start(log: &Log) -> Result<LogRing> {
     let filter = EnvFilter::try_new(&log.level)
         .with_context(|| format!("[log] level = \"{}\" is not a filter", log.level))?;
@@ -34,7 +34,7 @@ pub fn start(log: &Log) -> Result<LogRing> {
     Ok(ring)
 }
 
-/// Writes every event that the filter lets through into the ring.
+/// A tracing layer that writes every event that passes the filter to the ring.
 struct Keeper {
     ring: LogRing,
 }
@@ -83,7 +83,7 @@ impl Visit for NodeName {
 #[derive(Default)]
 struct Words {
     message: String,
-    /// Each with a space before it.
+    /// The formatted fields, each preceded by a space.
     fields: String,
 }
 
@@ -92,7 +92,7 @@ impl Visit for Words {
         // Writing to a string cannot fail.
         _ = match field.name() {
             "message" => write!(self.message, "{value:?}"),
-            // Where a record of the `log` crate comes from.
+            // Skip the source location that the `log` crate adds to its records.
             name if name.starts_with("log.") => Ok(()),
             name => write!(self.fields, " {name}={value:?}"),
         };

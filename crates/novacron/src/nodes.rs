@@ -1,4 +1,4 @@
-//! The nodes of this process: the machine itself, or simulated ones.
+//! Starts the node agents of this process, for the real host or for simulated ones.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::{clock, identity, keeper};
 
-/// What an agent has around it, which differs from member to member.
+/// The cluster services that an agent depends on. Replicas and workers implement them differently.
 pub struct Surroundings {
     pub node: Name,
     pub neighbours: Arc<dyn Neighbours>,
@@ -30,7 +30,7 @@ pub struct Surroundings {
     pub secrets: Arc<dyn Secrets>,
 }
 
-/// This machine, with QEMU.
+/// Starts the agent for this host, with QEMU.
 pub async fn real(
     config: &Config,
     data: &DataDir,
@@ -67,7 +67,7 @@ pub async fn real(
     Ok(Agent::start(agent, store.clone()))
 }
 
-/// What the node holds its lease with.
+/// Sets up lease renewal and the fencing watchdog.
 fn leasing(config: &Config, data: &DataDir, lessor: Arc<dyn Lessor>) -> Result<Leasing> {
     let (dir, reset) = (data.path().join("keeper"), config.ha.reset);
     let place = dir.clone();
@@ -79,7 +79,7 @@ fn timing(config: &Config) -> Timing {
     Timing { sample: config.figures.every(), ..Timing::default() }
 }
 
-/// Makes a node's object, if there is none.
+/// Creates the node's `Node` object if it does not exist.
 pub async fn register(store: &dyn Store, node: &Name) -> Result<()> {
     loop {
         let (at, uid) = (store.snapshot(), identity::fresh_uid());
@@ -99,7 +99,7 @@ pub async fn register(store: &dyn Store, node: &Name) -> Result<()> {
 fn facts(hardware: Hardware) -> HostFacts {
     let mut remarks = Vec::new();
     if !rustix::process::geteuid().is_root() {
-        remarks.push("runs without root: guests share this user's rights".to_owned());
+        remarks.push("runs without root: guests share this user's privileges".to_owned());
     }
     HostFacts {
         hostname: hardware.hostname,
@@ -113,7 +113,7 @@ fn facts(hardware: Hardware) -> HostFacts {
     }
 }
 
-/// `n1` to `nN`, in memory, with agents that differ from a real one's in nothing.
+/// Starts simulated in-memory nodes `n1` to `nN`, which run the same agent as real nodes.
 pub async fn simulated(
     count: usize,
     config: &Config,

@@ -1,11 +1,11 @@
-//! Tells a service manager how far the server is, as `sd_notify(3)` does, where `NOTIFY_SOCKET`
-//! names a socket.
+//! Reports the server's state to the service manager, like `sd_notify(3)`, if `NOTIFY_SOCKET` is
+//! set.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
-/// Requests are answered from now on.
+/// Reports that the server is accepting requests.
 pub fn ready() {
     tell("READY=1");
 }
@@ -17,7 +17,7 @@ pub fn stopping() {
 fn tell(state: &str) {
     let Ok(name) = std::env::var("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&name, state) {
-        tracing::warn!(%error, "the service manager was not told: {state}");
+        tracing::warn!(%error, "failed to notify the service manager: {state}");
     }
 }
 

@@ -1,4 +1,5 @@
-//! `novacron server`: opens what lies on disk, starts what runs, and ends it in reverse order.
+//! `novacron server`: opens the on-disk state, starts the services, and stops them in reverse
+//! order.
 
 mod worker;
 
@@ -29,7 +30,7 @@ use crate::gateway::LocalGateway;
 use crate::log_ring::LogRing;
 use crate::{allocator, clock, history, identity, logging, nodes, notify, state};
 
-/// Pause before a leader is looked for again.
+/// Delay between attempts to reach a leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(ClapArgs)]
@@ -37,19 +38,20 @@ pub struct Args {
     /// Settings file (TOML); `novacron config show --defaults` documents every key
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Name of this node [default: the host's]
+    /// Name of this node [default: the host name]
     #[arg(long)]
     name: Option<Name>,
-    /// Address of API and console; anything but loopback is served with TLS
+    /// Listen address of the API and web console; any address other than loopback uses TLS
+    /// [default: 127.0.0.1:7600]
     #[arg(long, value_name = "ADDRESS:PORT")]
     listen: Option<SocketAddr>,
-    /// Address for other nodes of the cluster
+    /// Listen address for other cluster nodes [default: 0.0.0.0:7601]
     #[arg(long, value_name = "ADDRESS:PORT")]
     cluster_listen: Option<SocketAddr>,
-    /// Where other nodes reach this one [default: the address of the default route]
+    /// Address advertised to other nodes [default: the address of the default route]
     #[arg(long, value_name = "HOST[:PORT]")]
     advertise: Option<String>,
-    /// Join a cluster with what `novacron cluster token create` printed on one of its nodes
+    /// Join a cluster with a token from `novacron cluster token create`
     #[arg(long, value_name = "TOKEN", conflicts_with = "sim")]
     join: Option<Invitation>,
     /// Simulate this many hosts instead of using this one
@@ -61,7 +63,7 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     let config = settings(args)?;
     let log = logging::start(&config.log)?;
     raise_file_limit();
-    // Nothing that is made here is for other users, of which each guest is one.
+    // Keep new files private: other users, including the guests' users, must not read them.
     umask(Mode::RWXG | Mode::RWXO);
     tokio::spawn(allocator::keep_trimmed());
     let end = ending()?;
@@ -80,18 +82,18 @@ pub async fn run(args: &Args, globals: &Globals) -> Result<()> {
     member.close();
     store.shutdown().await;
     match failed {
-        Some(why) => Err(anyhow!("{why}; what this node knows may be old, so it serves nobody")),
+        Some(why) => Err(anyhow!("{why}; stopping because this node's state may be stale")),
         None => served,
     }
 }
 
-/// Without its store the node would go on with what it knew last, and tell that to everybody.
+/// Stops the server when the store fails. Otherwise the node would keep serving stale state.
 async fn end_with_store(store: Arc<RaftStore>, end: CancellationToken) {
     end.run_until_cancelled(store.failed()).await;
     end.cancel();
 }
 
-/// Finds out which member of its cluster this node is; joins one if asked to.
+/// Determines this node's membership, joining a cluster first if `--join` was given.
 async fn membership(args: &Args, config: &Config, data: &DataDir) -> Result<Membership> {
     cluster::finish(data)?;
     if let Some(invitation) = &args.join {
@@ -100,17 +102,18 @@ async fn membership(args: &Args, config: &Config, data: &DataDir) -> Result<Memb
     Membership::of(config, data.path())
 }
 
-/// Lets others reach this node, if there are any, and waits until it has what they have.
+/// Opens the cluster port if there are other members, waits until the replica has caught up, and
+/// registers this member.
 async fn enter(data: &DataDir, member: &Arc<Member>, store: &RaftStore, asked: bool) -> Result<()> {
     let listens = asked || member.has_others()?;
-    // Members that a restored state names may still call, with the later terms of their own cluster.
+    // Old members of a restored state may still connect, with their own cluster's higher terms.
     if listens && !Membership::is_marked_alone(data.path()) {
         member.listen().await?;
     }
     let mut waited = false;
     while !store.catch_up().await {
         if !waited {
-            warn!("waiting for a leader: a majority of the voters must run and reach each other");
+            warn!("waiting for a leader: quorum needs a majority of the voters to be connected");
         }
         waited = true;
         tokio::time::sleep(LEADER_PAUSE).await;
@@ -120,20 +123,20 @@ async fn enter(data: &DataDir, member: &Arc<Member>, store: &RaftStore, asked: b
     if listens {
         member.listen().await?;
     }
-    // A node that has just joined is a member before it hears of itself.
+    // A node that has just joined is a member before its replica shows that.
     Ok(member.register().await?)
 }
 
-/// As many open files as the system lets this process have: shells and systemd start with 1024,
-/// which a few hundred guests and browsers use up.
+/// Raises the open file limit to the hard limit. Shells and systemd default to 1024, which a few
+/// hundred guests and browsers exhaust.
 fn raise_file_limit() {
     let limit = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }) {
-        warn!(%error, "the limit of open files stays as it is");
+        warn!(%error, "failed to raise the open file limit");
     }
 }
 
-/// The file under the command line.
+/// Reads the settings file and applies the command-line overrides.
 fn settings(args: &Args) -> Result<Config> {
     let mut config = Config::read(args.config.as_deref())?;
     if let Some(listen) = args.listen {
@@ -166,7 +169,7 @@ async fn serve(
         None => return Ok(()),
         Some(entered) => entered?,
     }
-    // Not before: the members of a restored state are not this node's.
+    // Only after `enter`: until then, a restored state still lists its old cluster's members.
     let leading = tokio::spawn(lead(member.leases.clone(), store.clone(), end.clone()));
     let own = member.name.to_string();
     tokio::spawn(cluster::watch_own(store.clone(), own, end.clone()));
@@ -188,7 +191,7 @@ async fn serve(
     let served = answer(args, config, data, &store, member, (&agents, gateway, past), end).await;
     let fails = store.health().failed.is_some();
     for agent in &agents {
-        // Others are not to wait for a node whose disk may stay as it is.
+        // After a store failure, skip the graceful stop, which makes peers wait for this node.
         if fails { agent.kill().await } else { agent.shutdown().await }
     }
     end.cancel();
@@ -197,18 +200,18 @@ async fn serve(
     served
 }
 
-/// What copies of the state are made from.
+/// The source for state backups.
 fn source(data: &DataDir, store: &Arc<dyn Store>, agents: &[AgentHandle]) -> state::Source {
     let (store, data) = (store.clone(), data.path().to_owned());
     state::Source { store, data, node: answering(agents) }
 }
 
-/// The node that answers here.
+/// The name of the node on whose behalf this server responds.
 fn answering(agents: &[AgentHandle]) -> String {
     agents.first().map(|agent| agent.node().to_owned()).unwrap_or_default()
 }
 
-/// Serves the API until the process is asked to end.
+/// Serves the API until shutdown is requested.
 async fn answer(
     args: &Args,
     config: &Config,
@@ -223,12 +226,12 @@ async fn answer(
     notify::ready();
     end.cancelled().await;
     notify::stopping();
-    info!("stopping; guests go on");
+    info!("stopping; guests keep running");
     api.shutdown().await;
     Ok(())
 }
 
-/// Makes what exists from the start: the default project, pool and network.
+/// Creates the default project, pool and network.
 async fn bootstrap(store: &dyn Store) -> Result<()> {
     loop {
         let mut fresh = identity::fresh_uid;
@@ -239,7 +242,7 @@ async fn bootstrap(store: &dyn Store) -> Result<()> {
         match store.commit(txn).await {
             Ok(_) => return Ok(()),
             Err(CommitError::Precondition { .. }) => {}
-            Err(error) => return Err(error).context("the first objects cannot be stored"),
+            Err(error) => return Err(error).context("cannot create the default objects"),
         }
     }
 }
@@ -278,7 +281,7 @@ async fn serve_api(
     Ok(server)
 }
 
-/// What the settings say.
+/// Builds the API configuration from the settings.
 fn api_config(
     config: &Config,
     data: &DataDir,
@@ -299,7 +302,7 @@ fn api_config(
     }
 }
 
-/// Says where the server is, for people and for scripts that read the log.
+/// Prints the server's address, for users and for scripts that read the log.
 fn announce(api: &ServerHandle) {
     info!(url = %api.base_url, socket = %api.socket.display(), "ready");
     println!("NovaCron is at {}", api.base_url);
@@ -322,7 +325,7 @@ fn ending() -> Result<CancellationToken> {
         tokio::spawn(async move {
             arrivals.recv().await;
             end.cancel();
-            // Whoever asks twice does not want to wait. What is durable stays durable.
+            // A second signal exits immediately. Committed data is already durable.
             arrivals.recv().await;
             std::process::exit(130);
         });

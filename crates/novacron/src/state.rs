@@ -1,7 +1,7 @@
-//! Copies of the whole state: streamed on request, one kept each day, and before an upgrade.
+//! Backups of the cluster state: streamed on request, written daily, and taken before an upgrade.
 //!
-//! What a copy looks like is `novacron_raft`'s; here stands what belongs into it and when one is
-//! made. `restore` is the way back.
+//! `novacron_raft` defines the backup format. This module decides what a backup contains and when
+//! one is taken. `restore` restores one.
 
 pub mod recover;
 pub mod restore;
@@ -30,27 +30,27 @@ use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::identity;
 
-/// Files of the data directory without which the store is worth less. Others are not taken, nor
-/// believed when a backup brings them.
+/// The files of the data directory that are backed up with the store. No other file is backed up,
+/// and a backup that contains another is rejected.
 const FILES: [&str; 3] = ["data.key", "tls/ca.pem", "tls/ca.key"];
-/// How often it is looked whether a daily copy is due; after a failure this is the pause.
+/// Interval for checking whether a daily backup is due; also the retry delay after a failure.
 const LOOK: Duration = Duration::from_mins(10);
 
-/// The copies that the daemon keeps by itself.
+/// The daemon's automatic daily backups.
 pub fn copies(config: &Config, data: &Path) -> Result<Copies> {
     Ok(Copies::new(folder(config, data)?, config.backup.keep))
 }
 
-/// Several nodes may share the directory that the settings name, so each has a folder of its own.
+/// The backup directory. Several nodes may share the configured one, so each uses a subdirectory.
 fn folder(config: &Config, data: &Path) -> Result<PathBuf> {
     let Some(dir) = &config.backup.dir else { return Ok(data.join("backups")) };
     let node = config.name.clone().map_or_else(identity::node_name, Ok)?;
     Ok(dir.join(node.as_str()))
 }
 
-/// Opens the store of the member that this node is; what the node shows to others is made once it
-/// is known that the store is in order. One of an older format is copied before; of a damaged one it is said which copy
-/// there is and how to go back to it.
+/// Opens this member's store. `member`, which creates the node's keys, is called only once the
+/// store's format is known to be usable. A store in an older format is backed up first. For a
+/// damaged store, the error names the newest backup and the command to restore it.
 pub async fn open_store(
     config: &Config,
     data: &DataDir,
@@ -80,12 +80,12 @@ pub async fn open_store(
     let Some(newest) = newest else { return Err(failed) };
     let (newest, data) = (newest.display(), data.path().display());
     Err(failed.context(format!(
-        "the store cannot be opened; go back to the newest copy with `novacron state restore \
+        "the store cannot be opened; restore the newest backup with `novacron state restore \
          {newest} --data-dir {data} --replace`, which keeps the damaged store aside"
     )))
 }
 
-/// The inner error is the store's.
+/// Backs up a store in an older format. The inner error comes from opening the store.
 async fn copy_before_upgrade(
     config: &Config,
     data: &DataDir,
@@ -101,15 +101,15 @@ async fn copy_before_upgrade(
     let name = format!("store-format-{format}");
     let copying = move || upgrade::copy(&dir, &key, &folder, &name);
     let copy = tokio::task::spawn_blocking(copying).await?;
-    let copy = copy.context("the store is of an older format and was not copied before its conversion; nothing was changed")?;
-    info!(copy = %copy.display(), format, "copied the store before its conversion");
+    let copy = copy.context("cannot back up the store before upgrading it; nothing was changed")?;
+    info!(copy = %copy.display(), format, "backed up the store before upgrading it");
     Ok(Ok(()))
 }
 
-/// A state, and the files that belong to it by their names.
+/// A state snapshot and its accompanying files, by name.
 type Taken = (Snapshot, BTreeMap<String, Vec<u8>>);
 
-/// Makes backups of a running node.
+/// Creates backups of a running node.
 #[derive(Clone)]
 pub struct Source {
     pub store: Arc<dyn Store>,
@@ -118,7 +118,7 @@ pub struct Source {
 }
 
 impl Source {
-    /// The state as it is now, as a stream.
+    /// Streams a backup of the current state.
     pub fn stream(&self) -> novacron_model::Result<ByteStream> {
         let taken = self.take().map_err(|error| Error::unavailable(error.to_string()))?;
         let (source, (sender, receiver)) = (self.clone(), mpsc::channel(4));
@@ -128,7 +128,7 @@ impl Source {
                 sender.blocking_send(Ok(piece)).map_err(|_| io::ErrorKind::BrokenPipe.into())
             });
             if let Err(error) = written {
-                // Nobody is there to be told if the reader has gone.
+                // If the reader has gone, the error cannot be reported.
                 let _ = sender.blocking_send(Err(Error::unavailable(error.to_string())));
             }
         });
@@ -139,9 +139,9 @@ impl Source {
         Ok(pieces.boxed())
     }
 
-    /// Keeps a copy of each day until `end`.
+    /// Writes one backup per day until `end` is cancelled.
     pub async fn keep(self, copies: Copies, end: CancellationToken) {
-        // The first failure of a row is told to everybody.
+        // Only the first of consecutive failures is published as an event.
         let mut told = false;
         loop {
             let (source, copies) = (self.clone(), copies.clone());
@@ -149,11 +149,11 @@ impl Source {
             match kept.map_err(io::Error::other).flatten() {
                 Ok(None) => {}
                 Ok(Some(path)) => {
-                    info!(path = %path.display(), "the state was copied");
+                    info!(path = %path.display(), "state backup written");
                     told = false;
                 }
                 Err(error) => {
-                    warn!(%error, "the daily copy of the state failed; it is tried again");
+                    warn!(%error, "the daily state backup failed and will be retried");
                     told = told || self.tell(&error).await;
                 }
             }
@@ -163,7 +163,7 @@ impl Source {
         }
     }
 
-    /// Whether it could be told.
+    /// Publishes a backup failure as an event. Returns false if the commit failed.
     async fn tell(&self, error: &io::Error) -> bool {
         let node = object::get::<Node>(&self.store.snapshot(), None, &self.node).ok().flatten();
         let event = Event {
@@ -172,12 +172,12 @@ impl Source {
             level: Level::Warning,
             kind: "node.state_not_copied".to_owned(),
             object: node.map(|node| node.reference()),
-            text: format!("the daily copy of the state failed: {error}"),
+            text: format!("the daily state backup failed: {error}"),
             actor: format!("node {}", self.node),
         };
         let mut txn = Txn::new();
         if let Err(error) = events::append(&mut txn, &event) {
-            warn!(%error, "an event was not written");
+            warn!(%error, "failed to write an event");
             return true;
         }
         self.store.commit(txn).await.is_ok()
@@ -209,7 +209,7 @@ impl Source {
     }
 
     fn take(&self) -> io::Result<Taken> {
-        // The state first: a key is in its file before any state names it.
+        // Snapshot first: a key is written to its file before any state refers to it.
         let at = self.store.snapshot();
         let mut files = BTreeMap::new();
         for name in FILES {
@@ -224,7 +224,7 @@ impl Source {
     }
 }
 
-/// Makes what a directory names durable.
+/// Makes a directory's entries durable (fsync).
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }

@@ -1,11 +1,11 @@
-//! Where others reach this node.
+//! Determines the address that this node advertises to its peers.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket};
 
 use anyhow::Result;
 
-/// The address to tell others: as it was given, with the port that is listened on where it names
-/// none; else the address that was bound; else that of the default route.
+/// The advertised address: `given`, with the bound port if it has none; otherwise the bound
+/// address; or, if that is a wildcard, the source address of the default route.
 pub fn advertised(given: Option<&str>, bound: SocketAddr) -> Result<String> {
     let Some(given) = given else {
         let ip = if bound.ip().is_unspecified() { default_route() } else { bound.ip() };
@@ -20,8 +20,8 @@ pub fn advertised(given: Option<&str>, bound: SocketAddr) -> Result<String> {
     Ok(address)
 }
 
-/// The address of this machine on its way out. Nothing is sent: a datagram socket that is connected
-/// only looks the route up.
+/// The source address of the default route. No packet is sent: connecting a UDP socket only looks
+/// up the route.
 fn default_route() -> IpAddr {
     let looked_up = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, 0)).and_then(|socket| {
         socket.connect((Ipv4Addr::new(192, 0, 2, 1), 9))?;
@@ -30,7 +30,7 @@ fn default_route() -> IpAddr {
     looked_up.map_or(IpAddr::V4(Ipv4Addr::LOCALHOST), |address| address.ip())
 }
 
-/// Whether only this machine itself can use an address.
+/// Whether a `HOST:PORT` address is on loopback.
 pub fn is_loopback(address: &str) -> bool {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']');

@@ -1,4 +1,4 @@
-//! The other members, as this node reaches them: their agents, and their APIs.
+//! Connections from this node to the agents and APIs of other members.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, OnceLock};
@@ -17,7 +17,8 @@ use super::images::IMAGES;
 
 pub struct Around {
     pub links: Arc<Links>,
-    /// Lists members: all, or those that concern this node.
+    /// The store in which members are looked up. A worker's store lists only the members that
+    /// concern it.
     store: OnceLock<Arc<dyn Store>>,
 }
 
@@ -26,9 +27,9 @@ impl Around {
         Arc::new(Self { links, store: OnceLock::new() })
     }
 
-    /// From here on members are found in this store.
+    /// Sets the store in which members are looked up.
     pub fn know(&self, store: Arc<dyn Store>) {
-        // Given once, by the server that has opened it.
+        // Set once, by the server that opened the store.
         let _ = self.store.set(store);
     }
 
@@ -44,7 +45,7 @@ impl Around {
         Ok(Peer { number: member.spec.number, address: member.spec.address })
     }
 
-    /// The member with this number, if it is one still.
+    /// The member with this number, unless it has been removed.
     pub fn member(&self, number: u64) -> Option<Object<Listed>> {
         let members = object::list::<Listed>(&self.at().ok()?, None);
         members.into_iter().find(|member| member.spec.number == number)
@@ -76,7 +77,7 @@ impl Neighbours for Around {
     }
 }
 
-/// Nodes by name: those of this process, and the members of the cluster.
+/// Routes API requests by node name, to a node in this process or to another member.
 pub struct Others {
     pub around: Arc<Around>,
     /// Nodes whose agents run in this process.

@@ -1,5 +1,5 @@
-//! What others may ask of this node: members what Raft says, workers what `tending` has for them, strangers to
-//! join.
+//! The RPC handler of a replica's cluster port. It serves Raft traffic for members, the worker RPCs
+//! in `tending`, and join requests from unauthenticated nodes.
 
 use std::sync::Arc;
 
@@ -59,7 +59,7 @@ impl Handler for Door {
                     Err(refused) => *refused,
                 },
                 (&Method::POST, _) => tending::answer(&self.member, number, request).await,
-                _ => refuse(StatusCode::NOT_FOUND, "there is nothing here"),
+                _ => refuse(StatusCode::NOT_FOUND, "no such endpoint"),
             }
         }
         .boxed()
@@ -71,13 +71,13 @@ impl Handler for Door {
 }
 
 impl Door {
-    /// A member asks for a further lease of its node.
+    /// Handles a member's request to renew its node's lease.
     async fn lease(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
         let Ok(store) = self.member.store() else {
             return refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
         };
         let Some(node) = leases::asking(store, number, request.into_body()).await else {
-            return refuse(StatusCode::FORBIDDEN, "this is another member's node");
+            return refuse(StatusCode::FORBIDDEN, "the node belongs to another member");
         };
         let told = self.member.leases.answer(store, &node).await;
         match serde_json::to_vec(&told) {
@@ -86,21 +86,21 @@ impl Door {
         }
     }
 
-    /// A member gives this one a new data key.
+    /// Receives a new data key from another member.
     async fn key(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
         if !self.member.around.member(number).is_some_and(|giver| giver.spec.replica) {
-            return refuse(StatusCode::FORBIDDEN, "only who has the keys makes another");
+            return refuse(StatusCode::FORBIDDEN, "only a replica may distribute a data key");
         }
         match keys::take(&self.member, request.into_body()).await {
             Ok(()) => Response::new(full(Vec::new())),
             Err(error) => {
-                tracing::warn!(%error, "a new data key was not taken");
+                tracing::warn!(%error, "failed to store a new data key");
                 refuse(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
             }
         }
     }
 
-    /// The member that calls, if it is one still.
+    /// Identifies the calling member and rejects one that has been removed.
     fn visitor(&self, number: u64) -> std::result::Result<Visitor, Box<Response<Body>>> {
         let Ok(store) = self.member.store() else {
             let starting = refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
@@ -110,7 +110,7 @@ impl Door {
         let node = listed.as_ref().and_then(|listed| Name::new(listed.name()).ok());
         let replica = listed.as_ref().is_none_or(|listed| listed.spec.replica);
         if replica && !store.may_be_member(number) {
-            return Err(Box::new(refuse(StatusCode::FORBIDDEN, "no member any more")));
+            return Err(Box::new(refuse(StatusCode::FORBIDDEN, "no longer a member")));
         }
         Ok(Visitor { node, replica })
     }
@@ -135,13 +135,13 @@ impl Door {
 
     async fn admit(&self, request: Request<Incoming>) -> Result<Admission> {
         let unreadable = |error: &dyn std::fmt::Display| {
-            Error::invalid("body", format!("the request to join cannot be read: {error}"))
+            Error::invalid("body", format!("invalid join request: {error}"))
         };
         let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await;
         let body = body.map_err(|error| unreadable(&error))?.to_bytes();
         let asked: JoinRequest =
             serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
-        let key = to_bytes(&asked.key).ok_or_else(|| unreadable(&"its key is no base64"))?;
+        let key = to_bytes(&asked.key).ok_or_else(|| unreadable(&"the key is not base64"))?;
         let key = PublicKey::new(&key)?;
         let joining = Joining {
             name: asked.name.clone(),
@@ -150,7 +150,7 @@ impl Door {
             remote: asked.remote,
         };
         let joined = self.enlist(&asked.secret, &joining, asked.knows).await?;
-        info!(name = %asked.name, number = joined.number, version = %asked.version, "a node joins");
+        info!(name = %asked.name, number = joined.number, version = %asked.version, "node joined");
         let worker = || tending::credentials(&self.member, &key, joined.number);
         Ok(Admission {
             name: asked.name,
@@ -162,7 +162,7 @@ impl Door {
         })
     }
 
-    /// Makes the node a member; decided anew when the world has changed in between.
+    /// Adds the node as a member. The join is planned again if the state changes before the commit.
     async fn enlist(&self, secret: &str, joining: &Joining, knows: u32) -> Result<Joined> {
         let store = self.member.store()?;
         let hash = novacron_api::sha256_hex(secret);

@@ -1,14 +1,15 @@
-//! Images on their way between members: an agent fetches from another what a VM of its own needs.
+//! Image transfer between members: an agent fetches an image that one of its VMs needs from another
+//! agent.
 
 use hyper::{Response, StatusCode};
 use novacron_agent::AgentHandle;
 use novacron_raft::wire::{Body, refuse, streamed};
 use uuid::Uuid;
 
-/// Where a member asks for an image: `POOL/UID` behind it.
+/// Path prefix for image downloads, followed by `POOL/UID`.
 pub const IMAGES: &str = "/member/images/";
 
-/// Answers a member that asks for `POOL/UID`.
+/// Streams the image `POOL/UID` to another member.
 pub async fn give(agent: Option<&AgentHandle>, wanted: &str) -> Response<Body> {
     let parts = wanted.split_once('/');
     let wanted = parts.and_then(|(pool, image)| Some((pool, Uuid::parse_str(image).ok()?)));

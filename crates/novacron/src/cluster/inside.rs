@@ -1,4 +1,4 @@
-//! What other members find on this node: its API, its agent, its images.
+//! The services that this node offers to other members: its API, its agent and its images.
 
 use std::sync::OnceLock;
 
@@ -20,24 +20,24 @@ pub struct Inside {
     agent: OnceLock<AgentHandle>,
 }
 
-/// Who calls.
+/// The member that makes a request.
 pub struct Visitor {
-    /// Its node, where that is known.
+    /// The member's node, if known.
     pub node: Option<Name>,
-    /// It has a copy of the state, so that it knows who asks it for something.
+    /// Whether the member holds a replica, and so authenticates its own API callers.
     pub replica: bool,
 }
 
 impl Inside {
-    /// From here on other members reach this node's API.
+    /// Makes this node's API reachable by other members.
     pub fn serve_api(&self, api: ForMembers) {
-        // Given once, by the server that has started it.
+        // Set once, by the server that started the API.
         let _ = self.api.set(api);
     }
 
-    /// From here on agents of other members reach this node's: guests and images go between them.
+    /// Makes this node's agent reachable by other agents, for migrations and image transfers.
     pub fn serve_agent(&self, agent: AgentHandle) {
-        // Given once, by the server that has started it.
+        // Set once, by the server that started the agent.
         let _ = self.agent.set(agent);
     }
 
@@ -45,7 +45,7 @@ impl Inside {
         give(self.agent.get(), wanted).await
     }
 
-    /// Lets a member speak to this node's API or agent, on a stream of its own.
+    /// Opens a dedicated stream from a member to this node's API or agent.
     pub fn tunnel(&self, visitor: Visitor, request: Request<Incoming>) -> Response<Body> {
         let (api, agent) = (self.api.get().cloned(), self.agent.get().cloned());
         let starting = || refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
@@ -70,7 +70,7 @@ impl Inside {
     }
 }
 
-/// Answers that the stream may begin, and serves it once it has.
+/// Accepts the HTTP upgrade and serves the stream once it is established.
 fn open<F: Future<Output = ()> + Send>(
     request: Request<Incoming>,
     serve: impl FnOnce(TokioIo<Upgraded>) -> F + Send + 'static,
@@ -78,7 +78,7 @@ fn open<F: Future<Output = ()> + Send>(
     tokio::spawn(async move {
         match hyper::upgrade::on(request).await {
             Ok(stream) => serve(TokioIo::new(stream)).await,
-            Err(error) => debug!(%error, "a stream of another member did not come about"),
+            Err(error) => debug!(%error, "failed to open a tunnel for another member"),
         }
     });
     Response::new(full(Vec::new()))

@@ -1,10 +1,10 @@
-//! A node joins a cluster: asks, writes the answer down, then becomes what it says.
+//! Joins a cluster: requests admission, persists the response, then applies it.
 //!
 //! ```text
 //!  member.key ─▶ ask ─▶ admitted.json ─▶ old store aside, CA, data key ─▶ member.json
-//!                         │              └ of a worker: its certificate ─┘
-//!     made first,         │ from here on only forward, at this start or the next
-//!     so that asking again gets the same answer
+//!                         │              └ on a worker: its certificate ─┘
+//!     created first,      │ commit point: the join completes at this start or the next
+//!     so that a repeated request gets the same response
 //! ```
 
 use std::fs;
@@ -30,11 +30,11 @@ use crate::{identity, state};
 
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
-/// Joins the cluster of an invitation, unless this node is in one already: whoever starts it again
-/// with the same command line means the same cluster.
+/// Joins the cluster that the invitation names. Does nothing if this node has already joined, so
+/// that it can be restarted with the same command line.
 pub async fn join(config: &Config, data: &DataDir, invitation: &Invitation) -> Result<()> {
     if Membership::read(data.path())?.is_some() {
-        info!("this node has joined before; the join token is not needed any more");
+        info!("this node has already joined a cluster; the join token is ignored");
         return Ok(());
     }
     let name = config.name.clone().map_or_else(identity::node_name, Ok)?;
@@ -44,8 +44,7 @@ pub async fn join(config: &Config, data: &DataDir, invitation: &Invitation) -> R
     finish(data)
 }
 
-/// Brings a join to its end that was answered; where there is none, does nothing. Every step may be
-/// done twice.
+/// Completes a join whose admission has been persisted, if there is one. Every step is idempotent.
 pub fn finish(data: &DataDir) -> Result<()> {
     let path = data.path();
     let Some(admission) = membership::read::<Admission>(&admitted(path))? else { return Ok(()) };
@@ -69,7 +68,7 @@ fn admitted(data: &Path) -> PathBuf {
     membership::folder(data).join("admitted.json")
 }
 
-/// Refuses to give up what a node holds.
+/// Refuses to join if the node holds VMs, volumes or images, or already belongs to a cluster.
 async fn check_empty(data: &Path, name: &Name) -> Result<()> {
     let dir = data.join("store");
     if !dir.exists() {
@@ -86,9 +85,7 @@ async fn check_empty(data: &Path, name: &Name) -> Result<()> {
     let others = store.known_members().len() > 1;
     store.shutdown().await;
     if others {
-        bail!(
-            "node \"{name}\" belongs to a cluster already; remove it there, or use a new --data-dir"
-        );
+        bail!("node \"{name}\" is already in a cluster; remove it there, or use a new --data-dir");
     }
     let Some((count, one, many)) = held.into_iter().find(|(count, ..)| *count > 0) else {
         return Ok(());
@@ -96,11 +93,11 @@ async fn check_empty(data: &Path, name: &Name) -> Result<()> {
     let what = if count == 1 { one } else { many };
     bail!(
         "node \"{name}\" holds {count} {what}; export them, or use a new --data-dir: only an empty \
-         node joins"
+         node can join"
     );
 }
 
-/// Asks to be let in; the node's key lies in `data`, and `own` is where the others will reach it.
+/// Sends the join request. `data` holds the node's key, and `own` is its advertised address.
 pub async fn ask(
     own: String,
     data: &Path,
@@ -118,11 +115,8 @@ pub async fn ask(
         knows: novacron_store::version::KNOWN,
     };
     let there = &invitation.address;
-    let unreachable = || {
-        format!(
-            "the cluster at {there} cannot be reached, or is not the one that the join token is of"
-        )
-    };
+    let unreachable =
+        || format!("the cluster at {there} cannot be reached, or does not match the join token");
     let mut cluster =
         connect_pinned(there, &invitation.fingerprint).await.with_context(unreachable)?;
     let request = Request::post(format!("https://{ANY_MEMBER}{JOIN}"))
@@ -132,16 +126,16 @@ pub async fn ask(
     let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
     let body = body.map_err(anyhow::Error::from_boxed).with_context(unreachable)?.to_bytes();
     if !status.is_success() {
-        bail!("the cluster refuses this node: {}", String::from_utf8_lossy(&body));
+        bail!("the cluster rejected this node: {}", String::from_utf8_lossy(&body));
     }
-    serde_json::from_slice(&body).context("the cluster's answer cannot be read")
+    serde_json::from_slice(&body).context("cannot parse the cluster's response")
 }
 
-/// Where the others will reach this node. The port must be known before it listens.
+/// The node's advertised address. The port must be fixed, because the node is not listening yet.
 pub fn own_address(config: &Config) -> Result<String> {
     let listen: SocketAddr = config.cluster.listen;
     if listen.port() == 0 {
-        bail!("a node that joins needs a port of its own: --cluster-listen ADDRESS:PORT");
+        bail!("a joining node needs a fixed port: pass --cluster-listen ADDRESS:PORT");
     }
     address::advertised(config.cluster.advertise.as_deref(), listen)
 }

@@ -1,4 +1,4 @@
-//! How the cluster's keys reach the members with a copy of the state: all at first, then each new data key.
+//! Distributes the cluster's keys to replicas: all keys at first, then each new data key.
 
 use std::path::Path;
 
@@ -17,17 +17,17 @@ use super::Member;
 use super::messages::{self, to_bytes, to_text};
 use crate::key_file::KeyFile;
 
-/// Where a member is given a key: the body is its bytes.
+/// The endpoint that receives a new data key. The body is the raw key.
 pub const KEY: &str = "/member/key";
 const PATIENCE: Duration = Duration::from_secs(15);
 
-/// For a member that gets a copy.
+/// All of the cluster's keys, for a member that becomes a replica.
 pub fn all(member: &Member) -> messages::Keys {
     let data_key = to_text(&member.keys.ring.to_bytes());
     messages::Keys { ca_key: member.authority.key_pem(), data_key }
 }
 
-/// Writes them into its data directory, with the CA's certificate (PEM). May be done twice.
+/// Writes the keys and the CA certificate (PEM) to the data directory. Idempotent.
 pub fn adopt(data: &Path, ca: &str, keys: &messages::Keys) -> anyhow::Result<()> {
     Authority::store(&data.join("tls"), ca, &keys.ca_key)?;
     let ring = to_bytes(&keys.data_key).and_then(|bytes| Keyring::from_bytes(&bytes));
@@ -42,17 +42,17 @@ impl Keys for Member {
 
     async fn spread(&self, key: &DataKey, to: &[Object<Listed>]) -> Result<()> {
         for other in to.iter().filter(|other| other.spec.number != self.number) {
-            let (node, silent) = (other.name(), |_| anyhow::anyhow!("it does not answer"));
+            let (node, silent) = (other.name(), |_| anyhow::anyhow!("the request timed out"));
             let given = timeout(PATIENCE, give(self, node, key)).await.map_err(silent).flatten();
             given.map_err(|why| {
                 Error::conflict(format!(
-                    "node \"{node}\" did not take a new key, so the old one stays: {why}"
+                    "node \"{node}\" did not accept the new key, so the old one stays in use: {why}"
                 ))
                 .hint("start or upgrade it, or remove it from the cluster")
             })?;
         }
         let kept = keep(self, key.clone()).await;
-        kept.map_err(|why| Error::unavailable(format!("a new key cannot be written here: {why}")))
+        kept.map_err(|why| Error::unavailable(format!("cannot store the new key locally: {why}")))
     }
 }
 
@@ -61,11 +61,11 @@ async fn give(member: &Member, node: &str, key: &DataKey) -> anyhow::Result<()> 
     let request = Request::post(format!("https://{}{KEY}", member_name(peer.number)));
     let request = request.body(full(key.as_bytes().to_vec()))?;
     let status = member.around.links.request(&peer, request).await?.status();
-    anyhow::ensure!(status.is_success(), "it answers {status}");
+    anyhow::ensure!(status.is_success(), "the node returned {status}");
     Ok(())
 }
 
-/// Keeps what another member gives.
+/// Stores a data key received from another member.
 pub async fn take(member: &Member, body: Incoming) -> anyhow::Result<()> {
     let body = Limited::new(body, size_of::<DataKey>()).collect().await;
     let bytes = body.map_err(anyhow::Error::from_boxed)?.to_bytes();

@@ -1,4 +1,4 @@
-//! How a question for a further lease travels between members. What is answered is [`novacron_leader`]'s.
+//! Transport for lease renewals between members. [`novacron_leader`] decides the response.
 
 use std::sync::Arc;
 
@@ -16,12 +16,12 @@ use novacron_store::{Store, object};
 
 use super::Member;
 
-/// Where members ask for a further lease.
+/// The endpoint for lease renewals.
 pub const LEASE: &str = "/member/lease";
-/// Of a question and of its answer.
+/// Size limit of a request and of a response.
 const BYTES_MAX: usize = 1024;
 
-/// The way to whoever leads.
+/// A replica's lease client, which sends renewals to the current leader.
 pub struct Line(pub Arc<Member>);
 
 #[async_trait]
@@ -33,17 +33,17 @@ impl Lessor for Line {
     }
 }
 
-/// Asks a member for a further lease of node `own`.
+/// Asks a member to renew the lease of node `own`.
 pub async fn ask(links: &Links, peer: &Peer, own: &str) -> Option<Told> {
     let uri = format!("https://{}{LEASE}", member_name(peer.number));
     let request = Request::post(uri).body(full(own.to_owned())).ok()?;
     let answer = links.request(peer, request).await.ok()?;
     let body = Limited::new(answer.into_body(), BYTES_MAX).collect().await.ok()?;
-    // A refusal in plain words is no answer.
+    // A plain-text error does not parse, and counts as no response.
     serde_json::from_slice(&body.to_bytes()).ok()
 }
 
-/// The node that asks, if it is the member whose number the caller has shown.
+/// The node named in the request, if it belongs to the member number in the caller's certificate.
 pub async fn asking(store: &RaftStore, number: u64, body: Incoming) -> Option<String> {
     let name = Limited::new(body, BYTES_MAX).collect().await.ok()?.to_bytes();
     let name = std::str::from_utf8(&name).ok()?;

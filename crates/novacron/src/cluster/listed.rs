@@ -1,4 +1,4 @@
-//! Members' entries in the list of them.
+//! Maintains the `Member` objects in the store.
 
 use std::path::Path;
 use std::time::Duration;
@@ -12,35 +12,36 @@ use novacron_store::{CommitError, Snapshot, Store, Txn};
 use super::{Member, Membership};
 use crate::{clock, identity};
 
-/// Pause before something is decided anew on a state that may be newer by then.
+/// Delay before a retry, which gives the local state time to catch up.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Each waits for a leader for a while.
+/// Number of attempts. Each one waits some time for a leader.
 const TRIES: u32 = 4;
 
 impl Member {
-    /// Stands in the list of members under its own name, number and address.
+    /// Registers this member with its name, number and address.
     pub async fn register(&self) -> Result<()> {
         self.enter(&self.name, self.number, &self.port.address().await, KNOWN).await
     }
 
-    /// Sees to it that a member stands in the list under its name, number and address, with the version it knows.
+    /// Ensures that a member is registered with its name, number, address and newest supported
+    /// cluster version.
     pub async fn enter(&self, name: &Name, number: u64, address: &str, knows: u32) -> Result<()> {
         let register = |at: &Snapshot| {
             register(at, clock::now(), identity::fresh_uid(), name, number, address)
         };
         self.until_settled(register).await?;
-        // It is told at a start after a join or an upgrade, which is when leaders change.
+        // Retry: this runs at startup after a join or upgrade, when leaders tend to change.
         for _ in 1..TRIES {
             match self.until_settled(|at| version::tell(at, name, knows)).await {
                 Ok(()) => return Ok(()),
-                Err(error) => tracing::warn!(%error, "a member's version was not noted"),
+                Err(error) => tracing::warn!(%error, "failed to record a member's version"),
             }
             tokio::time::sleep(PAUSE).await;
         }
         self.until_settled(|at| version::tell(at, name, knows)).await
     }
 
-    /// Makes a restored state this node's own.
+    /// Takes over a restored state, making this node its only member.
     pub async fn start_over(&self, data: &Path) -> anyhow::Result<()> {
         if !Membership::is_marked_alone(data) {
             return Ok(());
@@ -52,7 +53,7 @@ impl Member {
         Membership::settle(data)
     }
 
-    /// Commits what is decided on the newest state, until nothing is left to do.
+    /// Plans on the latest state and commits, retrying if a precondition fails.
     async fn until_settled(&self, decide: impl Fn(&Snapshot) -> Result<Txn>) -> Result<()> {
         let store = self.store()?;
         loop {

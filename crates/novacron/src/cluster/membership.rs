@@ -1,5 +1,5 @@
-//! Which member this node is. The founder of a cluster is number 1 and needs no file to know it;
-//! who has joined has it written down.
+//! This node's member name and number. The founder of a cluster is number 1 and needs no file; a
+//! node that joined stores them in `member.json`.
 
 use std::fs;
 use std::io::Write;
@@ -14,18 +14,18 @@ use crate::config::Config;
 use crate::identity;
 use crate::state::sync_dir;
 
-/// A node's place in its cluster.
+/// A node's identity in its cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Membership {
     pub name: Name,
     pub number: u64,
-    /// It has no copy of the state.
+    /// Whether the node is a worker, which holds no replica of the state.
     #[serde(default)]
     pub worker: bool,
 }
 
 impl Membership {
-    /// What is written down in a data directory, else the founder's.
+    /// The membership stored in the data directory, or else that of a founder.
     pub fn of(config: &Config, data: &Path) -> Result<Self> {
         let given = config.name.clone();
         match Self::read(data)? {
@@ -45,8 +45,8 @@ impl Membership {
         read(&folder(data).join("member.json"))
     }
 
-    /// Notes that the state of a data directory comes from a backup, whose other members are not
-    /// its own.
+    /// Marks the state in a data directory as restored from a backup. The other members listed in
+    /// that state are not this node's peers.
     pub fn mark_alone(data: &Path) -> Result<()> {
         write(&alone(data), &())
     }
@@ -55,11 +55,11 @@ impl Membership {
         alone(data).exists()
     }
 
-    /// Takes the mark away.
+    /// Removes the restore marker.
     pub fn settle(data: &Path) -> Result<()> {
         let removed = fs::remove_file(alone(data));
         let durable = removed.and_then(|()| sync_dir(&folder(data)));
-        durable.context("a mark of the restore cannot be removed")
+        durable.context("cannot remove the restore marker")
     }
 
     pub fn write(&self, data: &Path) -> Result<()> {
@@ -67,7 +67,7 @@ impl Membership {
     }
 }
 
-/// Holds what this node is to others.
+/// The directory that holds this node's membership files and key.
 pub fn folder(data: &Path) -> PathBuf {
     data.join("cluster")
 }
@@ -80,12 +80,12 @@ pub fn key_file(data: &Path) -> PathBuf {
     folder(data).join("member.key")
 }
 
-/// What a worker was given when it joined, and what has changed since.
+/// The file with a worker's credentials, issued when it joined and updated since.
 pub fn credentials_file(data: &Path) -> PathBuf {
     folder(data).join("worker.json")
 }
 
-/// Reads a file of JSON; `None`: there is none.
+/// Reads a JSON file; `None` if it does not exist.
 pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     let text = match fs::read(path) {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
@@ -95,7 +95,7 @@ pub fn read<T: serde::de::DeserializeOwned>(path: &Path) -> Result<Option<T>> {
     parsed.map(Some).with_context(|| format!("{} is damaged", path.display()))
 }
 
-/// After a crash the whole file is there, or none.
+/// Writes a JSON file atomically and durably.
 pub fn write(path: &Path, value: &impl Serialize) -> Result<()> {
     let failed = || format!("cannot write {}", path.display());
     let folder = path.parent().with_context(failed)?;

@@ -1,4 +1,4 @@
-//! What nodes that join, and workers, say to members with a copy of the state, and are told.
+//! Wire messages that joining nodes and workers exchange with replicas.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,25 +8,25 @@ use novacron_store::share::Known;
 use novacron_store::{Key, Revision, Txn, version};
 use serde::{Deserialize, Serialize};
 
-/// Where a node asks to join.
+/// The endpoint for join requests.
 pub const JOIN: &str = "/member/join";
 
-/// What a node says of itself.
+/// A node's request to join the cluster.
 #[derive(Serialize, Deserialize)]
 pub struct JoinRequest {
-    /// Of the join token.
+    /// The secret of the join token.
     pub secret: String,
     pub name: Name,
-    /// Where the others will reach it.
+    /// The node's advertised address.
     pub address: String,
-    /// Its public key, base64.
+    /// The node's public key, base64.
     pub key: String,
-    /// NovaCron's version there.
+    /// The node's NovaCron release.
     pub version: String,
-    /// It can do without a copy of the state.
+    /// Whether the node can run as a worker, without a replica.
     #[serde(default)]
     pub remote: bool,
-    /// The newest version of the cluster that it knows.
+    /// The newest cluster version that the node supports.
     #[serde(default = "first")]
     pub knows: u32,
 }
@@ -35,7 +35,8 @@ fn first() -> u32 {
     version::FIRST
 }
 
-/// What it is told. It travels, and lies on its disk, for members' eyes only.
+/// The response to a join request. It contains secrets, so only members may read it, in transit and
+/// on disk.
 #[derive(Serialize, Deserialize)]
 pub struct Admission {
     pub name: Name,
@@ -43,31 +44,31 @@ pub struct Admission {
     pub role: MemberRole,
     /// The CA's certificate, PEM.
     pub ca: String,
-    /// For a member with a copy of the state.
+    /// Set for a member that holds a replica.
     #[serde(flatten)]
     pub keys: Option<Keys>,
-    /// For one without.
+    /// Set for a worker.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub worker: Option<Credentials>,
 }
 
-/// What lets a member be one for others, and read their secrets.
+/// The keys that a replica needs to issue member certificates and decrypt secrets.
 #[derive(Serialize, Deserialize)]
 pub struct Keys {
-    /// Of the CA, PEM.
+    /// The CA's private key, PEM.
     pub ca_key: String,
-    /// The keys that open the cluster's secrets, base64.
+    /// The data keys that decrypt the cluster's secrets, base64.
     pub data_key: String,
 }
 
-/// What a worker shows, and whom it asks.
+/// A worker's certificate and the replicas that it can contact.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
     /// The CA's certificate, PEM.
     pub ca: String,
-    /// Its own, DER in base64.
+    /// The worker's certificate, DER in base64.
     pub certificate: String,
-    /// Members with a copy of the state.
+    /// The members that hold a replica.
     pub copies: Vec<Contact>,
 }
 
@@ -77,21 +78,21 @@ pub struct Contact {
     pub address: String,
 }
 
-/// Where a worker asks a member with a copy for what it may see. The answer is a stream of frames: the length
-/// (u32, big endian), then a patch, or nothing as a sign of life.
+/// Streams the part of the state that a worker may see. The response is a sequence of frames: a
+/// length (u32, big endian), then a patch. An empty frame is a heartbeat.
 pub const FOLLOW: &str = "/worker/follow";
-/// Where it writes what it has observed,
+/// Commits a worker's status updates.
 pub const COMMIT: &str = "/worker/commit";
-/// has secrets opened that its VMs need,
+/// Decrypts a secret that one of the worker's VMs needs.
 pub const SECRET: &str = "/worker/secret";
-/// gets a new certificate,
+/// Renews the worker's certificate.
 pub const CERTIFICATE: &str = "/worker/certificate";
-/// fetches the cluster's keys once it is to have a copy of the state,
+/// Returns the cluster's keys to a worker that is being promoted to a replica.
 pub const KEYS: &str = "/worker/keys";
-/// and sees the cluster as it is.
+/// Returns the current cluster status.
 pub const CLUSTER: &str = "/worker/cluster";
 
-/// What a worker asks, as the node that its certificate must be of.
+/// The envelope of a worker's request. `node` must match the caller's certificate.
 #[derive(Serialize, Deserialize)]
 pub struct Asked<T> {
     pub node: Name,
@@ -100,19 +101,19 @@ pub struct Asked<T> {
 
 #[derive(Serialize, Deserialize)]
 pub struct Follow {
-    /// Where the others reach it.
+    /// The worker's advertised address.
     pub address: String,
     pub known: Known,
-    /// Uids of guests that may run there.
+    /// UIDs of guests that may be running on the worker.
     pub guests: Vec<String>,
-    /// The newest version of the cluster that it knows.
+    /// The newest cluster version that the worker supports.
     #[serde(default = "first")]
     pub knows: u32,
 }
 
 #[derive(Serialize, Deserialize)]
 pub struct Write {
-    /// The revision on which it was decided.
+    /// The revision on which the transaction was planned.
     pub since: Revision,
     pub txn: Txn,
 }

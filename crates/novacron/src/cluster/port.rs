@@ -1,4 +1,4 @@
-//! The port for other nodes: opened when there are any.
+//! The cluster port, which is opened only when there are other nodes.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -17,9 +17,9 @@ use crate::config::Config;
 pub struct Port {
     listen: SocketAddr,
     advertise: Option<String>,
-    /// Where others reach this node, once it listens.
+    /// The advertised address, once the port is open.
     open: Mutex<Option<String>>,
-    /// Ends what serves other members, later than all that waits for them.
+    /// Stops serving other members. Cancelled after everything that depends on them has stopped.
     pub end: CancellationToken,
 }
 
@@ -29,7 +29,7 @@ impl Port {
         Self { listen, advertise, open: Mutex::new(None), end: CancellationToken::new() }
     }
 
-    /// Listens for others, if it does not yet; returns where they reach this node, and whether that is new.
+    /// Opens the port if necessary. Returns the advertised address and whether this call opened it.
     pub async fn open(
         &self,
         identity: &Identity,
@@ -53,7 +53,7 @@ impl Port {
         Ok((address, true))
     }
 
-    /// Where others reach this node; empty while it does not listen.
+    /// The advertised address; empty while the port is closed.
     pub async fn address(&self) -> String {
         self.open.lock().await.clone().unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! The end of a member that was removed from its cluster.
+//! Shuts down a member that has been removed from its cluster.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,13 +9,13 @@ use novacron_store::{Store, object};
 use tokio_util::sync::CancellationToken;
 use tracing::error;
 
-/// How often it is looked whether it votes still.
+/// Interval for checking whether this member is still a voter.
 const LOOK: Duration = Duration::from_millis(500);
-/// How long a member that was removed waits for the others to take its vote.
+/// How long a removed member waits to be taken out of the Raft voters.
 const VOTE_PATIENCE: Duration = Duration::from_mins(1);
 
-/// Ends everything once this node is no member any more, and the others can do without its vote: a
-/// leader that was removed still hands it on.
+/// Cancels `end` once this node has been removed and is no longer a voter. The wait lets a removed
+/// leader hand over leadership first.
 pub async fn watch_own(store: Arc<RaftStore>, name: String, end: CancellationToken) {
     let mut watch = follow(&store);
     loop {
@@ -23,10 +23,10 @@ pub async fn watch_own(store: Arc<RaftStore>, name: String, end: CancellationTok
             object::get::<Member>(&store.snapshot(), None, &name).is_ok_and(|own| own.is_none());
         if gone {
             let rid = tokio::time::timeout(VOTE_PATIENCE, rid_of_vote(&store));
-            // Others may be out of reach; then there is nothing to wait for.
+            // The other members may be unreachable, so the wait has a timeout.
             let _ = end.run_until_cancelled(rid).await;
             error!(
-                "this node was removed from its cluster, and stops; to use it again, give it a new --data-dir"
+                "stopping: this node was removed from its cluster; reuse needs a new --data-dir"
             );
             end.cancel();
             return;

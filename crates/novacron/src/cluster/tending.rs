@@ -1,5 +1,5 @@
-//! What a member with a copy of the state does for workers, which have none: shows them their part of it,
-//! commits what they may write, opens the secrets of their VMs, and signs for them.
+//! The worker RPC server on a replica. It streams each worker its part of the state, commits the
+//! writes that the worker may make, decrypts its VMs' secrets and issues its certificate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,14 +32,15 @@ use super::messages::{
 use super::{Member, keys, view};
 use crate::nodes;
 
-/// The longest question: a transaction, or the revisions of all records that a large node has.
+/// Maximum request size. The largest requests are a transaction, or the revisions of all records of
+/// a large node.
 const QUESTION_BYTES_MAX: usize = 32 << 20;
-/// Workers hear this often that somebody is there.
+/// Interval between heartbeats to workers.
 const BEAT: Duration = Duration::from_secs(1);
-/// A worker's certificate lasts this long: one that was off for longer joins anew.
+/// Lifetime of a worker's certificate. A worker that was offline for longer must join again.
 const LASTS: Duration = Duration::from_hours(366 * 24);
 
-/// Answers the worker with this number.
+/// Handles a request from the worker with this member number.
 pub async fn answer(
     member: &Arc<Member>,
     number: u64,
@@ -48,7 +49,7 @@ pub async fn answer(
     let path = request.uri().path().to_owned();
     let body = Limited::new(request.into_body(), QUESTION_BYTES_MAX).collect().await;
     let Ok(body) = body.map(http_body_util::Collected::to_bytes) else {
-        return refuse(StatusCode::BAD_REQUEST, "the question cannot be read");
+        return refuse(StatusCode::BAD_REQUEST, "cannot read the request body");
     };
     let asked = async {
         match path.as_str() {
@@ -60,7 +61,7 @@ pub async fn answer(
             SECRET => json(&open(member, number, &body)?),
             CERTIFICATE => {
                 let (_, key): (_, String) = asked(member, number, &body)?;
-                let key = to_bytes(&key).ok_or_else(|| Error::invalid("key", "it is no base64"))?;
+                let key = to_bytes(&key).ok_or_else(|| Error::invalid("key", "invalid base64"))?;
                 json(&credentials(member, &PublicKey::new(&key)?, number)?)
             }
             KEYS => json(&entrust(member, number, &body).await?),
@@ -68,12 +69,12 @@ pub async fn answer(
                 let (_, ()) = asked(member, number, &body)?;
                 json(&view::Door { member: member.clone() }.view().await)
             }
-            _ => Err(Error::unsupported("there is nothing here")),
+            _ => Err(Error::unsupported("no such endpoint")),
         }
     };
     asked.await.unwrap_or_else(|error| {
         let status = match error.code {
-            // It was removed, and need not ask again.
+            // The worker was removed and must not retry.
             Code::NotFound => StatusCode::GONE,
             Code::Denied => StatusCode::FORBIDDEN,
             Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
@@ -83,10 +84,10 @@ pub async fn answer(
     })
 }
 
-/// Reads a question, and checks that it comes from the node whose certificate was shown.
+/// Parses a request and checks that it comes from the node that the certificate identifies.
 fn asked<T: DeserializeOwned>(member: &Member, number: u64, body: &[u8]) -> Result<(Name, T)> {
     let Asked { node, what } = serde_json::from_slice(body)
-        .map_err(|error| Error::invalid("body", format!("the question cannot be read: {error}")))?;
+        .map_err(|error| Error::invalid("body", format!("invalid worker request: {error}")))?;
     let at = member.store()?.snapshot();
     let listed = object::get::<Listed>(&at, None, node.as_str())?;
     match listed.map(|listed| listed.spec.number) {
@@ -106,8 +107,8 @@ fn json(answer: &impl Serialize) -> Result<Response<Body>> {
     Ok(Response::new(full(answer)))
 }
 
-/// Tells workers that somebody is there, as long as this member has what the cluster has: those of one that is cut
-/// off go on with another.
+/// Sends heartbeats to workers while this replica is up to date. The workers of a partitioned
+/// replica stop receiving them and switch to another.
 pub async fn beat(member: Arc<Member>) {
     while member.port.end.run_until_cancelled(tokio::time::sleep(BEAT)).await.is_some() {
         if member.beats.receiver_count() > 0
@@ -119,16 +120,16 @@ pub async fn beat(member: Arc<Member>) {
     }
 }
 
-/// Shows a worker what it may see, from what it has on.
+/// Streams the state that a worker may see, starting from the revisions that it already has.
 async fn follow(member: &Member, number: u64, body: &[u8]) -> Result<Response<Body>> {
-    // One that starts has nothing to compare this with: it would run what has gone elsewhere since.
+    // A starting worker cannot detect stale state, and would run VMs that have since moved.
     let store = caught_up(member).await?;
     let (node, Follow { address, known, guests, knows }) = asked(member, number, body)?;
     member.enter(&node, number, &address, knows).await?;
     let registered = nodes::register(&*store, &node).await;
     registered.map_err(|error| Error::unavailable(format!("{error:#}")))?;
     let patches = shares(member)?.follow(node.as_str(), known, guests);
-    // Who was removed hears of it by the silence, and is told when it asks again.
+    // A removed worker's stream closes; it learns why when it reconnects.
     let patches = patches.take_while(move |_| {
         let listed = object::get::<Listed>(&store.snapshot(), None, node.as_str()).ok().flatten();
         ready(listed.is_some_and(|listed| listed.spec.number == number))
@@ -145,7 +146,7 @@ fn frames(
         beats.changed().await.ok()?;
         Some((Some(Ok(Bytes::from_static(&[0; 4]))), beats))
     });
-    // The beats end with the patches.
+    // Heartbeats stop when the patch stream ends.
     select(patches.boxed(), beats.boxed())
         .take_while(|frame| ready(frame.is_some()))
         .filter_map(ready)
@@ -158,36 +159,36 @@ fn frame(patch: &Patch) -> Result<Bytes> {
     Ok(Bytes::from([length.to_be_bytes().as_slice(), &patch].concat()))
 }
 
-/// The cluster's keys, for a worker that is listed as having a copy of the state.
+/// Returns the cluster's keys to a worker that is registered to become a replica.
 async fn entrust(member: &Member, number: u64, body: &[u8]) -> Result<Keys> {
-    // It may have been removed since, and a new data key made for that reason.
+    // Catch up first: the worker may have been removed, and the data key rotated for that reason.
     let store = caught_up(member).await?;
     let (node, ()) = asked(member, number, body)?;
     let listed = object::expect::<Listed>(&store.snapshot(), None, node.as_str())?;
     if !listed.spec.replica || !listed.spec.role.may_vote() {
-        return Err(Error::new(Code::Denied, format!("node \"{node}\" is not to have the keys")));
+        return Err(Error::new(Code::Denied, format!("node \"{node}\" may not fetch the keys")));
     }
-    // As a worker it calls others. From now on it is called, and would wait for that for ever.
+    // A worker only dials out, but a replica must accept connections, or it would wait forever.
     let peer = member.around.peer(node.as_str())?;
     let deaf =
-        |why: &dyn std::fmt::Display| Error::unavailable(format!("{peer} cannot be called: {why}"));
+        |why: &dyn std::fmt::Display| Error::unavailable(format!("{peer} is unreachable: {why}"));
     let call = Request::get(format!("https://{}/", member_name(number))).body(full(Vec::new()));
     let answer = member.around.links.request(&peer, call.map_err(|why| deaf(&why))?).await;
     answer.map(|_| keys::all(member)).map_err(|why| deaf(&why))
 }
 
-/// The store, once it has all that was acknowledged.
+/// The store, once it has applied every acknowledged commit.
 async fn caught_up(member: &Member) -> Result<Arc<RaftStore>> {
     let store = member.store()?;
-    let behind = || Error::unavailable("this member does not know what the others have");
+    let behind = || Error::unavailable("this member's replica is not up to date");
     store.catch_up().await.then(|| store.clone()).ok_or_else(behind)
 }
 
-/// The plain text of a secret that a VM on the worker needs.
+/// Decrypts a secret that a VM on the worker needs.
 fn open(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     let (node, Unseal { vm, secret }) = asked(member, number, body)?;
     let at = member.store()?.snapshot();
-    // Compared as plain text: it may have been sealed anew since the worker has read it.
+    // Compare plaintexts: the secret may have been re-encrypted since the worker read it.
     let plain = |secret: &Secret| member.keys.ring.open(secret).ok();
     let own = password(&at, vm.as_str(), node.as_str()).as_ref().and_then(plain);
     plain(&secret).filter(|asked| Some(asked) == own.as_ref()).ok_or_else(|| {
@@ -195,10 +196,10 @@ fn open(member: &Member, number: u64, body: &[u8]) -> Result<String> {
     })
 }
 
-/// The secret of a VM, if that is on a node or on its way there.
+/// A VM's encrypted cloud-init password, if the VM is on `node` or migrating to it.
 fn password(at: &Snapshot, vm: &str, node: &str) -> Option<Secret> {
     let row = (NODE_INDEX.to_owned(), node.to_owned());
-    // What it has left there are files at most.
+    // A VM that has left the node has at most files there, which do not count.
     let is_left = |record: &Record| {
         record.key.section().is_some_and(|section| section.split('/').next() == Some(LEFT))
     };
@@ -207,8 +208,8 @@ fn password(at: &Snapshot, vm: &str, node: &str) -> Option<Secret> {
     object::bare::<Vm>(at, vm).ok()?.filter(|_| is_there)?.spec.cloud_init?.password
 }
 
-/// What a worker shows to others, and whom it can ask. It does not pass for the cluster itself, to which those who
-/// join tell the secret of their token.
+/// Issues a worker's certificate and lists the replicas that it can contact. The certificate is not
+/// valid for the cluster-wide name, to which joining nodes send their token's secret.
 pub fn credentials(member: &Member, key: &PublicKey, number: u64) -> Result<Credentials> {
     let names = vec![member_name(number)];
     let certificate = member.authority.issue(key, names, Purpose::Member, LASTS)?;

@@ -1,5 +1,5 @@
-//! A worker's way to the members with a copy of the state. It speaks with one of them; when that one is lost, or
-//! falls silent, with the next.
+//! A worker's connection to the replicas. It uses one replica at a time and fails over to the next
+//! when that one disconnects or goes silent.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -32,43 +32,45 @@ use tracing::{debug, info};
 use super::leases;
 use super::messages::{Asked, COMMIT, Contact, FOLLOW, Follow, SECRET, Unseal, Write};
 
-/// Before the next one is asked,
+/// Delay before trying the next replica.
 const MOMENT: Duration = Duration::from_millis(10);
-/// and before all are asked again.
+/// Delay before trying all replicas again.
 const PAUSE: Duration = Duration::from_millis(300);
-/// Who says nothing for this long is lost, or cut off from the others. While a leader is being elected all are silent.
+/// A replica that is silent for this long is down or partitioned. All replicas are silent during a
+/// leader election.
 const SILENCE: Duration = Duration::from_secs(6);
-/// How long a transaction waits for somebody who takes it,
+/// How long a transaction waits for a replica to accept it.
 const SEARCH: Duration = Duration::from_secs(10);
-/// and how long that one may take over it.
+/// How long the replica may take to respond.
 const PATIENCE: Duration = Duration::from_secs(20);
 const ANSWER_BYTES_MAX: usize = 16 << 20;
-/// The longest patch: the first one has all that a node sees.
+/// Maximum patch size. The first patch contains all the state that a node sees.
 const FRAME_BYTES_MAX: usize = 256 << 20;
 
-/// Says the uids of guests that may run on this node now.
+/// Returns the UIDs of guests that may currently be running on this node.
 pub type Guests = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 
 pub struct Uplink {
     pub node: Name,
-    /// Where the others reach this node.
+    /// This node's advertised address.
     pub address: String,
-    /// Whoever begins to feed this node looks whose they are: in the state that it has they may be others'.
+    /// Sent with each new stream. The replica checks who owns these guests, because in its state
+    /// they may belong to other nodes.
     guests: Guests,
     links: Arc<Links>,
     copies: Mutex<Copies>,
-    /// Cancelled when this node is no member any more.
+    /// Cancelled when this node is removed from the cluster.
     pub removed: CancellationToken,
 }
 
-/// Members with a copy of the state.
+/// The known replicas.
 #[derive(Default)]
 struct Copies {
-    /// The one that is spoken with comes first.
+    /// The replica in use comes first.
     known: VecDeque<Peer>,
-    /// Which of them leads, if that is known.
+    /// The leader's member number, if known.
     leader: Option<u64>,
-    /// How often another one was asked.
+    /// Round-robin counter for lease requests while the leader is unknown.
     tried: usize,
 }
 
@@ -79,8 +81,8 @@ impl Copies {
         }
     }
 
-    /// Whom to ask for a lease: the leader, else one after the other. Nobody is taken for the leader before it
-    /// has answered as such.
+    /// The replica to ask for a lease: the leader if known, otherwise each in turn. The leader is
+    /// forgotten until a response confirms it again.
     fn lessor(&mut self) -> Option<Peer> {
         let leader = self.leader.take();
         let known = self.known.iter().find(|peer| Some(peer.number) == leader);
@@ -98,7 +100,7 @@ impl Uplink {
         Self { node, address, guests, links, copies, removed }
     }
 
-    /// Takes over who has a copy. Workers with different numbers begin with different ones.
+    /// Replaces the list of replicas. Workers with different numbers start with different replicas.
     pub fn know(&self, copies: &[Contact], number: u64) {
         let mut known: VecDeque<Peer> = copies
             .iter()
@@ -143,14 +145,14 @@ impl Uplink {
         if status == StatusCode::GONE {
             self.removed.cancel();
         }
-        // A refusal means that nothing was done.
+        // An error response means that the request had no effect.
         Err(CallError::NotSent(why))
     }
 
-    /// Asks whoever is spoken with.
+    /// Sends a request to the replica in use.
     pub async fn ask<T: DeserializeOwned>(&self, path: &str, what: &impl Serialize) -> Result<T> {
         let silent =
-            |why: &dyn std::fmt::Display| Error::unavailable(format!("no member answers: {why}"));
+            |why: &dyn std::fmt::Display| Error::unavailable(format!("no replica responds: {why}"));
         let peer = self.first().ok_or_else(|| silent(&"none is known"))?;
         let asked = async {
             let answer = self.post(&peer, path, what).await.map_err(|error| silent(&error))?;
@@ -158,10 +160,10 @@ impl Uplink {
             let body = body.map_err(|error| silent(&error))?.to_bytes();
             serde_json::from_slice(&body).map_err(|error| silent(&error))
         };
-        timeout(PATIENCE, asked).await.map_err(|_| silent(&"it takes too long"))?
+        timeout(PATIENCE, asked).await.map_err(|_| silent(&"request timed out"))?
     }
 
-    /// Patches of whoever is spoken with, until it falls silent.
+    /// Streams patches from `peer` until it goes silent.
     async fn begin(
         &self,
         peer: &Peer,
@@ -169,7 +171,7 @@ impl Uplink {
     ) -> std::result::Result<BoxStream<'static, Patch>, CallError> {
         let (address, guests) = (self.address.clone(), (self.guests)());
         let follow = Follow { address, known: known.clone(), guests, knows: version::KNOWN };
-        let late = |_| CallError::NotSent(format!("{peer} does not answer in time"));
+        let late = |_| CallError::NotSent(format!("{peer} did not respond in time"));
         let answer = timeout(SILENCE, self.post(peer, FOLLOW, &follow)).await.map_err(late)??;
         let body = StreamReader::new(
             answer.into_body().into_data_stream().map(|piece| piece.map_err(std::io::Error::other)),
@@ -178,7 +180,7 @@ impl Uplink {
         let frames = FramedRead::new(body, codec);
         let patches = futures::stream::unfold(frames, async |mut frames| {
             loop {
-                // A frame that is broken, late or missing: all the same.
+                // A broken, late or missing frame all end the stream.
                 let frame = timeout(SILENCE, frames.next()).await.ok()??.ok()?;
                 if !frame.is_empty() {
                     let patch = serde_json::from_slice(&frame).ok()?;
@@ -196,10 +198,10 @@ impl Uplink {
                 let Some(peer) = self.first() else { break };
                 match self.begin(&peer, &known).await {
                     Ok(patches) => {
-                        info!(%peer, "this node follows the state there");
+                        info!(%peer, "following the state of this replica");
                         return patches;
                     }
-                    Err(error) => debug!(%peer, %error, "this member does not show the state"),
+                    Err(error) => debug!(%peer, %error, "cannot follow this replica"),
                 }
                 self.lock().turn();
             }
@@ -214,10 +216,10 @@ impl Uplink {
             let outcome = match self.first() {
                 Some(peer) => {
                     timeout(PATIENCE, self.write_to(&peer, &write)).await.unwrap_or_else(|_| {
-                        Err(CallError::NoAnswer(format!("{peer} has not answered in time")))
+                        Err(CallError::NoAnswer(format!("{peer} did not respond in time")))
                     })
                 }
-                None => Err(CallError::NotSent("no member with a copy is known".to_owned())),
+                None => Err(CallError::NotSent("no replica is known".to_owned())),
             };
             match outcome {
                 Ok(committed) => return committed,
@@ -252,7 +254,7 @@ impl Voters for Uplink {
     fn follow(&self, known: Known) -> BoxFuture<'_, BoxStream<'static, Patch>> {
         async move {
             if known.revision > 0 {
-                // Whoever fed it until now has gone.
+                // The previous replica's stream has ended, so try the next one.
                 self.lock().turn();
                 sleep(MOMENT).await;
             }
@@ -292,7 +294,7 @@ impl Secrets for Uplink {
 impl Upwards for Uplink {
     async fn connect(&self) -> Result<Box<dyn gateway::Duplex>> {
         let known = self.lock().known.clone();
-        let mut why = Error::new(Code::Unavailable, "no member with a copy of the state is known");
+        let mut why = Error::new(Code::Unavailable, "no replica is known");
         for peer in known {
             match self.links.tunnel(&peer, Service::Api).await {
                 Ok(stream) => return Ok(Box::new(stream)),

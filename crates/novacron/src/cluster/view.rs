@@ -1,4 +1,4 @@
-//! What the API tells of the cluster.
+//! Cluster status and join invitations for the API.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use novacron_store::{Snapshot, Store, object};
 
 use super::{Member, address};
 
-/// The API's way to this member.
+/// Implements the API's `Cluster` trait for a replica.
 pub struct Door {
     pub member: Arc<Member>,
 }
@@ -58,7 +58,7 @@ impl Cluster for Door {
 }
 
 fn view(at: &Snapshot, member: &Object<Listed>, seen: Option<&Seen>, voter: bool) -> MemberView {
-    // Of one without a copy Raft knows nothing.
+    // Raft does not track workers, so their reachability comes from their lease.
     let worker = (!member.spec.replica).then(|| answers(at, member.name()));
     MemberView {
         name: member.name().to_owned(),
@@ -73,7 +73,7 @@ fn view(at: &Snapshot, member: &Object<Listed>, seen: Option<&Seen>, voter: bool
     }
 }
 
-/// Whether a node renews its lease.
+/// Whether a node is renewing its lease.
 fn answers(at: &Snapshot, node: &str) -> bool {
     let node = object::get::<Node>(at, None, node).ok().flatten();
     let state = node.map_or(NodeState::Unknown, |node| node.status.state);

@@ -1,5 +1,6 @@
-//! This node as a member without a copy of the state. Neither the cluster's CA nor its data key lies here: the
-//! node shows a certificate that a voter has signed, and asks voters for whatever needs a key.
+//! This node as a worker: a member without a replica of the state. It holds neither the CA key nor
+//! the data key. It presents a certificate that a voter signed, and asks a voter for any operation
+//! that needs a key.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,9 +34,10 @@ use super::{Membership, RENEWED, joining, keys, membership};
 use crate::config::Config;
 use crate::nodes::Surroundings;
 
-/// Before what a voter did not give is asked for again.
+/// Delay before retrying a failed request to a voter.
 const AGAIN: Duration = Duration::from_secs(10);
-/// For how long a caller may be unknown: what it is here for may still be on its way.
+/// How long to wait for an unknown caller to appear in the local state. The patch that lists it may
+/// still be in transit.
 const NEWS: Duration = Duration::from_secs(3);
 const LOOK: Duration = Duration::from_millis(50);
 
@@ -81,7 +83,7 @@ impl Worker {
         self.port.open(&self.identity, door).await.map(drop)
     }
 
-    /// Serves other members no more.
+    /// Stops serving other members.
     pub fn close(&self) {
         self.port.end.cancel();
     }
@@ -100,8 +102,8 @@ impl Worker {
         }
     }
 
-    /// Keeps what the node shows and whom it asks up to date, for as long as it is a worker: returns once its data
-    /// directory is that of a member with a copy of the state.
+    /// Keeps the worker's certificate and list of replicas up to date. Returns once the node has
+    /// been promoted and its data directory is that of a replica.
     pub async fn keep(&self, store: &dyn Store) {
         let (mut known, mut due) = (None, Instant::now());
         loop {
@@ -120,7 +122,7 @@ impl Worker {
             let own = self.around.member(self.number);
             if own.is_some_and(|own| own.spec.replica && own.spec.role.may_vote()) {
                 let Err(error) = self.take_keys().await else { return };
-                warn!(%error, "this node is to vote, and did not get the cluster's keys");
+                warn!(%error, "failed to fetch the cluster's keys for promotion to voter");
                 due = Instant::now() + AGAIN;
             }
             tokio::select! {
@@ -130,7 +132,8 @@ impl Worker {
         }
     }
 
-    /// The membership comes last: who dies before that starts as a worker, and asks again.
+    /// Fetches and stores the cluster's keys. The membership is written last, so a node that
+    /// crashes earlier starts as a worker and retries.
     async fn take_keys(&self) -> Result<()> {
         let keys = self.uplink.ask(KEYS, &()).await?;
         keys::adopt(&self.data, &stored(&self.data)?.ca, &keys)?;
@@ -147,10 +150,10 @@ impl Worker {
     }
 }
 
-/// Joins as a worker that nobody calls: its way to the voters. `data` holds its key.
+/// Joins as a worker that accepts no connections, and returns its uplink. `data` holds its key.
 pub async fn enlist(data: &Path, name: Name, own: String, token: &Invitation) -> Result<Uplink> {
     let admission = joining::ask(own.clone(), data, name.clone(), token).await?;
-    let credentials = admission.worker.context("the token is not one for a worker")?;
+    let credentials = admission.worker.context("the join token is not a worker token")?;
     let key = MemberKey::load_or_make(&membership::key_file(data))?;
     let links = Arc::new(Links::new(identify(&credentials, &key)?.client()?));
     let uplink = Uplink::new(name, own, Box::new(Vec::<String>::new), links);
@@ -161,10 +164,10 @@ pub async fn enlist(data: &Path, name: Name, own: String, token: &Invitation) ->
 fn stored(data: &Path) -> Result<Credentials> {
     let file = membership::credentials_file(data);
     membership::read(&file)?
-        .with_context(|| format!("{} is missing: let the node join anew", file.display()))
+        .with_context(|| format!("{} is missing: join the cluster again", file.display()))
 }
 
-/// What a node shows that was given these credentials.
+/// Builds the node's TLS identity from its credentials.
 fn identify(credentials: &Credentials, key: &MemberKey) -> Result<Identity> {
     let ca = CertificateDer::from_pem_slice(credentials.ca.as_bytes());
     let ca = ca.context("the certificate of the cluster's CA is damaged")?;
@@ -176,7 +179,7 @@ fn certificate(credentials: &Credentials) -> Result<CertificateDer<'static>> {
     Ok(CertificateDer::from(der))
 }
 
-/// Members with a copy of the state, as this node sees them.
+/// The replicas listed in this node's view of the state.
 fn copies(at: &Snapshot) -> Vec<Contact> {
     let members = object::list::<Listed>(at, None).into_iter();
     let copies = members.filter(|member| member.spec.replica);
@@ -185,7 +188,7 @@ fn copies(at: &Snapshot) -> Vec<Contact> {
         .collect()
 }
 
-/// What others may ask of a worker: the API and the agent of its node, and its images.
+/// The RPC handler of a worker's cluster port, which serves its API, its agent and its images.
 struct Door {
     worker: Arc<Worker>,
 }
@@ -202,14 +205,14 @@ impl Handler for Door {
                 Caller::Stranger => None,
             };
             let Some(visitor) = known else {
-                return refuse(StatusCode::FORBIDDEN, "this node knows of no business with you");
+                return refuse(StatusCode::FORBIDDEN, "this node does not know the calling member");
             };
             match (request.method(), request.uri().path()) {
                 (&Method::CONNECT, _) => self.worker.inside.tunnel(visitor, request),
                 (&Method::GET, path) if path.starts_with(IMAGES) => {
                     self.worker.inside.image(path.trim_start_matches(IMAGES)).await
                 }
-                _ => refuse(StatusCode::NOT_FOUND, "there is nothing here"),
+                _ => refuse(StatusCode::NOT_FOUND, "no such endpoint"),
             }
         }
         .boxed()
@@ -221,7 +224,7 @@ impl Handler for Door {
 }
 
 impl Door {
-    /// The member with this number, once this node sees it.
+    /// Waits until the member with this number appears in the local state.
     async fn visitor(&self, number: u64) -> Visitor {
         loop {
             if let Some(member) = self.worker.around.member(number) {
@@ -233,7 +236,7 @@ impl Door {
     }
 }
 
-/// The API's way to the cluster as it is.
+/// Implements the API's `Cluster` trait for a worker by querying a replica.
 pub struct Seen(pub Arc<Uplink>);
 
 #[async_trait]
@@ -244,8 +247,8 @@ impl Cluster for Seen {
     }
 
     async fn invite(&self, _loopback: bool) -> novacron_model::Result<Invite> {
-        Err(Error::unsupported("a worker lets nobody in")
-            .hint("`novacron cluster token create` works on a voter"))
+        Err(Error::unsupported("a worker cannot issue join tokens")
+            .hint("run `novacron cluster token create` on a voter"))
     }
 
     async fn catch_up(&self) -> bool {

@@ -1,4 +1,4 @@
-//! The server of a node without a copy of the state: its agent, and an API that passes on what it is asked.
+//! The server of a worker, which has no replica: its agent, and an API that forwards requests.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -22,7 +22,7 @@ use crate::gateway::LocalGateway;
 use crate::log_ring::LogRing;
 use crate::{nodes, notify};
 
-/// How long a worker looks for a voter before it says so.
+/// How long a worker waits for a voter before it logs a warning.
 const SEARCH: Duration = Duration::from_secs(3);
 
 pub async fn serve(
@@ -34,7 +34,7 @@ pub async fn serve(
     end: &CancellationToken,
 ) -> Result<()> {
     if args.sim.is_some() {
-        bail!("--sim simulates a cluster of its own; this node is a worker of another");
+        bail!("--sim cannot be used: this node is a worker of an existing cluster");
     }
     let path = data.path().to_owned();
     let worker = Worker::open(config, data.path(), membership, Box::new(move || guests(&path)))?;
@@ -56,17 +56,18 @@ pub async fn serve(
     if end.is_cancelled() { Ok(()) } else { Err(start_anew()) }
 }
 
-/// Has this process begin again with the same words, as what its data directory says now. To guests that is a restart
-/// of the daemon like any other; a service manager sees none. Returns only why it could not.
+/// Re-executes this process with the same arguments, so that it starts in the role now stored in
+/// its data directory. Guests see an ordinary daemon restart; a service manager sees none. Returns
+/// only if the exec fails.
 fn start_anew() -> anyhow::Error {
-    // By its name, which the process then keeps, unless another version lies there by now.
+    // Prefer the file's path, which keeps the process name, unless an upgrade has replaced it.
     let named = std::env::current_exe().ok().filter(|program| program.exists());
     let program = named.unwrap_or_else(|| "/proc/self/exe".into());
     let error = Command::new(program).args(std::env::args_os().skip(1)).exec();
-    anyhow::Error::new(error).context("this node is to vote from now on: start it again")
+    anyhow::Error::new(error).context("this node was promoted to voter; restart it")
 }
 
-/// Uids of guests that may run here.
+/// UIDs of guests that may be running on this node.
 fn guests(data: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(data.join("run")).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
@@ -75,21 +76,19 @@ fn guests(data: &Path) -> Vec<String> {
 
 async fn first_look(store: &RemoteStore) {
     if tokio::time::timeout(SEARCH, store.filled()).await.is_err() {
-        warn!("waiting for a voter: none of those that this node knows answers");
+        warn!("waiting for a voter: none of the known voters responds");
         store.filled().await;
     }
 }
 
 async fn end_with_membership(worker: Arc<Worker>, end: CancellationToken) {
     if end.run_until_cancelled(worker.uplink.removed.cancelled()).await.is_some() {
-        error!(
-            "this node was removed from its cluster, and stops; to use it again, give it a new --data-dir"
-        );
+        error!("stopping: this node was removed from its cluster; reuse needs a new --data-dir");
         end.cancel();
     }
 }
 
-/// Until `end`, or until the node is a worker no more.
+/// Runs the agent and the API until `end` is cancelled or the node is promoted.
 async fn work(
     config: &Config,
     data: &DataDir,
@@ -105,10 +104,10 @@ async fn work(
             announce(&api);
             notify::ready();
             if end.run_until_cancelled(worker.keep(&*store)).await.is_some() {
-                info!("starting anew with a copy of the state; guests go on");
+                info!("restarting as a replica; guests keep running");
             } else {
                 notify::stopping();
-                info!("stopping; guests go on");
+                info!("stopping; guests keep running");
             }
             api.shutdown().await;
             Ok(())

@@ -1,5 +1,5 @@
-//! `novacron cluster recover`: the way out when most voters are lost for good. What this machine's store
-//! knows becomes the state of the cluster, in which it votes alone until others are back.
+//! `novacron cluster recover`: recovery from permanent quorum loss. This node's replica becomes the
+//! cluster state, and the node is the only voter until others return.
 
 use std::collections::BTreeSet;
 
@@ -20,7 +20,7 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
     let config = Config::read(args.config.as_deref())?;
     let path = std::path::absolute(config.data_dir(globals))?;
     if data_dir::in_use(&path) {
-        bail!("a novacron runs on {}; stop it first", path.display());
+        bail!("a novacron server is using {}; stop it first", path.display());
     }
     if !path.join("store").exists() {
         bail!("{} holds no state: recover on a machine that was a member", path.display());
@@ -30,23 +30,23 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
     let own = Membership::of(&config, data.path())?;
     let survivor = Survivor::read(&path.join("store"))?;
     if *survivor.voters() == BTreeSet::from([own.number]) {
-        bail!("node \"{}\" votes alone already: start it", own.name);
+        bail!("node \"{}\" is already the only voter; just start it", own.name);
     }
     let at = survivor.snapshot();
     let members = object::list::<Member>(&at, None);
     let Some(name) = members.iter().find(|member| member.spec.number == own.number) else {
-        bail!("node \"{}\" is no member any more", own.name);
+        bail!("node \"{}\" is no longer a member", own.name);
     };
     let others: Vec<&str> =
         members.iter().map(Object::name).filter(|other| *other != name.name()).collect();
     let others = others.join(", ");
     eprintln!(
-        "node \"{}\" goes on from revision {}, alone. What others have decided since is lost.\n\
-         Until each of them is back, fenced or removed, no VM starts: {others}",
+        "node \"{}\" will be the only voter, at revision {}. Any later commits are lost.\n\
+         No VM starts until each of these nodes is back, fenced or removed: {others}",
         own.name,
         at.revision()
     );
-    let asked = novacron_cli::confirm("Are most of the voters lost for good?", args.yes);
+    let asked = novacron_cli::confirm("Are most voters permanently lost?", args.yes);
     asked.map_err(|failure| anyhow!("{failure}"))?;
     let first = member::recover(&at, clock::now(), own.name.as_str())?;
     let replaced = restore::replace(&path, |part| {
@@ -60,7 +60,7 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
         println!("the former store is in {}", replaced.display());
     }
     println!(
-        "start the server here; then start the others, or say of those that are off that they are:"
+        "start the server here; then start the other nodes, or fence those that are powered off:"
     );
     println!("    novacron node fence NODE");
     Ok(())

@@ -1,13 +1,13 @@
-//! `novacron state restore`: a data directory begins anew from a backup, whole or not at all.
+//! `novacron state restore`: atomically restores a data directory from a backup.
 //!
 //! ```text
-//!  restore.part/new/…  being written; thrown away if this ends early
-//!      │ rename: from here on the restore has happened
+//!  restore.part/new/…  being written; discarded if the restore is interrupted
+//!      │ rename: the commit point of the restore
 //!      ▼
-//!  restore/new/NAME ─▶ NAME         one rename for each name; whoever opens the directory next
-//!  NAME ─▶ restore/old/NAME         does those that are left
+//!  restore/new/NAME ─▶ NAME         one rename per name; the next process that opens the
+//!  NAME ─▶ restore/old/NAME         directory completes any that remain
 //!      ▼
-//!  restore/old ─▶ replaced-TIME     what was there before, if anything
+//!  restore/old ─▶ replaced-TIME     the previous state, if any
 //! ```
 
 use std::fs::{self, DirBuilder};
@@ -27,7 +27,8 @@ use crate::{clock, identity};
 
 const PART: &str = "restore.part";
 const READY: &str = "restore";
-/// What a restore replaces, in this order. Without a key a store is refused, so the store is last.
+/// The entries that a restore replaces, in order. The store is last, because it cannot be opened
+/// without its key.
 const NAMES: [&str; 4] = ["tls", "data.key", "cluster", "store"];
 
 pub fn run(args: &RestoreArgs, globals: &Globals) -> Result<()> {
@@ -36,7 +37,7 @@ pub fn run(args: &RestoreArgs, globals: &Globals) -> Result<()> {
     let backup = Backup::read(&args.file)?;
     check_files(&backup)?;
     if data_dir::in_use(&path) {
-        bail!("a novacron runs on {}; stop it first", path.display());
+        bail!("a novacron server is using {}; stop it first", path.display());
     }
     refuse_unless_empty(&path, args.replace)?;
     let data = DataDir::open(&path)?;
@@ -47,8 +48,8 @@ pub fn run(args: &RestoreArgs, globals: &Globals) -> Result<()> {
     Ok(())
 }
 
-/// Puts what `prepare` makes in the folder `new` of the one that it is given in the place of what is
-/// there, whole or not at all. Returns where the former state is now.
+/// Atomically replaces the state with the entries that `prepare` creates in the `new` subdirectory
+/// of its argument. Returns the new location of the previous state.
 pub fn replace(path: &Path, prepare: impl FnOnce(&Path) -> Result<()>) -> Result<Option<PathBuf>> {
     refuse_mounts(path)?;
     let part = path.join(PART);
@@ -56,9 +57,9 @@ pub fn replace(path: &Path, prepare: impl FnOnce(&Path) -> Result<()>) -> Result
     let prepared = prepared.and_then(|()| Ok(fs::rename(&part, path.join(READY))?));
     if let Err(error) = prepared {
         let _ = fs::remove_dir_all(&part);
-        return Err(error.context(format!("{} stays as it was", path.display())));
+        return Err(error.context(format!("{} was not changed", path.display())));
     }
-    // The rename has decided, and the next start goes on from it, unless the disk loses it.
+    // The rename is the commit point: the next start continues from it, once it is durable.
     sync_dir(path).with_context(|| {
         format!("done, but not known to be durable; run this again, or start {}", path.display())
     })?;
@@ -69,10 +70,10 @@ fn check_files(backup: &Backup) -> Result<()> {
     let files = &backup.head.files;
     let stranger = files.keys().find(|name| !FILES.contains(&name.as_str()));
     if let Some(name) = stranger {
-        bail!("the backup brings a file {name:?} that this version does not know");
+        bail!("the backup contains a file {name:?} that this version does not know");
     }
     if files.get(FILES[0]).is_none_or(|key| novacron_model::Keyring::from_bytes(key).is_none()) {
-        bail!("the backup brings no data key");
+        bail!("the backup contains no data key");
     }
     Ok(())
 }
@@ -80,15 +81,12 @@ fn check_files(backup: &Backup) -> Result<()> {
 fn refuse_unless_empty(path: &Path, replace: bool) -> Result<()> {
     let held = ["store", "data.key"].into_iter().find(|name| path.join(name).exists());
     if let Some(name) = held.filter(|_| !replace) {
-        bail!(
-            "{} holds a state already ({name}); --replace puts it aside and keeps it",
-            path.display()
-        );
+        bail!("{} already contains state ({name}); use --replace to move it aside", path.display());
     }
     Ok(())
 }
 
-/// What is put aside is renamed, which a mount point cannot be; later would be too late to say so.
+/// Rejects mount points, which cannot be renamed. The check must precede the commit point.
 fn refuse_mounts(path: &Path) -> Result<()> {
     let own = fs::metadata(path)?.dev();
     for name in NAMES {
@@ -122,8 +120,8 @@ pub fn private(dir: &Path) -> io::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)
 }
 
-/// Brings a restore to its end that has happened but for some renames; where there is none,
-/// nothing but what one has left that was cut off before. Returns where the former state is now. The caller holds the directory's lock.
+/// Completes a committed restore that has renames left, and removes the remains of an uncommitted
+/// one. Returns the new location of the previous state. The caller holds the directory's lock.
 pub fn finish(path: &Path) -> Result<Option<PathBuf>> {
     let (part, ready) = (path.join(PART), path.join(READY));
     if part.exists() {
@@ -160,8 +158,7 @@ fn put_in_place(path: &Path, ready: &Path) -> io::Result<Option<PathBuf>> {
     Ok(replaced)
 }
 
-/// Moves a state out of the way, under a name that tells when. The last of the names decides
-/// whether there is one.
+/// Moves the named entries to a timestamped directory. Does nothing unless the last name exists.
 pub fn put_aside(data: &Path, names: &[&str]) -> io::Result<()> {
     if names.last().is_none_or(|last| !data.join(last).exists()) {
         return Ok(());
@@ -174,7 +171,7 @@ pub fn put_aside(data: &Path, names: &[&str]) -> io::Result<()> {
     sync_dir(data)
 }
 
-/// A free name that tells when.
+/// An unused, timestamped directory name.
 fn aside(path: &Path) -> PathBuf {
     let stamp: String = clock::now().to_string().chars().filter(|c| !"-:".contains(*c)).collect();
     let stamp = stamp.split('.').next().unwrap_or_default().trim_end_matches('Z').to_owned();
@@ -188,7 +185,7 @@ fn aside(path: &Path) -> PathBuf {
 fn report(backup: &Backup, path: &Path, replaced: Option<&Path>, config: &Config) {
     let head = &backup.head;
     println!(
-        "{} holds the state of node \"{}\" of {} (revision {}, NovaCron {})",
+        "{} now holds the state of node \"{}\" from {} (revision {}, NovaCron {})",
         path.display(),
         head.node,
         head.created,
@@ -196,7 +193,7 @@ fn report(backup: &Backup, path: &Path, replaced: Option<&Path>, config: &Config
         head.version
     );
     if let Some(replaced) = replaced {
-        println!("what was there before is in {}", replaced.display());
+        println!("the previous state is in {}", replaced.display());
     }
     let here = config.name.clone().map_or_else(identity::node_name, Ok);
     let here = here.map(|name| name.to_string()).unwrap_or_default();
@@ -207,7 +204,7 @@ fn report(backup: &Backup, path: &Path, replaced: Option<&Path>, config: &Config
             head.node
         );
     }
-    println!("VMs that ran then start with the server: see that no other machine runs them");
+    println!("VMs that were running will start with the server; ensure no other host runs them");
 }
 
 #[cfg(test)]
@@ -223,7 +220,7 @@ mod tests {
         fs::read_to_string(path).unwrap_or_default()
     }
 
-    /// A data directory with an old state, and a restore that is ready.
+    /// A data directory with an old state and a committed, unfinished restore.
     fn begun() -> tempfile::TempDir {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
@@ -238,7 +235,7 @@ mod tests {
 
     #[test]
     fn a_restore_that_was_cut_off_after_any_rename_is_finished() {
-        // What `put_in_place` does in the end, by hand up to each step.
+        // Perform the renames of `put_in_place` by hand, stopping after each step.
         let steps = [
             ("data.key", "restore/old/data.key"),
             ("restore/new/data.key", "data.key"),
