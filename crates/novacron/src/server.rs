@@ -53,6 +53,7 @@ pub struct Args {
     advertise: Option<String>,
     /// Join a cluster with a token from `novacron cluster token create`
     #[arg(long, value_name = "TOKEN", conflicts_with = "sim")]
+    #[arg(env = "NOVACRON_JOIN_TOKEN", hide_env_values = true)]
     join: Option<Invitation>,
     /// Simulate this many hosts instead of using this one
     #[arg(long, value_name = "N")]

@@ -47,12 +47,16 @@ fn denied(message: &str, field: &str) -> Refusal {
 }
 
 /// Whether `Host` names this server: the connected address, any loopback address on a loopback
-/// connection, or a known name. The port is ignored because tunnels change it.
+/// connection, or a configured name or address. The port is ignored because tunnels change it.
 fn is_ours(api: &Api, local: IpAddr, authority: &str) -> bool {
     let name = without_port(authority);
     if let Ok(address) = name.trim_matches(['[', ']']).parse::<IpAddr>() {
         let same = address.to_canonical() == local.to_canonical();
-        return same || (address.is_loopback() && local.to_canonical().is_loopback());
+        // Behind NAT, such as a published container port, clients use another address.
+        let listed = |known: &String| known.trim_matches(['[', ']']).parse() == Ok(address);
+        return same
+            || api.names.iter().any(listed)
+            || (address.is_loopback() && local.to_canonical().is_loopback());
     }
     let name = name.trim_end_matches('.');
     name.eq_ignore_ascii_case("localhost")

@@ -90,13 +90,17 @@ async fn nothing_but_probes_answers_before_the_store_is_ready() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_hosts_and_origins_are_refused() {
-    let server = Server::start_with(|config| config.hosts = vec!["nova.example".into()]).await;
+    let server =
+        Server::start_with(|config| config.hosts = vec!["nova.example".into(), "10.0.0.2".into()])
+            .await;
     let port = server.address.port();
     let host = async |host: &str| {
         let request = server.request(Method::GET, NETWORKS).header(HOST, host);
         Answer::of(request.send().await.unwrap()).await
     };
-    for ours in ["localhost", "LOCALHOST:1", "127.0.0.1:9", "[::1]:7600", "nova.example"] {
+    for ours in
+        ["localhost", "LOCALHOST:1", "127.0.0.1:9", "[::1]:7600", "nova.example", "10.0.0.2:443"]
+    {
         assert_eq!(host(ours).await.status, StatusCode::OK, "{ours}");
     }
     for foreign in ["evil.example", "evil.example:80", "10.0.0.1", "localhost.evil.example"] {
