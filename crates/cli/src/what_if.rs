@@ -61,11 +61,11 @@ mod tests {
 
     #[test]
     fn who_finds_no_other_node_says_why() {
-        let mut rehearsal = json!({"summary": "1 of 2 VMs of node \"n1\" would find no other", "vms": [
+        let mut rehearsal = json!({"summary": "1 of 2 VMs of node \"n1\" would fit on no other node", "vms": [
             {"vm": {"name": "db", "project": "default"}, "reason": "volume \"data\" is on node \"n1\""},
             {"vm": {"name": "web", "project": "team"}, "node": "n2"}]});
         expect![[r#"
-            1 of 2 VMs of node "n1" would find no other
+            1 of 2 VMs of node "n1" would fit on no other node
 
             VM   PROJECT  GOES TO  WHY NOWHERE
             db   default  -        volume "data" is on node "n1"

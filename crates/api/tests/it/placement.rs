@@ -70,7 +70,7 @@ async fn a_node_that_answers_is_not_fenced() {
     let query = "mutation { fenceNode(name: \"n1\") { status { state fence { since } } } }";
     let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
     let message = answer["errors"][0]["message"].as_str().unwrap();
-    assert!(message.contains("node \"n1\" answers"), "{answer}");
+    assert!(message.contains("node \"n1\" is responding"), "{answer}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -119,8 +119,8 @@ async fn nobody_learns_who_there_is() {
     assert_eq!(answers[0].0, StatusCode::UNAUTHORIZED);
     assert!(answers.iter().all(|answer| *answer == answers[0]), "{answers:?}");
     let events = server.get("/v1/events?level=warning").await.body.to_string();
-    assert!(events.contains("ana was not let in from 127.0.0.1"), "{events}");
-    assert!(!events.contains("nobody was") && !events.contains("a/b"), "{events}");
+    assert!(events.contains("sign-in failed for ana from 127.0.0.1"), "{events}");
+    assert!(!events.contains("for nobody") && !events.contains("a/b"), "{events}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,7 +175,7 @@ async fn a_session_is_renewed_and_ends_when_it_is_shared() {
     ask(&server, &access, Method::GET, NETWORKS, &json!({})).await.problem(401, "");
     renew(text(&third, "refresh")).await.problem(401, "");
     let events = server.get("/v1/events?level=warning").await.body.to_string();
-    assert!(events.contains("a session of ana has ended"), "{events}");
+    assert!(events.contains("a session of ana was ended"), "{events}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -48,7 +48,8 @@ mod tests {
 
     #[test]
     fn the_sentence_stands_above_the_members() {
-        let view = json!({"summary": "any one of 3 voters may be lost", "members": [
+        let summary = "quorum is healthy: tolerates the failure of one of 3 voters";
+        let view = json!({"summary": summary, "members": [
             {"name": "a", "role": "auto", "voter": true, "leader": true, "reachable": true,
              "address": "10.0.0.1:7601"},
             {"name": "b", "role": "auto", "voter": true, "leader": false, "reachable": true,
@@ -57,7 +58,7 @@ mod tests {
              "address": "10.0.0.3:7601"},
             {"name": "d", "role": "worker", "voter": false, "leader": false, "address": ""}]});
         expect![[r"
-            any one of 3 voters may be lost
+            quorum is healthy: tolerates the failure of one of 3 voters
 
             NAME  ROLE     VOTES  STATE      BEHIND  ADDRESS
             a     auto     yes    leader          -  10.0.0.1:7601

@@ -115,14 +115,14 @@ fn a_node_tells_its_address_when_it_starts() {
     register(&mut world, "n1", 1, "").unwrap();
     assert_eq!(world.get::<Member>("n1").spec.address, "n1.example.org:7601");
     let wrong = register(&mut world, "n1", 1, "0.0.0.0:7601");
-    expect![[r#"invalid address: "0.0.0.0:7601" is not an address of a node: it stands for every address of a machine; write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601"#]].assert_eq(&says(wrong));
+    expect![[r#"invalid address: "0.0.0.0:7601" is not a valid node address: it is a wildcard address; write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601"#]].assert_eq(&says(wrong));
     let renamed = register(&mut world, "other", 1, "");
     expect![[
         r#"conflict this node is member "n1"; a member keeps its name: start it with --name n1"#
     ]]
     .assert_eq(&says(renamed));
     let stranger = register(&mut world, "n9", 9, "");
-    expect![[r#"conflict node "n9" does not belong to the cluster; it was removed; let it join anew with an empty data directory"#]].assert_eq(&says(stranger));
+    expect![[r#"conflict node "n9" does not belong to the cluster; it was removed; join it again with an empty data directory"#]].assert_eq(&says(stranger));
 }
 
 #[test]
@@ -296,7 +296,7 @@ fn who_cannot_join_is_told_why() {
         unauthenticated the join token is not known: it has expired, was deleted or is of another cluster; `novacron cluster token create` on a member makes a new one
         conflict name: a node named "n2" is already a member; pass --name to give this one another name
         conflict address: "10.0.0.2:7601" is the address of member "n2"
-        invalid address: "10.0.0.4" is not an address of a node: the port is missing; write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601
+        invalid address: "10.0.0.4" is not a valid node address: the port is missing; write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601
         invalid key: the public key's SHA-256 is 64 hex digits"#]]
     .assert_eq(&("\n".to_owned() + &told.join("\n"))[1..]);
     assert_eq!(join(&mut world, "cc", "n4").unwrap().0, 4, "a refusal uses nothing up");
@@ -344,8 +344,8 @@ fn roles_change_as_long_as_somebody_may_vote() {
         deed(&mut world, worker, false).unwrap();
     }
     let last = deed(&mut world, "n1", false);
-    expect![[r#"conflict spec.role: no other member than "n1" may vote; let a node join, or promote a worker with `novacron cluster promote`"#]].assert_eq(&says(last));
-    expect![[r#"conflict name: no other member than "n1" may vote; let a node join, or promote a worker with `novacron cluster promote`"#]]
+    expect![[r#"conflict spec.role: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote`"#]].assert_eq(&says(last));
+    expect![[r#"conflict name: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote`"#]]
         .assert_eq(&says(remove(&mut world, "n1", true)));
     deed(&mut world, "n2", true).unwrap();
     deed(&mut world, "n1", false).unwrap();
@@ -356,7 +356,7 @@ fn roles_change_as_long_as_somebody_may_vote() {
     }
     world.set::<Member>("n3", &json!({"role": "witness"})).unwrap();
     let by_hand = world.create::<Member>("n9", json!({"number": 9}));
-    expect![[r#"unsupported members are not created by hand; `novacron cluster token create` prints what `novacron server --join` takes"#]].assert_eq(&says(by_hand));
+    expect![[r#"unsupported members cannot be created directly; run `novacron cluster token create`, then `novacron server --join`"#]].assert_eq(&says(by_hand));
 }
 
 #[test]
@@ -410,7 +410,7 @@ fn a_node_that_holds_something_stays() {
     assert!(refused.contains("holds image \"debian\"; move or delete it first"), "{refused}");
     let direct = world.delete::<Node>("n2", true);
     expect![[
-        r#"unsupported node "n2" goes together with its member; `novacron cluster remove n2`"#
+        r#"unsupported node "n2" can be deleted only by removing its cluster member; `novacron cluster remove n2`"#
     ]]
     .assert_eq(&says(direct));
 }
@@ -495,7 +495,7 @@ fn a_version_is_activated_once_every_member_knows_it_and_older_ones_stay_out() {
     let txn = activation(&mut world).unwrap().txn;
     world.commit(&txn).unwrap();
     assert_eq!(version::of(&world.at(), &world.list()).active, KNOWN + 1);
-    assert!(says(tell(&mut world, &["n2"], KNOWN)).contains(r#"node "n2" knows only"#));
+    assert!(says(tell(&mut world, &["n2"], KNOWN)).contains(r#"node "n2" supports only"#));
 }
 
 #[test]

@@ -27,7 +27,7 @@ fn kind_and_bridge_go_together_and_stay() {
     refused(
         world.create::<Network>("lan", json!({"kind": "bridge"})),
         &expect![
-            "spec.bridge: a network of kind bridge needs the name of its bridge; `ip -brief link show type bridge` lists those of a node"
+            "spec.bridge: a network of kind bridge needs the name of its bridge; `ip -brief link show type bridge` lists the bridges of a node"
         ],
     );
     refused(

@@ -96,7 +96,7 @@ fn a_quota_is_for_somebody_who_is_there_and_goes_with_him() {
     let limits = || json!({"hard": {"vms": 1}});
     expect![[r#"not_found meta.name: project "team" does not exist"#]]
         .assert_eq(&says(world.create::<Quota>("project.team", limits())));
-    expect![[r#"invalid meta.name: a quota's name says whom it is for; write system, organization.NAME, project.NAME or user.NAME"#]]
+    expect![[r#"invalid meta.name: the name of a quota must identify its subject; write system, organization.NAME, project.NAME or user.NAME"#]]
         .assert_eq(&says(world.create::<Quota>("team", limits())));
     let crossed = json!({"hard": {"vms": 1}, "soft": {"vms": 2}});
     expect![[r#"invalid spec.soft.vms: a soft limit must not exceed the hard limit"#]]

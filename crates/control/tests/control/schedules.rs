@@ -368,7 +368,7 @@ fn schedules_that_make_no_sense_are_refused() {
     let mut refused = |schedule: Value| {
         says(world.set::<Vm>("web", &json!({"snapshots": schedule})).map(|()| "taken"))
     };
-    expect!["invalid spec.snapshots: the schedule takes no snapshots; say how many to keep, such as 7 daily ones, or leave the schedule out"].assert_eq(&refused(json!({"at": "02:00"})));
+    expect!["invalid spec.snapshots: the schedule takes no snapshots; specify how many snapshots to keep, such as 7 daily, or omit the schedule"].assert_eq(&refused(json!({"at": "02:00"})));
     expect!["invalid spec.snapshots.daily: at most 1000 daily snapshots can be kept"]
         .assert_eq(&refused(json!({"daily": 1001})));
     assert_eq!(world.get::<Vm>("web").spec.snapshots, None);

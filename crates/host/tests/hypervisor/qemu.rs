@@ -118,9 +118,7 @@ impl Fixture for Qemu {
     }
 
     async fn bridge(&self, name: &str, there: bool) {
-        if !rustix::process::geteuid().is_root() {
-            return;
-        }
+        assert!(rustix::process::geteuid().is_root(), "this test creates bridges: run it as root");
         namespace();
         let known = std::path::Path::new("/proc/sys/net/ipv4/conf").join(name).exists();
         match (known, there) {

@@ -23,14 +23,14 @@ struct Scene {
 }
 
 impl Scene {
-    async fn start(change: impl FnOnce(&Qemu, &mut Machine)) -> Option<Self> {
-        let (qemu, mut machine) = micro()?;
+    async fn start(change: impl FnOnce(&Qemu, &mut Machine)) -> Self {
+        let (qemu, mut machine) = micro();
         change(&qemu, &mut machine);
         let driver = qemu.driver().await;
         let handle = contract::start(&*driver, &machine).await;
         contract::history_with(&*driver, machine.uid, "micro guest is up", 1).await;
         agent_news(&*driver, &handle).await;
-        Some(Self { qemu, machine, driver, handle })
+        Self { qemu, machine, driver, handle }
     }
 
     fn hotplug(&self) -> &dyn Hotplug {
@@ -74,7 +74,7 @@ async fn a_running_guest_gets_disks_and_lets_them_go() {
         let second = Drive { boot_index: 2, ..drive(qemu, "second") };
         machine.drives = vec![Drive { boot_index: 1, ..drive(qemu, "first") }, second];
     };
-    let Some(scene) = Scene::start(with_two).await else { return };
+    let scene = Scene::start(with_two).await;
     let data = drive(&scene.qemu, "data");
     scene.hotplug().attach(&scene.handle, &data).await.unwrap();
     scene.sees("data first second").await;
@@ -134,7 +134,7 @@ async fn a_limited_disk_is_slow() {
         let limits = IoLimits { iops: Some(20), bandwidth: None };
         machine.drives = vec![Drive { boot_index: 1, limits, ..drive(qemu, "first") }];
     };
-    let Some(scene) = Scene::start(with_limit).await else { return };
+    let scene = Scene::start(with_limit).await;
     let write = "dd if=/dev/zero of=/dev/vda bs=4k count=80 oflag=direct 2>/dev/null && echo yes";
     let began = Instant::now();
     assert_eq!(scene.shell(write).await, "yes");
@@ -160,7 +160,7 @@ async fn forwards_of_a_running_guest_change_whole_or_not_at_all() {
     let with_first = |_: &Qemu, machine: &mut Machine| {
         machine.nics[0].forwards = vec![forward(first)];
     };
-    let Some(scene) = Scene::start(with_first).await else { return };
+    let scene = Scene::start(with_first).await;
     contract::eventually("ssh", async || greeting(first).await).await;
     let (old, new) = ([forward(first)], [forward(second)]);
     scene.hotplug().change_forwards(&scene.handle, 0, &old, &new).await.unwrap();

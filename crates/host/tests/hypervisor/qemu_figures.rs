@@ -12,7 +12,7 @@ use super::qemu_guests::{agent_news, micro, run_in};
 
 #[tokio::test]
 async fn a_guest_that_works_is_seen_to_work() {
-    let Some((qemu, mut machine)) = micro() else { return };
+    let (qemu, mut machine) = micro();
     machine.drives = qemu.machine().drives;
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;

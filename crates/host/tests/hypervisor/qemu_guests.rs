@@ -1,6 +1,6 @@
 //! Real guests under QEMU: a kernel booted directly, its agent, its port forwards, and a Debian
 //! disk booted by the firmware. They are built by `cargo xtask guest`; a test whose guest is not
-//! in the cache is skipped with a word, and fails where `NOVACRON_NEED_GUESTS` is set.
+//! in the cache fails.
 
 use std::fs;
 use std::net::{TcpListener, TcpStream};
@@ -23,7 +23,7 @@ use super::qemu::{Qemu, run};
 
 #[tokio::test]
 async fn the_agent_of_a_real_guest_answers() {
-    let Some((qemu, machine)) = micro() else { return };
+    let (qemu, machine) = micro();
     let driver = qemu.driver().await;
     let mut events = driver.events();
     let handle = contract::start(&*driver, &machine).await;
@@ -109,7 +109,7 @@ async fn files_pass(agent: &dyn Agent, handle: &Handle) {
 
 #[tokio::test]
 async fn a_forwarded_port_leads_into_the_guest() {
-    let Some((qemu, mut machine)) = micro() else { return };
+    let (qemu, mut machine) = micro();
     let port = free_port();
     machine.nics[0].forwards = vec![Forward {
         address: "127.0.0.1".parse().unwrap(),
@@ -129,7 +129,7 @@ async fn a_forwarded_port_leads_into_the_guest() {
 
 #[tokio::test]
 async fn a_debian_disk_boots_by_the_firmware() {
-    let Some(image) = cached("debian-", ".qcow2") else { return };
+    let image = cached("debian-", ".qcow2");
     let qemu = Qemu::new();
     let overlay = qemu.data.join("overlay.qcow2");
     let mut create = Command::new("qemu-img");
@@ -226,8 +226,8 @@ async fn holds_still(
 }
 
 /// A machine with the micro guest's kernel.
-pub fn micro() -> Option<(Qemu, Machine)> {
-    let bundle = cached("micro-", ".tar")?;
+pub fn micro() -> (Qemu, Machine) {
+    let bundle = cached("micro-", ".tar");
     let qemu = Qemu::new();
     run(Command::new("tar").arg("-xf").arg(bundle).arg("-C").arg(&qemu.data));
     let machine = Machine {
@@ -246,11 +246,11 @@ pub fn micro() -> Option<(Qemu, Machine)> {
         }],
         ..qemu.machine()
     };
-    Some((qemu, machine))
+    (qemu, machine)
 }
 
 /// The guest of this name in the cache of `cargo xtask guest`.
-fn cached(start: &str, end: &str) -> Option<PathBuf> {
+fn cached(start: &str, end: &str) -> PathBuf {
     let set = |name: &str| std::env::var_os(name).map(PathBuf::from);
     let cache = set("NOVACRON_CACHE")
         .or_else(|| set("XDG_CACHE_HOME").map(|dir| dir.join("novacron")))
@@ -260,11 +260,8 @@ fn cached(start: &str, end: &str) -> Option<PathBuf> {
         let name = path.file_name().unwrap().to_string_lossy();
         name.starts_with(start) && name.ends_with(end)
     });
-    if guest.is_none() {
-        assert!(set("NOVACRON_NEED_GUESTS").is_none(), "no guest {start}*{end} in the cache");
-        eprintln!("skipped: `cargo xtask guest` has not built {start}*{end}");
-    }
-    guest
+    let name = start.trim_end_matches('-');
+    guest.unwrap_or_else(|| panic!("this test needs a guest: run `cargo xtask guest {name}`"))
 }
 
 /// What an observation tells of the agent.

@@ -162,7 +162,7 @@ async fn a_guest_has_a_cgroup_of_its_own_where_it_can() {
 
 #[tokio::test]
 async fn a_full_disk_halts_the_guest_until_there_is_room() {
-    let Some(pool) = SmallPool::mount("6m") else { return };
+    let pool = SmallPool::mount("6m");
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let machine = Qemu::machine_in(pool.path());
@@ -460,16 +460,12 @@ fn cpu_ticks(pid: u32) -> u64 {
 struct SmallPool(tempfile::TempDir);
 
 impl SmallPool {
-    /// `None`, and a word about it, where mounting is not allowed.
-    fn mount(size: &str) -> Option<Self> {
-        if !getuid().is_root() {
-            eprintln!("skipped: mounting a small file system needs root");
-            return None;
-        }
+    fn mount(size: &str) -> Self {
+        assert!(getuid().is_root(), "this test mounts a small disk: run it as root");
         let dir = tempfile::tempdir().unwrap();
         let options = format!("size={size},mode=700");
         run(Command::new("mount").args(["-t", "tmpfs", "-o", &options, "small"]).arg(dir.path()));
-        Some(Self(dir))
+        Self(dir)
     }
 
     fn path(&self) -> &Path {

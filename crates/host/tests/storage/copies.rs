@@ -131,10 +131,7 @@ async fn a_copy_that_is_given_up_leaves_nothing() {
 
 #[test]
 fn where_blocks_can_be_shared_a_copy_takes_none() {
-    if !rustix::process::geteuid().is_root() {
-        eprintln!("only root may mount a file system with shared blocks");
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "this test mounts XFS: run it as root");
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk");
     fs::File::create(&disk).unwrap().set_len(512 << 20).unwrap();

@@ -126,7 +126,7 @@ async fn exports_that_are_not_read_to_their_end_keep_others_waiting() {
     let (mut first, _second) = (begin().await.unwrap(), begin().await.unwrap());
     while first.bytes.next().await.is_some() {}
     let error = begin().await.err().expect("each has the room of a copy");
-    assert_eq!(error.message, format!("2 exports of node \"{}\" are under way", agent.node()));
+    assert_eq!(error.message, format!("2 exports are running on node \"{}\"", agent.node()));
     drop(first);
     assert!(begin().await.is_ok());
 }

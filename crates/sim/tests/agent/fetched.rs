@@ -51,7 +51,7 @@ fn on(stage: &Stage, name: &str) -> String {
 async fn a_vm_is_not_tied_to_the_node_of_its_image() {
     let (stage, node, uid) = imported().await;
     let tasks = [launch(&stage, "web", 1).await, launch(&stage, "db", 1).await];
-    let says = "image \"micro\" is on its way to node \"n2\"";
+    let says = "image \"micro\" is being copied to node \"n2\"";
     stage
         .wait_until("a reason", |stage| stage.vm("web").status.reason.as_deref() == Some(says))
         .await;
@@ -77,8 +77,8 @@ async fn a_source_that_is_away_is_said_and_asked_again() {
     let neighbours = stage.machine.options.neighbours.clone();
     neighbours.lose(&stage.machine.name);
     let task = launch(&stage, "web", 1).await;
-    let says = "image \"micro\" does not come to node \"n2\": node \"n1\" does not give it: it does not \
-                answer";
+    let says = "cannot copy image \"micro\" to node \"n2\": fetching from node \"n1\" failed: \
+                it does not answer";
     stage
         .wait_until("a reason", |stage| stage.vm("web").status.reason.as_deref() == Some(says))
         .await;

@@ -104,7 +104,10 @@ async fn a_guest_that_clings_to_a_disk_is_asked_again() {
     assert_eq!(watched(&stage, task).await, TaskState::Failed);
     let pending = stage.vm("web").status.pending;
     assert_eq!(pending[0].text, "disk \"data\" removed");
-    assert!(pending[0].reason.as_deref().unwrap_or_default().contains("let go"), "{pending:?}");
+    assert!(
+        pending[0].reason.as_deref().unwrap_or_default().contains("did not release"),
+        "{pending:?}"
+    );
     stage.launch("db", RestartPolicy::Never).await;
     assert_eq!(attach(&stage, "db").await.unwrap_err().code, Code::Conflict);
     stage.machine.world.cling(web, false);

@@ -241,7 +241,9 @@ impl Worlds {
     /// The task says that its guest was started anew.
     fn is_torn(&self, task: Uuid) -> bool {
         let outcome = self.hand.get::<Task>(&task.to_string()).unwrap().unwrap().status.outcome;
-        outcome.and_then(|it| it.error).is_some_and(|error| error.message.contains("starts anew"))
+        outcome
+            .and_then(|it| it.error)
+            .is_some_and(|error| error.message.contains("restarts from its disks"))
     }
 
     /// Nothing is under way, and nobody has anything to clean up.
@@ -507,8 +509,8 @@ async fn a_guest_whose_migration_would_miss_its_goal_stays() {
     worlds.settle(task, "too much is asked").await;
     let told = worlds.hand.get::<Task>(&task.to_string()).unwrap().unwrap();
     let error = told.status.outcome.unwrap().error.unwrap();
-    assert!(error.message.contains("it would stand still for 30 ms, not 5"), "{error}");
-    assert_eq!(error.hint.as_deref(), Some("`--max-downtime 50ms` would do"));
+    assert!(error.message.contains("downtime would be 30 ms, not 5"), "{error}");
+    assert_eq!(error.hint.as_deref(), Some("try `--max-downtime 50ms`"));
     assert!(worlds.remembers().await);
 
     let task = worlds.migrate("n2").await;
@@ -533,7 +535,7 @@ async fn a_guest_that_starts_after_a_weaker_node_has_come_can_go_there() {
     let body = MigrateRequest { to: Name::new("n2").ok(), ..MigrateRequest::default() };
     let refused = worlds.hand.act::<Vm>("web", |request, vm| vm::migrate(request, vm, &body)).await;
     let said = refused.unwrap_err().message;
-    assert_eq!(said, "VM \"web\" cannot go to node \"n2\": its CPUs lack avx");
+    assert_eq!(said, "VM \"web\" cannot migrate to node \"n2\": its CPUs lack avx");
     worlds.machines[0].world.crash(worlds.vm().meta.uid);
     let has = |worlds: &Worlds| worlds.vm().status.runtime?.hardware?.cpu;
     worlds
@@ -579,6 +581,6 @@ async fn a_waiting_process_takes_a_guest_from_its_source_alone() {
     line.write_all(order.as_bytes()).await.unwrap();
     let mut answer = vec![0; usize::try_from(line.read_u32().await.unwrap()).unwrap()];
     line.read_exact(&mut answer).await.unwrap();
-    assert!(String::from_utf8(answer).unwrap().contains("awaits no such guest"));
+    assert!(String::from_utf8(answer).unwrap().contains("expects no such guest"));
     worlds.settle(task, "the rightful one").await;
 }

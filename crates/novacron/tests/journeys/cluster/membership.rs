@@ -182,7 +182,7 @@ fn who_is_left_without_a_majority_says_so() {
     assert!(summary.starts_with("only 1 of 3 voters can be reached"), "{summary}");
     assert_eq!(status["leader"], Value::Null);
     let said = c.refused(6, &["project", "create", "late"]);
-    assert!(said.contains("no node leads") || said.contains("not known"), "{said}");
+    assert!(said.contains("has no leader") || said.contains("not known"), "{said}");
     a.up();
     c.run(&["project", "create", "later"]);
 }

@@ -49,16 +49,18 @@ async fn a_workers_certificate_opens_nothing_beyond_its_node() {
         ("/worker/commit", "w", put("role/-/viewer"), "may not write"),
         ("/worker/commit", "w", put(&format!("{vm}#runtime")), "may not write"),
         ("/worker/commit", "a", put("node/-/a#report"), "another member's"),
-        ("/worker/commit", "w", tell("audit"), "only what it has done itself"),
-        ("/worker/commit", "w", tell("events"), "only what it has done itself"),
-        ("/worker/keys", "w", Value::Null, "is not to have the keys"),
+        ("/worker/commit", "w", tell("audit"), "only its own events"),
+        ("/worker/commit", "w", tell("events"), "only its own events"),
+        ("/worker/keys", "w", Value::Null, "may not fetch the keys"),
         ("/worker/keys", "a", Value::Null, "another member's"),
         ("/worker/secret", "w", json!({"vm": vm, "secret": "hunter2"}), "has this secret"),
     ] {
         let said = ask(&worker, path, json!({"node": node, "what": what}).to_string()).await;
         assert!(said.contains(refusal), "{what}: {said}");
     }
-    assert!(ask(&worker, "/member/key", "k".repeat(32)).await.contains("only who has the keys"));
+    assert!(
+        ask(&worker, "/member/key", "k".repeat(32)).await.contains("only a replica may distribute")
+    );
     let joins = voter.json(&["audit", "list", "--all", "--action", "member.join"]);
     assert_eq!(joins[0]["object"]["name"], "w");
 }

@@ -1,4 +1,4 @@
-//! Three machines, each in a network of its own, do what the README says of several machines. Then one of their VMs
+//! Three machines, each in a network of its own, follow "Build a cluster" in the docs. Then one of their VMs
 //! moves while it works, and the leader is cut off in the middle of it.
 
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use serde_json::Value;
 use crate::cluster::partitions::{Writer, leader};
 use crate::migration::live::counted;
 use crate::support::cluster::{Ground, read};
-use crate::support::daemon::{Daemon, eventually, processes, state_of};
+use crate::support::daemon::{Daemon, checkout, eventually, processes, state_of};
 
-const README: &str = include_str!("../../../../../README.md");
-const SECTION: &str = "Several machines";
+const GUIDE: &str = "docs/getting-started.md";
+const SECTION: &str = "Build a cluster";
 /// How the words begin that let a node join.
 const TOKEN: &str = "novacron-join-";
 const MACHINES: [&str; 3] = ["a", "b", "c"];
 const VMS: [&str; 2] = ["web-1", "web-2"];
 
 /// A machine, and what is typed there behind `novacron`.
-type Line = (&'static str, &'static str);
+type Line<'a> = (&'a str, &'a str);
 
 /// What is typed in each block of the section.
-fn blocks() -> Vec<Vec<Line>> {
-    let section = README.split("\n## ").find(|section| section.starts_with(SECTION)).unwrap();
+fn blocks(guide: &str) -> Vec<Vec<Line<'_>>> {
+    let section = guide.split("\n## ").find(|section| section.starts_with(SECTION)).unwrap();
     let blocks = section.split("```").skip(1).step_by(2);
     blocks
         .map(|block| block.lines().filter_map(|it| it.split_once("$ novacron ")).collect())
@@ -33,7 +33,7 @@ fn blocks() -> Vec<Vec<Line>> {
 }
 
 /// Types the lines, with the tokens that are printed in place of those in the text.
-fn type_in(ground: &mut Ground, lines: &[Line]) {
+fn type_in(ground: &mut Ground, lines: &[Line<'_>]) {
     let mut token = String::new();
     for (machine, line) in lines {
         let word =
@@ -97,7 +97,9 @@ fn look_on(node: Daemon, vm: &'static str, end: Arc<AtomicBool>) -> JoinHandle<D
 #[test]
 fn a_vm_moves_while_it_works_and_the_leader_is_cut_off_and_nothing_is_lost_or_doubled() {
     let mut ground = Ground::bare();
-    let [form, use_it] = &blocks()[..] else { panic!("the README's section has two blocks") };
+    let guide = std::fs::read_to_string(checkout().join(GUIDE)).unwrap();
+    let typed = blocks(&guide);
+    let [form, use_it] = &typed[..] else { panic!("{GUIDE}: {SECTION} must have two blocks") };
     type_in(&mut ground, form);
     ground.vote();
     ground.node("a").import_micro();

@@ -22,7 +22,7 @@ fn until_vm(seen_by: &Daemon, state: &str) -> Value {
 /// The voter that feeds the worker, as that has logged last.
 fn fed_by(worker: &Daemon) -> usize {
     let log = worker.log();
-    let line = log.lines().rfind(|line| line.contains("this node follows the state there"));
+    let line = log.lines().rfind(|line| line.contains("following the state of this replica"));
     let (_, member) = line.and_then(|line| line.split_once("member ")).unwrap();
     member.split(' ').next().unwrap().parse::<usize>().unwrap() - 1
 }
@@ -145,7 +145,7 @@ fn a_promoted_worker_that_nobody_can_call_works_on() {
     let mut worker = server(dir.path(), "w", &["--join", &joining, "--advertise", "127.0.0.1:1"]);
     worker.up();
     voter.run(&["cluster", "promote", "w"]);
-    eventually("the reason", || worker.log().contains("cannot be called"));
+    eventually("the reason", || worker.log().contains("is unreachable"));
     assert!(!worker.data().join("data.key").exists());
     voter.run(&["node", "set", "w", "--zone", "far"]);
     voter.run(&["vm", "create", "web", "--memory", "64MiB", "--zone", "far"]);

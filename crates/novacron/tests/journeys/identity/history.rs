@@ -39,7 +39,7 @@ fn postgres_gets_everything_although_it_and_the_leader_are_lost() {
     postgres
         .sql("UPDATE entries SET entry = replace(entry, 'root', 'eve') WHERE name = 'one'")
         .unwrap();
-    assert!(other.refused(1, &verify).contains("not as it was written"));
+    assert!(other.refused(1, &verify).contains("history verification failed"));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn the_database_is_looked_after_while_the_server_refuses_to_start() {
     let export = daemon.data().join("audit.jsonl");
     daemon.run(&["audit", "export", export.to_str().unwrap()]);
     daemon.stop();
-    assert!(daemon.run(&["audit", "verify", export.to_str().unwrap()]).contains("written"));
+    assert!(daemon.run(&["audit", "verify", export.to_str().unwrap()]).contains("verified"));
     assert!(daemon.run(&["db", "revert", "--to", "1"]).contains("schema 1 of 2"));
     assert!(daemon.run(&["db", "migrate"]).contains("schema 2 of 2"));
 

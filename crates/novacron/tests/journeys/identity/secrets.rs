@@ -104,7 +104,7 @@ fn the_data_key_changes_on_all_nodes_or_on_none() {
     let (show, rotate) = (words("cluster key show"), words("cluster key rotate --yes"));
     let old = a.json(&show);
     c.kill();
-    assert!(a.refused(4, &rotate).contains(r#"node "c" did not take"#));
+    assert!(a.refused(4, &rotate).contains(r#"node "c" did not accept"#));
     assert_eq!(a.json(&show), old);
     c.up();
     b.succeeds(PATIENCE, &rotate);

@@ -25,7 +25,7 @@ fn a_remote_context_trusts_by_fingerprint() {
     let wrong = fingerprint.replace(|c: char| c.is_ascii_digit(), "F");
     let refused = client(&["context", "add", "lab", &url, "--fingerprint", &wrong]);
     assert_eq!(refused.status.code(), Some(5), "{refused:?}");
-    assert!(String::from_utf8_lossy(&refused.stderr).contains("not who it should be"));
+    assert!(String::from_utf8_lossy(&refused.stderr).contains("fingerprint mismatch"));
     assert_eq!(client(&["--context", "lab", "list"]).status.code(), Some(2), "nothing was kept");
 
     let added = client(&["context", "add", "lab", &url, "--fingerprint", &fingerprint]);

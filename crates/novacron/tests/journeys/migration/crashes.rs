@@ -79,7 +79,7 @@ impl Move {
     fn end(&self, what: &str) -> bool {
         let over = |task: &Value| task["status"]["state"] != "running";
         let task = self.leader.until(&["task", "show", &self.task], "over", over);
-        let torn = task["status"]["outcome"].to_string().contains("starts anew");
+        let torn = task["status"]["outcome"].to_string().contains("restarts from its disks");
         println!("{what}: {}", task["status"]["outcome"]);
         let vm = rests(&self.leader);
         assert_eq!(processes(&vm), 1, "{what}");
@@ -161,7 +161,7 @@ fn a_post_copy_outlives_its_line_and_not_its_source() {
     ground.lab().cut(&[source]).unwrap();
     let log = ground.lab().log(source);
     eventually("a broken line", || {
-        std::fs::read_to_string(&log).unwrap().contains("the line broke")
+        std::fs::read_to_string(&log).unwrap().contains("the connection broke")
     });
     ground.lab().heal().unwrap();
     assert!(!going.end("cut"));

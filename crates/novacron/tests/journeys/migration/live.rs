@@ -95,10 +95,7 @@ pub fn processes(vm: &Value) -> usize {
 fn a_guest_counts_on_while_it_goes_to_another_node_and_back() {
     let (_dir, [a, b, c]) = counting();
     let said = a.run(&["migrate", "web", "--to", "b"]);
-    assert!(
-        said.contains("VM \"web\" is on node \"b\"; ") && said.contains("standing still"),
-        "{said}"
-    );
+    assert!(said.contains("VM \"web\" is on node \"b\"; ") && said.contains("downtime"), "{said}");
     assert_eq!(node_of(&c), "b");
     for node in [&a, &b, &c] {
         counts_on(node, "after the first move");
@@ -108,7 +105,7 @@ fn a_guest_counts_on_while_it_goes_to_another_node_and_back() {
     a.refused(3, &["migrate", "web", "--to", "x"]);
 
     let said = c.refused(4, &["migrate", "web", "--to", "c", "--max-downtime", "5ms"]);
-    assert!(said.contains("it would stand still for") && said.contains("would do"), "{said}");
+    assert!(said.contains("downtime would be") && said.contains("try `--max-downtime"), "{said}");
     assert_eq!(node_of(&c), "b");
     counts_on(&c, "not as wished");
 
@@ -156,7 +153,7 @@ fn a_guest_goes_only_where_its_cpu_is_to_be_had() {
     a.run(&["set", "web", "--cpu-model", "host"]);
     again();
     let said = a.refused(4, &["migrate", "web", "--to", "c"]);
-    assert!(said.contains("its CPUs are not the ones that the guest sees"), "{said}");
+    assert!(said.contains("its CPU model differs from the guest's"), "{said}");
 }
 
 #[test]

@@ -75,7 +75,7 @@ fn a_guest_takes_its_disk_along_and_finds_on_it_what_it_wrote() {
     let (dir, nodes) = writing();
     let [a, b, _] = &nodes;
     let said = a.run(&["migrate", "web", "--to", "b"]);
-    assert!(said.contains("VM \"web\" is on node \"b\"; ") && said.contains("still"), "{said}");
+    assert!(said.contains("VM \"web\" is on node \"b\"; ") && said.contains("downtime"), "{said}");
     counts_on(b, "with its disk");
     lies_on(&nodes, 1, "after the first move");
     a.refused(2, &["migrate", "web", "--to", "a", "--pool", "fast"]);

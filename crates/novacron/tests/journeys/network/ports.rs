@@ -37,7 +37,7 @@ fn a_port_that_another_program_uses_is_named() {
     let said = daemon.refused(4, &launch);
     let why = format!("port {port} on 127.0.0.1 is in use");
     assert!(said.contains(&why), "{said}");
-    assert!(said.contains("hint: end what uses it, or forward another port"), "{said}");
+    assert!(said.contains("that uses it, or forward another port"), "{said}");
     let vm = daemon.vm("web");
     assert!(vm["status"]["runtime"]["reason"].as_str().unwrap().contains(&why), "{vm:#}");
 
@@ -60,7 +60,7 @@ fn a_port_that_takes_root_follows_its_guest_and_comes_with_a_start_alone() {
     a.run(&["migrate", "web", "--max-downtime", "5s"]);
     eventually("both ports on the new node", || listens(80) && listens(8080));
     let wish = ["set", "web", "--port", "443:443"];
-    let is_refused = || a.vm("web").to_string().contains("port 443 can be had only");
+    let is_refused = || a.vm("web").to_string().contains("port 443 is privileged");
     a.run(&wish);
     eventually("the reason", is_refused);
     a.run(&["set", "web", "--port", "80:80"]);

@@ -158,7 +158,7 @@ fn a_restore_that_ends_between_two_disks_says_so_and_can_be_repeated() {
     let said = String::from_utf8_lossy(&failed.stderr);
     assert!(!failed.status.success());
     assert!(said.contains("the disk of the pool is full"), "{said}");
-    assert!(said.contains("\"root\" went back to the snapshot and \"data\" did not"), "{said}");
+    assert!(said.contains("\"root\" were restored and \"data\" were not"), "{said}");
     assert!(said.contains("restore the snapshot again before the VM runs"), "{said}");
     let read = || {
         daemon.run(&["start", "web"]);

@@ -231,7 +231,7 @@ fn a_copy_that_cannot_be_kept_is_told_once() {
     eventually("told", || !told().is_empty());
     let texts = told();
     assert_eq!(texts.len(), 1);
-    assert!(texts[0].contains("the daily copy of the state failed: "), "{texts:?}");
+    assert!(texts[0].contains("the daily state backup failed: "), "{texts:?}");
     assert!(texts[0].contains("occupied"), "it names the folder: {texts:?}");
 }
 
@@ -292,7 +292,7 @@ fn without_room_for_the_copy_nothing_is_converted() {
     disk.fill(0);
     let refused = start_once(&disk.0);
     assert!(!refused.status.success());
-    assert!(said(&refused).contains("was not copied"), "{}", said(&refused));
+    assert!(said(&refused).contains("cannot back up the store"), "{}", said(&refused));
     assert_eq!(fs::read(disk.0.join("store/meta")).unwrap(), old);
     assert!(listed(&disk.0.join("backups")).is_empty());
 }

@@ -91,5 +91,5 @@ fn a_newer_version_waits_for_its_activation_and_an_unknown_one_stops_the_node() 
     as_version(&daemon, KNOWN + 1);
     daemon.spawn();
     let said = daemon.ended();
-    assert!(said.contains(&format!("knows only {KNOWN}")), "{said}");
+    assert!(said.contains(&format!("supports only {KNOWN}")), "{said}");
 }

@@ -73,7 +73,7 @@ fn a_running_vm_is_cloned_by_a_snapshot_that_goes_again() {
     daemon.sh("web", &format!("echo one | {WRITE}"));
     let output = daemon.cli(&["clone", "web", "web2", "--start"]);
     let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("is taken for it"), "{said}");
+    assert!(output.status.success() && said.contains("is taken for the clone"), "{said}");
     daemon.sh("web", &format!("echo two | {WRITE}"));
     assert_eq!(daemon.sh("web2", "head -n 1 /dev/vda"), "one\n");
     daemon.until(&["snapshot", "list"], "no snapshot", |list| list.as_array().unwrap().is_empty());

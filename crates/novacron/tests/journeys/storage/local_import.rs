@@ -232,9 +232,7 @@ fn as_nobody(program: &Path) -> Command {
 
 #[test]
 fn a_user_without_rights_hands_nothing_over() {
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "this test switches users: run it as root");
     let daemon = Daemon::start();
     let (dir, program) = shared_place();
     let file = dir.path().join("disk.raw");
@@ -247,16 +245,17 @@ fn a_user_without_rights_hands_nothing_over() {
     import.args(["--data-dir", text(daemon.data()), "image", "import", text(&file)]);
     let output = import.output().unwrap();
     assert_eq!(output.status.code(), Some(5), "{output:?}");
-    assert!(String::from_utf8_lossy(&output.stderr).contains("is not yours to open"), "{output:?}");
+    assert!(
+        String::from_utf8_lossy(&output.stderr).contains("permission denied for"),
+        "{output:?}"
+    );
     assert_eq!(daemon.json(&["image", "list"]).as_array().map(Vec::len), Some(0));
     nothing_is_left(&daemon);
 }
 
 #[test]
 fn a_file_that_only_its_owner_may_open_can_be_handed_over() {
-    if !rustix::process::geteuid().is_root() {
-        return;
-    }
+    assert!(rustix::process::geteuid().is_root(), "this test switches users: run it as root");
     let (dir, program) = shared_place();
     let (data, file) = (dir.path().join("data"), dir.path().join("secret.raw"));
     fs::create_dir(&data).unwrap();

@@ -49,7 +49,10 @@ fn a_disk_that_finds_no_room_to_grow_is_told_and_grows_once_there_is() {
         disk.fill(0);
         let before = daemon.json(&show)["status"]["data"]["size"].clone();
         let said = daemon.refused(4, &["volume", "resize", "web-root", &format!("{tib}TiB")]);
-        assert!(said.contains("has not grown: the disk of the pool is full"), "{running}: {said}");
+        assert!(
+            said.contains("was not resized: the disk of the pool is full"),
+            "{running}: {said}"
+        );
         assert!(said.contains("remove volumes or images"), "{running}: {said}");
         let data = daemon.json(&show)["status"]["data"].clone();
         assert_eq!(data["grow_error"]["code"], "storage_full", "{running}: {data}");

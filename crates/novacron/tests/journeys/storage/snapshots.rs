@@ -83,7 +83,7 @@ fn a_run_that_was_due_while_no_daemon_ran_is_made_up_for_once() {
     let info = daemon.run(&["info", "web"]);
     assert!(info.contains("hourly: last auto-hourly-"), "{info}");
     let said = daemon.run(&["snapshot", "schedule", "web", "--none"]);
-    assert!(said.contains("has no schedule"), "{said}");
+    assert!(said.contains("has no snapshot schedule"), "{said}");
     assert_eq!(daemon.json(&["snapshot", "list", "web"]).as_array().unwrap().len(), 1);
 }
 

@@ -46,7 +46,8 @@ fn volumes_of_a_launch_go_with_the_vm_and_others_stay() {
     let output = daemon.cli(&["delete", "web", "--yes", "--force"]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{said}");
-    let preview = "VM \"web\" goes, and with it volume \"web-root\"; volume \"data\" stays";
+    let preview =
+        "VM \"web\" will be deleted, along with volume \"web-root\"; volume \"data\" is kept";
     assert!(said.contains(preview), "{said}");
     let volumes = daemon.json(&["volume", "list"]);
     assert_eq!(volumes.as_array().unwrap().len(), 1);
@@ -73,7 +74,7 @@ fn a_disk_grows_under_its_guest_and_over_a_killed_daemon() {
     assert_eq!(sectors(&daemon), "131072");
     daemon.run(&["snapshot", "create", "web", "small"]);
     let said = daemon.run(&["volume", "resize", "web-root", "1GiB"]);
-    assert!(said.contains("has 1 GiB"), "{said}");
+    assert!(said.contains("resized to 1 GiB"), "{said}");
     assert_eq!(sectors(&daemon), "2097152", "seen by the guest at once");
     let said = daemon.refused(2, &["volume", "resize", "web-root", "64MiB"]);
     assert!(said.contains("cannot shrink"), "{said}");
@@ -107,7 +108,7 @@ fn a_disk_comes_and_goes_under_its_guest_and_over_a_killed_daemon() {
     assert_eq!(disks(&daemon, "first"), "rootcidata");
     let pid = pid_of(&daemon.vm("first"));
     let said = daemon.run(&["volume", "attach", "data", "first"]);
-    assert!(said.contains("is a disk of VM \"first\""), "{said}");
+    assert!(said.contains("attached to VM \"first\""), "{said}");
     eventually("the disk in the guest", || disks(&daemon, "first") == "rootcidatadata");
     daemon.sh("first", "echo kept | dd of=/dev/vdc conv=fsync");
 
@@ -129,7 +130,7 @@ fn a_disk_comes_and_goes_under_its_guest_and_over_a_killed_daemon() {
     let said = daemon.refused(1, &["volume", "detach", "first-root", "first"]);
     assert!(said.contains("next start"), "{said}");
     let said = daemon.refused(4, &["volume", "attach", "first-root", "second"]);
-    assert!(said.contains("still in use by VM \"first\""), "{said}");
+    assert!(said.contains("still being detached from VM \"first\""), "{said}");
     let info = daemon.run(&["info", "first"]);
     assert!(info.contains("disk \"root\" removed after restart"), "{info}");
     daemon.run(&["stop", "first", "--force"]);
