@@ -9,6 +9,8 @@
 //! This node authenticates the caller; the other node trusts that because it comes from a member. A
 //! request is forwarded at most once.
 
+mod compat;
+
 use std::sync::Arc;
 
 use axum::body::Body;
@@ -62,7 +64,7 @@ async fn holder(api: &Api, path: &str) -> Option<String> {
             project,
             "vms",
             name,
-            "exec" | "files" | "export" | "figures" | "logs" | "serial" | "screen",
+            "exec" | "files" | "export" | "metrics" | "figures" | "logs" | "serial" | "screen",
         ] => {
             let vm: Object<Vm> = find(&at, project, name)?;
             Some(vm.status.placement?.node?.to_string())
@@ -76,7 +78,7 @@ async fn holder(api: &Api, path: &str) -> Option<String> {
             tokio::time::timeout(LOCATED_WITHIN, located).await.ok()??.into()
         }
         // Any node can report that a node does not exist.
-        ["nodes", name, "figures" | "logs"] => {
+        ["nodes", name, "metrics" | "figures" | "logs"] => {
             Some(object::get::<Node>(&at, None, name).ok()??.name().to_owned())
         }
         _ => None,
@@ -139,6 +141,9 @@ pub async fn exchange(
     caller: Option<Caller>,
 ) -> Result<Response> {
     let failed = |error: &dyn std::fmt::Display| Error::unavailable(error.to_string());
+    if let Some(uri) = compat::portable_uri(request.uri()) {
+        *request.uri_mut() = uri;
+    }
     let disowned = disowned(api.clone(), caller).boxed();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await

@@ -6,11 +6,11 @@
 //! image sources) use the scalar `JSON`; 64-bit integers use the scalar `Long`.
 
 mod account;
-mod figures;
 mod history;
 mod inputs;
 mod keys;
 mod limits;
+mod metrics;
 mod mutation;
 mod placement;
 mod query;

@@ -1,7 +1,7 @@
 //! Metrics in Prometheus's text format. One recorder serves the process; labels are bounded by the
-//! route table, never by what clients send. VM metrics are rendered separately, in [`figures`].
+//! route table, never by what clients send. VM metrics are rendered separately, in [`resources`].
 
-mod figures;
+mod resources;
 
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -60,8 +60,8 @@ pub async fn show(call: Call) -> Answer<Response> {
     let handle = RECORDER.get().and_then(Option::as_ref).ok_or_else(missing)?;
     metrics::gauge!("novacron_store_revision").set(as_float(call.api.store.snapshot().revision()));
     let media = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    let figures = figures::render(&call.api).await;
-    Ok((media, handle.render() + &figures).into_response())
+    let resources = resources::render(&call.api).await;
+    Ok((media, handle.render() + &resources).into_response())
 }
 
 #[expect(clippy::cast_precision_loss, reason = "gauges are floats; 2^53 revisions are far off")]

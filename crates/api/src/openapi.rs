@@ -1,11 +1,11 @@
 //! The OpenAPI 3.1 document, generated from the route table and the model's types.
 //!
 //! [`schemas`] builds the components and [`paths`] the operations common to all kinds. [`guest`],
-//! [`figures`], [`history`], [`placement`], [`sessions`] and [`rest`] add the others.
+//! [`metrics`], [`history`], [`placement`], [`sessions`] and [`rest`] add the others.
 
-mod figures;
 mod guest;
 pub(crate) mod history;
+mod metrics;
 mod operation;
 mod paths;
 mod placement;
@@ -25,7 +25,7 @@ pub fn document() -> Value {
         paths::add(&mut all, row);
     }
     guest::add(&mut all);
-    figures::add(&mut all);
+    metrics::add(&mut all);
     history::add(&mut all);
     placement::add(&mut all);
     rest::add(&mut all);
@@ -62,7 +62,7 @@ fn tags(rows: &[Row]) -> Value {
     let kinds = rows.iter().map(|row| json!({ "name": row.plural }));
     kinds
         .chain(
-            ["guests", "figures", "events", "history", "sessions", "system"]
+            ["guests", "metrics", "figures", "events", "history", "sessions", "system"]
                 .map(|name| json!({ "name": name })),
         )
         .collect()

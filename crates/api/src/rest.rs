@@ -4,10 +4,10 @@ pub mod call;
 pub mod consoles;
 pub mod events;
 pub mod exports;
-pub mod figures;
 pub mod guests;
 pub mod history;
 pub mod logs;
+pub mod metrics;
 pub mod objects;
 pub mod params;
 pub mod payload;
@@ -37,13 +37,11 @@ pub fn routes() -> Router<Arc<Api>> {
     kinds
         .merge(guests())
         .merge(histories())
+        .merge(resource_metrics())
         .route("/v1/events", get(events::list))
         .route("/v1/projects/{project}/events", get(events::list))
         .route("/v1/usage", get(usage::show))
         .route("/v1/projects/{project}/usage", get(usage::show))
-        .route("/v1/figures", get(figures::nodes))
-        .route("/v1/projects/{project}/figures", get(figures::vms))
-        .route("/v1/nodes/{name}/figures", get(figures::node))
         .route("/v1/nodes/{name}/logs", get(logs::of_node))
         .route("/v1/nodes/{name}/what-if-down", get(placement::without))
         .route("/v1/nodes/{name}/what-if-drained", get(placement::drained))
@@ -103,6 +101,19 @@ fn sessions() -> Router<Arc<Api>> {
         .route("/v1/sign-in-links", post(sessions::link))
 }
 
+fn resource_metrics() -> Router<Arc<Api>> {
+    Router::new()
+        .route("/v1/node-metrics", get(metrics::nodes))
+        .route("/v1/nodes/{name}/metrics", get(metrics::node))
+        .route("/v1/projects/{project}/vm-metrics", get(metrics::vms))
+        .route("/v1/projects/{project}/vms/{name}/metrics", get(metrics::vm))
+        // Deprecated aliases.
+        .route("/v1/figures", get(metrics::nodes))
+        .route("/v1/nodes/{name}/figures", get(metrics::node))
+        .route("/v1/projects/{project}/figures", get(metrics::vms))
+        .route("/v1/projects/{project}/vms/{name}/figures", get(metrics::vm))
+}
+
 fn histories() -> Router<Arc<Api>> {
     Stream::ALL.into_iter().fold(Router::new(), |routes, stream| {
         let all = format!("/v1/history/{}", stream.name());
@@ -125,7 +136,6 @@ fn guests() -> Router<Arc<Api>> {
         .route(&format!("{vm}/files"), get(guests::pull).put(guests::push))
         .route(&format!("{vm}/explain"), get(placement::explain))
         .route(&format!("{vm}/export"), get(exports::of_vm))
-        .route(&format!("{vm}/figures"), get(figures::vm))
         .route(&format!("{vm}/logs"), get(logs::of_vm))
         .route(&format!("{vm}/tickets"), post(consoles::ticket))
         .route(&format!("{vm}/serial"), get(consoles::serial))

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use super::inputs::{argument, needed, number, project_argument, project_of, text, texts};
 use super::types::{Types, camel};
-use super::{account, api, caller, failed, figures, history, placement};
+use super::{account, api, caller, failed, history, metrics, placement};
 use crate::auth::sessions;
 use crate::openapi::schemas::object_name;
 use crate::resource::{self, Target, list};
@@ -23,7 +23,7 @@ pub(super) fn root(_types: &Types) -> Object {
             root = root.field(delete_preview(row));
         }
     }
-    let further = figures::fields().into_iter().chain(placement::fields()).chain(history::fields());
+    let further = metrics::fields().into_iter().chain(placement::fields()).chain(history::fields());
     let root = further.fold(root, Object::field);
     root.field(event_list())
         .field(cluster_field())

@@ -57,6 +57,13 @@ impl Operation {
         self
     }
 
+    /// Marks the operation as deprecated in favour of the path `successor`.
+    pub fn deprecated(mut self, successor: &str) -> Self {
+        self.0.insert("deprecated".to_owned(), true.into());
+        self.0.insert("summary".to_owned(), format!("Deprecated: use `{successor}`.").into());
+        self
+    }
+
     pub fn describe(mut self, text: &str) -> Self {
         self.0.insert("description".to_owned(), text.into());
         self

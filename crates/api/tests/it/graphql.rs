@@ -99,7 +99,8 @@ async fn a_vm_is_cloned_either_way() {
 async fn graphql_reaches_every_kind_and_verb() {
     let server = Server::start().await;
     let fields = async |root: &str| -> Vec<String> {
-        let query = format!("{{ __type(name: \"{root}\") {{ fields {{ name }} }} }}");
+        let selection = "fields(includeDeprecated: true) { name }";
+        let query = format!("{{ __type(name: \"{root}\") {{ {selection} }} }}");
         let answer = data(&server, &query, json!({})).await;
         let fields = answer["__type"]["fields"].as_array().unwrap().clone();
         fields.iter().map(|field| field["name"].as_str().unwrap().to_owned()).collect()

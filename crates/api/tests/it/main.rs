@@ -14,6 +14,7 @@ mod handed;
 mod harness;
 mod history;
 mod keys;
+mod metrics_aliases;
 mod objects;
 mod owasp;
 mod paging;

@@ -53,10 +53,12 @@ fn holders(permission: Permission, reach: Reach) -> String {
 #[test]
 fn every_operation_has_a_decision_for_every_role() {
     let mut text = String::from(
-        "# What operations take\n\nGenerated from the routes. The last three columns say which roles have the \
-         permission where they are granted that far; a role in a greater place holds in all that lies in it. \
-         GraphQL asks for the same. *Concern*: whoever is signed in may ask, and sees or changes what concerns \
-         them. [What this is for](../tenants.md).\n\n\
+        "# Permissions by operation\n\n\
+         This table is generated from the routes. The last three columns list the built-in roles \
+         that have the permission when granted on the system, an organization or a project. A \
+         grant also applies to every scope inside its own. GraphQL requires the same permissions. \
+         *Per object* means that any authenticated user may call the operation, and access is \
+         checked for each object. See [tenants and roles](../tenants.md).\n\n\
          | operation | permission | system | organization | project |\n|---|---|---|---|---|\n",
     );
     for (method, path) in operations() {
@@ -64,7 +66,7 @@ fn every_operation_has_a_decision_for_every_role() {
         let need = need.unwrap_or_else(|| panic!("nothing says what {method} {path} takes"));
         let (permission, smaller) = match need {
             Need::Nothing => {
-                writeln!(text, "| {method} `{path}` | *concern* | | | |").unwrap();
+                writeln!(text, "| {method} `{path}` | *per object* | | | |").unwrap();
                 continue;
             }
             Need::In(permission) => (permission, true),
@@ -109,7 +111,8 @@ async fn types(server: &Server) -> BTreeMap<String, Value> {
     let query = format!(
         "{{ __schema {{ types {{ name kind enumValues {{ name }} \
          inputFields {{ name type {{ {of} }} }} \
-         fields {{ name args {{ name defaultValue type {{ {of} }} }} type {{ {of} }} }} }} }} }}"
+         fields(includeDeprecated: true) {{ name \
+         args {{ name defaultValue type {{ {of} }} }} type {{ {of} }} }} }} }} }}"
     );
     let answer = server.post("/graphql", json!({ "query": query })).await.expect(StatusCode::OK);
     let types =

@@ -7,7 +7,7 @@ use novacron_model::figures::Reading;
 use novacron_model::{Bytes, Node, Object, Vm};
 use novacron_store::object;
 
-use crate::figures::{size_of_node, size_of_vm};
+use crate::resource_metrics::{size_of_node, size_of_vm};
 use crate::state::Api;
 
 /// One metric of VMs and of nodes.

@@ -18,7 +18,7 @@ pub const NAMES_MAX: usize = 200;
 pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> Answer<Figures> {
     let vm = guests::vm(api, target)?;
     let hour = api.gateway.vm_hour(&vm, from.unwrap_or_else(an_hour_ago)).await?;
-    Ok(figures(size_of_vm(&vm), hour))
+    Ok(with_capacity(size_of_vm(&vm), hour))
 }
 
 /// A node's metrics for the last hour, or since `from`.
@@ -26,7 +26,7 @@ pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> Answer<Figure
     Typed::<Node>::OPERATIONS.check_name(name)?;
     let node = object::expect::<Node>(&api.store.snapshot(), None, name)?;
     let hour = api.gateway.node_hour(&node, from.unwrap_or_else(an_hour_ago)).await?;
-    Ok(figures(size_of_node(&node), hour))
+    Ok(with_capacity(size_of_node(&node), hour))
 }
 
 /// The latest metrics of the named VMs (skipping unknown names), or of all VMs in the project.
@@ -84,7 +84,7 @@ pub fn size_of_node(node: &Object<Node>) -> (u32, Bytes) {
     node.status.report.as_ref().map_or((0, Bytes(0)), |report| (report.cpus, report.memory))
 }
 
-fn figures((cpus, memory_max): (u32, Bytes), hour: Hour) -> Figures {
+fn with_capacity((cpus, memory_max): (u32, Bytes), hour: Hour) -> Figures {
     let Hour { now, points } = hour;
     Figures { step: Seconds(STEP), cpus, memory_max, now, points }
 }

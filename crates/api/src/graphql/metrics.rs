@@ -8,23 +8,32 @@ use serde::Serialize;
 
 use super::inputs::{argument, needed, project_argument, project_of, text, texts};
 use super::{api, caller, failed};
-use crate::figures;
 use crate::problem::Answer;
 use crate::resource::Target;
+use crate::resource_metrics;
 use crate::table;
 
-pub(super) fn fields() -> [Field; 4] {
-    [vm(), node(), vms(), nodes()]
+pub(super) fn fields() -> [Field; 8] {
+    [
+        vm("vmMetrics"),
+        node("nodeMetrics"),
+        vms("vmsMetrics"),
+        nodes("nodesMetrics"),
+        vm("vmFigures").deprecation(Some("Use `vmMetrics`.")),
+        node("nodeFigures").deprecation(Some("Use `nodeMetrics`.")),
+        vms("vmsFigures").deprecation(Some("Use `vmsMetrics`.")),
+        nodes("nodesFigures").deprecation(Some("Use `nodesMetrics`.")),
+    ]
 }
 
-fn vm() -> Field {
-    let field = Field::new("vmFigures", TypeRef::named_nn("Figures"), |ctx| {
+fn vm(field_name: &str) -> Field {
+    let field = Field::new(field_name, TypeRef::named_nn("Figures"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
             let project = project_of(&ctx, &table::row_of(Vm::KIND))?;
             let name = text(&ctx, "name")?.unwrap_or_default();
             let target = Target { project: project.as_deref(), name: &name };
-            value(figures::of_vm(api(&ctx)?, target, since(&ctx)?).await)
+            value(resource_metrics::of_vm(api(&ctx)?, target, since(&ctx)?).await)
         })
     });
     in_project(field)
@@ -32,37 +41,37 @@ fn vm() -> Field {
         .argument(argument("since", TypeRef::STRING))
 }
 
-fn node() -> Field {
-    Field::new("nodeFigures", TypeRef::named_nn("Figures"), |ctx| {
+fn node(field_name: &str) -> Field {
+    Field::new(field_name, TypeRef::named_nn("Figures"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
             let name = text(&ctx, "name")?.unwrap_or_default();
-            value(figures::of_node(api(&ctx)?, &name, since(&ctx)?).await)
+            value(resource_metrics::of_node(api(&ctx)?, &name, since(&ctx)?).await)
         })
     })
     .argument(needed("name", TypeRef::STRING))
     .argument(argument("since", TypeRef::STRING))
 }
 
-fn vms() -> Field {
-    let field = Field::new("vmsFigures", TypeRef::named_nn("FigureList"), |ctx| {
+fn vms(field_name: &str) -> Field {
+    let field = Field::new(field_name, TypeRef::named_nn("FigureList"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
             let project = project_of(&ctx, &table::row_of(Vm::KIND))?;
             let given = ctx.args.get("names").is_some_and(|names| !names.is_null());
             let names = texts(&ctx, "names")?;
             let names = given.then_some(names.as_slice());
-            value(figures::of_vms(api(&ctx)?, project.as_deref(), names).await)
+            value(resource_metrics::of_vms(api(&ctx)?, project.as_deref(), names).await)
         })
     });
     in_project(field).argument(InputValue::new("names", TypeRef::named_nn_list(TypeRef::STRING)))
 }
 
-fn nodes() -> Field {
-    Field::new("nodesFigures", TypeRef::named_nn("FigureList"), |ctx| {
+fn nodes(field_name: &str) -> Field {
+    Field::new(field_name, TypeRef::named_nn("FigureList"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
-            value(figures::of_nodes(api(&ctx)?).await)
+            value(resource_metrics::of_nodes(api(&ctx)?).await)
         })
     })
 }
@@ -73,7 +82,7 @@ fn in_project(field: Field) -> Field {
 
 fn since(ctx: &ResolverContext<'_>) -> async_graphql::Result<Option<Time>> {
     let since = text(ctx, "since")?;
-    since.as_deref().map(figures::parse_since).transpose().map_err(failed)
+    since.as_deref().map(resource_metrics::parse_since).transpose().map_err(failed)
 }
 
 fn value<T: Serialize>(answer: Answer<T>) -> async_graphql::Result<Option<FieldValue<'static>>> {
