@@ -22,13 +22,13 @@ mod context;
 mod download;
 mod event;
 mod failure;
-mod figures;
 mod globals;
 mod grant;
 mod group;
 mod history;
 mod image;
 mod login;
+mod metrics;
 mod network;
 mod node;
 mod noun;
@@ -89,7 +89,7 @@ pub enum Command {
     Bare(vm::VmCommand),
     /// Manage virtual machines; the word `vm` is optional
     #[command(subcommand)]
-    Vm(vm::VmCommand),
+    Vm(vm::QualifiedCommand),
     /// Manage volumes (virtual disks)
     #[command(subcommand)]
     Volume(volume::VolumeCommand),
@@ -211,7 +211,8 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
     }
     let session = Session::open(globals)?;
     match command {
-        Command::Bare(command) | Command::Vm(command) => vm::run(&session, command).await,
+        Command::Bare(command) => vm::run(&session, command).await,
+        Command::Vm(command) => vm::run_qualified(&session, command).await,
         Command::Volume(command) => volume::run(&session, command).await,
         Command::Image(command) => image::run(&session, command).await,
         Command::Network(command) => network::run(&session, command).await,

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, put, typed};
 use crate::failure::Result;
-use crate::figures;
+use crate::metrics;
 use crate::noun::Noun;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, labels, size, text};
@@ -58,7 +58,8 @@ pub enum NodeCommand {
     /// Show current node metrics, sorted by CPU usage
     Top,
     /// Show a node's metrics for the last hour
-    Figures {
+    #[command(alias = "figures")]
+    Metrics {
         /// Name of the node
         #[arg(value_name = "NODE")]
         name: String,
@@ -120,8 +121,8 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<()> {
     match command {
         NodeCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         NodeCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
-        NodeCommand::Top => figures::nodes(session).await,
-        NodeCommand::Figures { name } => figures::hour(session, &NOUN, &name).await,
+        NodeCommand::Top => metrics::nodes(session).await,
+        NodeCommand::Metrics { name } => metrics::print_last_hour(session, &NOUN, &name).await,
         NodeCommand::Logs { name, log } => {
             logs::print(session, &NOUN.path(&session.project, &name), None, &log).await
         }

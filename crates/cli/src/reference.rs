@@ -13,7 +13,7 @@ pub fn reference(root: &Command) -> String {
     if let Some(about) = about(&root) {
         let _ = writeln!(text, "{about}\n");
     }
-    text.push_str("The noun `vm` is optional: `novacron list` is `novacron vm list`.\n\n");
+    text.push_str("The noun `vm` is optional, except in `vm metrics`: `novacron list` is `novacron vm list`.\n\n");
     options(&mut text, "Global options", root.get_arguments().filter(|arg| arg.is_global_set()));
     exit_codes(&mut text);
     let vm = root.find_subcommand("vm").cloned();

@@ -188,3 +188,14 @@ fn the_reference_names_every_command_once() {
     assert!(text.contains("| `--port PORTS` |"), "{text}");
     assert!(text.lines().all(|line| !line.contains("||")));
 }
+
+#[test]
+fn metrics_needs_its_noun_and_figures_still_parses() {
+    for line in
+        ["vm metrics web", "node metrics n1", "figures web", "vm figures web", "node figures n1"]
+    {
+        assert!(parse(line).is_ok(), "{line}");
+    }
+    assert_eq!(parse("metrics web").unwrap_err().kind(), ErrorKind::InvalidSubcommand);
+    assert!(!reference(&command()).contains("figures"));
+}

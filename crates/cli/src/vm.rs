@@ -1,11 +1,11 @@
-//! `novacron vm …`. These commands also work without the word `vm`.
+//! `novacron vm …`. All commands except `metrics` also work without the word `vm`.
 
 use clap::Subcommand;
 use novacron_model::Vm;
 use serde_json::Value;
 
 use crate::failure::Result;
-use crate::figures::{self, TopArgs};
+use crate::metrics::{self, TopArgs};
 use crate::noun::Noun;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, joined, labels, size, text};
@@ -98,7 +98,8 @@ pub enum VmCommand {
     },
     /// Show current VM metrics, sorted by CPU usage
     Top(TopArgs),
-    /// Show a VM's metrics for the last hour
+    /// Deprecated name of `vm metrics`
+    #[command(hide = true)]
     Figures {
         /// Name of the VM
         #[arg(value_name = "VM")]
@@ -151,6 +152,27 @@ pub enum VmCommand {
     File(file::FileCommand),
 }
 
+// The commands after the word `vm`. `metrics` has no top-level form, because that name is reserved
+// for metrics queries.
+#[derive(Debug, Clone, Subcommand)]
+pub enum QualifiedCommand {
+    #[command(flatten)]
+    Common(Box<VmCommand>),
+    /// Show a VM's metrics for the last hour
+    Metrics {
+        /// Name of the VM
+        #[arg(value_name = "VM")]
+        name: String,
+    },
+}
+
+pub async fn run_qualified(session: &Session, command: QualifiedCommand) -> Result<()> {
+    match command {
+        QualifiedCommand::Common(command) => run(session, *command).await,
+        QualifiedCommand::Metrics { name } => metrics::print_last_hour(session, &NOUN, &name).await,
+    }
+}
+
 pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
     match command {
         VmCommand::Launch(args) => create::launch(session, &args).await,
@@ -159,8 +181,8 @@ pub async fn run(session: &Session, command: VmCommand) -> Result<()> {
         VmCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         VmCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
         VmCommand::Explain { name } => explain::explain(session, &name).await,
-        VmCommand::Top(args) => figures::vms(session, &args).await,
-        VmCommand::Figures { name } => figures::hour(session, &NOUN, &name).await,
+        VmCommand::Top(args) => metrics::vms(session, &args).await,
+        VmCommand::Figures { name } => metrics::print_last_hour(session, &NOUN, &name).await,
         VmCommand::Set(args) => set::set(session, *args).await,
         VmCommand::Revert { name } => hardware::revert(session, &name).await,
         VmCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,

@@ -39,8 +39,8 @@ pub struct Config {
     pub images: Images,
     #[serde(default)]
     pub backup: Backup,
-    #[serde(default)]
-    pub figures: Figures,
+    #[serde(default, alias = "figures")]
+    pub metrics: Metrics,
     #[serde(default)]
     pub history: History,
 }
@@ -160,19 +160,19 @@ impl Default for Backup {
 
 #[derive(Debug, Clone, PartialEq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct Figures {
+pub struct Metrics {
     /// Metrics sampling interval in seconds.
     pub interval: u64,
     pub metrics_vms: usize,
 }
 
-impl Figures {
+impl Metrics {
     pub fn every(&self) -> Duration {
         Duration::from_secs(self.interval)
     }
 }
 
-impl Default for Figures {
+impl Default for Metrics {
     fn default() -> Self {
         Self { interval: 5, metrics_vms: 1000 }
     }
@@ -229,8 +229,8 @@ impl Config {
         if config.api.public_url.as_deref().is_some_and(|url| !novacron_api::is_public_url(url)) {
             bail!("[api] public_url must be https://HOST or https://HOST:PORT, without a path");
         }
-        if !(1..=15).contains(&config.figures.interval) {
-            bail!("[figures] interval must be a number of seconds from 1 to 15");
+        if !(1..=15).contains(&config.metrics.interval) {
+            bail!("[metrics] interval must be a number of seconds from 1 to 15");
         }
         Ok(config)
     }
@@ -259,13 +259,18 @@ mod tests {
     }
 
     #[test]
-    fn figures_are_measured_at_least_once_for_each_point() {
+    fn metrics_are_measured_at_least_once_for_each_point() {
         for wrong in [0, 16] {
-            let error = Config::parse(&format!("[figures]\ninterval = {wrong}")).unwrap_err();
+            let error = Config::parse(&format!("[metrics]\ninterval = {wrong}")).unwrap_err();
             assert!(error.to_string().contains("from 1 to 15"), "{error}");
         }
-        let every = Config::parse("[figures]\ninterval = 15").unwrap().figures.every();
+        let every = Config::parse("[metrics]\ninterval = 15").unwrap().metrics.every();
         assert_eq!(every, Duration::from_secs(15));
+    }
+
+    #[test]
+    fn the_deprecated_section_name_sets_the_metrics() {
+        assert_eq!(Config::parse("[figures]\ninterval = 7").unwrap().metrics.interval, 7);
     }
 
     #[test]

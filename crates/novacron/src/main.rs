@@ -162,6 +162,9 @@ fn show(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::Result<(
     let mut config = Config::read(file)?;
     config.history.url = config.history.url.as_deref().map(novacron_history::Database::shown);
     let text = toml::to_string(&config)?;
-    let printed = novacron_cli::print(format, &serde_json::to_value(&config)?, || text);
+    let mut value = serde_json::to_value(&config)?;
+    // Scripts may still read the section by its deprecated name.
+    value["figures"] = value["metrics"].clone();
+    let printed = novacron_cli::print(format, &value, || text);
     printed.map_err(|failure| anyhow::anyhow!(failure.message))
 }

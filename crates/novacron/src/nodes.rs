@@ -76,7 +76,7 @@ fn leasing(config: &Config, data: &DataDir, lessor: Arc<dyn Lessor>) -> Result<L
 }
 
 fn timing(config: &Config) -> Timing {
-    Timing { sample: config.figures.every(), ..Timing::default() }
+    Timing { sample: config.metrics.every(), ..Timing::default() }
 }
 
 /// Creates the node's `Node` object if it does not exist.

@@ -298,7 +298,7 @@ fn api_config(
         tls: tls.map(|(cert, key)| TlsFiles { cert, key }),
         rates: config.rates,
         console: crate::CONSOLE,
-        metrics_vms: config.figures.metrics_vms,
+        metrics_vms: config.metrics.metrics_vms,
         ..ApiConfig::new(data.path(), node, keys)
     }
 }

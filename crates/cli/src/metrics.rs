@@ -1,4 +1,6 @@
-//! `top` and `figures`: current metrics of VMs and nodes, and those of the last hour.
+//! `top` and `metrics`: current metrics of VMs and nodes, and those of the last hour.
+//!
+//! Requests use the deprecated `figures` paths, which servers of the previous release also serve.
 
 use clap::Args;
 use novacron_model::Bytes;
@@ -19,7 +21,7 @@ pub struct TopArgs {
 }
 
 /// Columns of `top`: one row per VM or node.
-const NAMED: &[Column] = &[
+const TOP_COLUMNS: &[Column] = &[
     Column::new("Name", |item, _| text(item, "/name")),
     Column::new("CPU", |item, _| share(&item["now"]["cpu"], &item["cpus"])).right(),
     Column::new("CPUs", |item, _| text(item, "/cpus")).right(),
@@ -31,8 +33,8 @@ const NAMED: &[Column] = &[
     Column::new("Sent/s", |item, _| amount(&item["now"]["network_sent"])).right(),
 ];
 
-/// Columns of `figures`: one row per sample.
-const POINT: &[Column] = &[
+/// Columns of `metrics`: one row per sample.
+const SAMPLE_COLUMNS: &[Column] = &[
     Column::new("Time", |point, _| seconds(&text(point, "/time"))),
     Column::new("CPU", |point, _| share(&point["cpu"], &point["cpus"])).right(),
     Column::new("Memory", |point, _| amount(&point["memory"])).right(),
@@ -61,19 +63,19 @@ pub async fn nodes(session: &Session) -> Result<()> {
 }
 
 /// Prints the last hour of metrics of one VM or node.
-pub async fn hour(session: &Session, noun: &Noun, name: &str) -> Result<()> {
+pub async fn print_last_hour(session: &Session, noun: &Noun, name: &str) -> Result<()> {
     let path = noun.path(&session.project, name) + "/figures";
-    let figures = session.client.get(&path).await?;
+    let metrics = session.client.get(&path).await?;
     let mut points: Vec<Value> =
-        figures["points"].as_array().map(Vec::as_slice).unwrap_or_default().to_vec();
+        metrics["points"].as_array().map(Vec::as_slice).unwrap_or_default().to_vec();
     if session.is_table() && points.is_empty() {
         output::note(format!("no metrics in the last hour for {}", noun.called(name)));
         return Ok(());
     }
     for point in &mut points {
-        point["cpus"] = figures["cpus"].clone();
+        point["cpus"] = metrics["cpus"].clone();
     }
-    output::value(session.format, &figures, || table::list(POINT, &points, now()))
+    output::value(session.format, &metrics, || table::list(SAMPLE_COLUMNS, &points, now()))
 }
 
 async fn top(session: &Session, path: &str) -> Result<Vec<Value>> {
@@ -95,7 +97,7 @@ fn show(session: &Session, mut items: Vec<Value>, named: bool, none: &str) -> Re
         }
     }
     let value = Value::Array(items.clone());
-    output::value(session.format, &value, || table::list(NAMED, &items, now()))
+    output::value(session.format, &value, || table::list(TOP_COLUMNS, &items, now()))
 }
 
 /// Formats CPU usage, given in thousandths of a CPU, as a percentage of all `cpus`.
@@ -131,7 +133,7 @@ mod tests {
         expect![[r"
             NAME  CPU  CPUS  MEMORY     OF  READ/S  WRITTEN/S  RECEIVED/S  SENT/S
             web   63%     2   1 MiB  2 GiB     0 B      4 KiB           -       -"]]
-        .assert_eq(&table::list(NAMED, &[item], Time(0)));
+        .assert_eq(&table::list(TOP_COLUMNS, &[item], Time(0)));
     }
 
     #[test]
