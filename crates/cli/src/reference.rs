@@ -47,6 +47,9 @@ fn section(text: &mut String, parent: &str, command: &Command, level: usize) {
         let own = |arg: &&Arg| !arg.is_global_set();
         options(text, "", command.get_arguments().filter(own));
     }
+    if let Some(examples) = command.get_after_help() {
+        let _ = writeln!(text, "```\n{examples}\n```\n");
+    }
     for sub in shown(command) {
         section(text, &path, sub, level + 1);
     }

@@ -13,6 +13,7 @@ mod db;
 mod doctor;
 mod fleet;
 mod gateway;
+mod help;
 mod history;
 mod identity;
 mod keeper;
@@ -27,7 +28,7 @@ mod state;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser, Subcommand};
+use clap::{FromArgMatches, Parser, Subcommand};
 use novacron_cli::{ClusterCommand, Format, Globals, StateCommand};
 use rustls::crypto::aws_lc_rs;
 
@@ -95,7 +96,8 @@ fn main() -> ExitCode {
         eprintln!("novacron: a TLS provider was installed twice");
         return ExitCode::FAILURE;
     }
-    let program = Program::parse();
+    let matches = help::command().get_matches();
+    let program = Program::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     if let Command::Keeper(args) = &program.command {
         return keeper::run(args);
     }
@@ -116,7 +118,7 @@ fn main() -> ExitCode {
                 state::recover::run(&args, &program.globals)
             }
             command => {
-                let run = novacron_cli::run(command, program.globals, Program::command());
+                let run = novacron_cli::run(command, program.globals, help::command());
                 return runtime.block_on(run);
             }
         },
@@ -131,7 +133,7 @@ fn main() -> ExitCode {
             Ok(())
         }
         Command::Reference { openapi: false } => {
-            print!("{}", novacron_cli::reference(&Program::command()));
+            print!("{}", novacron_cli::reference(&help::command()));
             Ok(())
         }
         Command::ManPages { directory } => write_man_pages(&directory),
@@ -151,7 +153,7 @@ fn main() -> ExitCode {
 
 fn write_man_pages(directory: &Path) -> anyhow::Result<()> {
     std::fs::create_dir_all(directory)?;
-    Ok(clap_mangen::generate_to(Program::command(), directory)?)
+    Ok(clap_mangen::generate_to(help::command(), directory)?)
 }
 
 fn show(defaults: bool, file: Option<&Path>, format: Format) -> anyhow::Result<()> {

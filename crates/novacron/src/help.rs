@@ -1,0 +1,162 @@
+//! The layout of `--help`: top-level commands in groups, and examples for the main commands.
+//!
+//! Only the help template changes, so completions, man pages and suggestions see every command.
+
+use std::fmt::Write;
+
+use clap::{Command, CommandFactory};
+
+use crate::Program;
+
+/// Maximum width of a command's entry, in columns.
+const WIDTH: usize = 100;
+
+/// Each heading, without the word "commands", and the names of its commands in display order.
+const GROUPS: &[(&str, &str)] = &[
+    ("VM", "vm launch create clone list show set edit revert delete export import"),
+    ("VM lifecycle", "start stop restart reset pause resume migrate"),
+    ("Guest access", "console screen exec file"),
+    ("Storage", "volume image snapshot pool"),
+    ("Network", "network"),
+    ("Cluster and scheduling", "cluster node group explain what-if state"),
+    ("Monitoring", "top logs task events audit history"),
+    ("Tenant", "project organization quota usage"),
+    ("Authentication and RBAC", "user role grant token provider account"),
+    ("Client", "login logout whoami context web completion version"),
+    ("Server", "server config doctor db"),
+];
+
+/// Each command and the arguments of its examples. VM commands are listed without the word `vm`.
+const EXAMPLES: &[(&str, &[&str])] = &[
+    (
+        "launch",
+        &["debian/12 web", "debian/12 web --cpus 2 --memory 4GiB --disk 20GiB --port 8080:80"],
+    ),
+    (
+        "create",
+        &["db --image debian --memory 8GiB", "win --preset windows --disk 64GiB --iso windows.iso"],
+    ),
+    ("migrate", &["web", "web --to n2 --max-downtime 100ms"]),
+    ("exec", &["web -- uname -a", "web --timeout 5m -- apt-get update"]),
+    ("file push", &["./nginx.conf web:/etc/nginx/nginx.conf"]),
+    ("volume create", &["data --size 20GiB", "root --image debian --pool fast"]),
+    ("image import", &["debian/12", "./disk.qcow2 --name legacy"]),
+    ("snapshot create", &["web before-upgrade"]),
+    ("cluster token create", &["--ttl 2h", "--role worker --uses 10"]),
+    ("server", &["--config novacron.toml", "--name n1 --advertise 10.0.0.1", "--sim 3"]),
+    ("role grant", &["member --user ana --project team", "admin --user ana --organization acme"]),
+    (
+        "quota set",
+        &["--project team --hard vms=10 memory=64GiB", "--user ana --soft vms=8 --burst 7d"],
+    ),
+    ("login", &["https://n1:7600 --user ana", "https://n1:7600 --provider keycloak"]),
+];
+
+/// The clap definition of the whole binary, with grouped help and examples.
+pub fn command() -> Command {
+    let root = add_examples(Program::command(), "");
+    let template = template(&root);
+    root.help_template(template)
+}
+
+fn add_examples(command: Command, path: &str) -> Command {
+    let command = command.mut_subcommands(|subcommand| {
+        let subpath = format!("{path} {}", subcommand.get_name());
+        add_examples(subcommand, subpath.trim_start())
+    });
+    let key = path.strip_prefix("vm ").unwrap_or(path);
+    let Some((_, examples)) = EXAMPLES.iter().find(|(name, _)| *name == key) else {
+        return command;
+    };
+    let header = *command.get_styles().get_header();
+    let mut text = format!("{header}Examples:{header:#}");
+    for arguments in *examples {
+        let _ = write!(text, "\n  novacron {path} {arguments}");
+    }
+    command.after_help(text)
+}
+
+fn template(root: &Command) -> String {
+    let (header, literal) = (root.get_styles().get_header(), root.get_styles().get_literal());
+    let all_names = GROUPS.iter().flat_map(|(_, names)| names.split(' '));
+    let name_width = all_names.map(str::len).max().unwrap_or(0);
+    let mut text = String::from("{about-with-newline}\n{usage-heading} {usage}\n\n");
+    for (heading, names) in GROUPS {
+        let _ = writeln!(text, "{header}{heading} commands:{header:#}");
+        for command in names.split(' ').filter_map(|name| root.find_subcommand(name)) {
+            let name = command.get_name();
+            let padding = " ".repeat(name_width.saturating_sub(name.len()));
+            let summary = wrap(&describe(command), name_width + 4);
+            let _ = writeln!(text, "  {literal}{name}{literal:#}{padding}  {summary}");
+        }
+        text.push('\n');
+    }
+    let _ = writeln!(text, "{header}Options:{header:#}");
+    text.push_str("{options}");
+    text
+}
+
+/// A command's one-line description, followed by its aliases.
+fn describe(command: &Command) -> String {
+    let about = command.get_about().map(ToString::to_string).unwrap_or_default();
+    let aliases: Vec<&str> = command.get_visible_aliases().collect();
+    if aliases.is_empty() { about } else { format!("{about} [aliases: {}]", aliases.join(", ")) }
+}
+
+/// Wraps text that starts at column `indent`, and indents its continuation lines to that column.
+fn wrap(text: &str, indent: usize) -> String {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(line) if indent + line.len() + word.len() < WIDTH => {
+                line.push(' ');
+                line.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines.join(&format!("\n{}", " ".repeat(indent)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_visible_command_is_in_exactly_one_group() {
+        let root = command();
+        let visible = root.get_subcommands().filter(|command| !command.is_hide_set());
+        let mut expected: Vec<&str> = visible.map(Command::get_name).collect();
+        let mut grouped: Vec<&str> =
+            GROUPS.iter().flat_map(|(_, names)| names.split(' ')).collect();
+        expected.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, expected);
+    }
+
+    #[test]
+    fn short_and_long_help_show_the_groups_and_options() {
+        for help in [command().render_help(), command().render_long_help()] {
+            let help = help.to_string();
+            for part in ["\nStorage commands:\n  volume ", "[aliases: info]", "--project <NAME>"] {
+                assert!(help.contains(part), "{part}: {help}");
+            }
+        }
+    }
+
+    #[test]
+    fn every_example_is_shown_and_parses() {
+        let root = command();
+        for (path, examples) in EXAMPLES {
+            let found =
+                path.split(' ').try_fold(&root, |parent, name| parent.find_subcommand(name));
+            let shown = found.unwrap().get_after_help().unwrap().to_string();
+            for arguments in *examples {
+                let line = format!("novacron {path} {arguments}");
+                assert!(shown.contains(&line), "{shown}");
+                let parsed = root.clone().try_get_matches_from(line.split(' '));
+                assert!(parsed.is_ok(), "{line}: {parsed:?}");
+            }
+        }
+    }
+}
