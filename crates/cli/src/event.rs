@@ -15,7 +15,7 @@ use crate::table::{self, Column, seconds, text};
 pub const COLUMNS: &[Column] = &[
     Column::new("Time", |event, _| time(event)),
     Column::new("Level", |event, _| text(event, "/level")),
-    Column::new("Text", |event, _| text(event, "/text")),
+    Column::new("Message", |event, _| text(event, "/text")),
     Column::new("By", |event, _| text(event, "/actor")),
 ];
 
@@ -133,7 +133,7 @@ mod tests {
             "kind": "vm.started", "object": {"kind": "vm", "name": "web"},
             "text": "VM \"web\" started", "actor": "node n1"});
         expect![[r#"
-            TIME                  LEVEL  TEXT              BY
+            TIME                  LEVEL  MESSAGE           BY
             2026-01-31T12:00:00Z  info   VM "web" started  node n1"#]]
         .assert_eq(&table::list(COLUMNS, &[event], Time(0)));
     }

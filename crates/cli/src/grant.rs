@@ -13,7 +13,7 @@ use crate::verbs::{DeleteArgs, ListArgs, delete, list};
 pub const NOUN: Noun = Noun::of::<Grant>(&[
     Column::new("User", |grant, _| text(grant, "/spec/user/name")),
     Column::new("Role", |grant, _| text(grant, "/spec/role")),
-    Column::new("Of", |grant, _| place(grant)),
+    Column::new("Scope", |grant, _| place(grant)),
     Column::new("By", |grant, _| text(grant, "/meta/owner")),
     Column::new("Age", |grant, now| age(grant, "/meta/created", now)).right(),
     Column::detail("Grant", |grant, _| text(grant, "/meta/name")),

@@ -15,10 +15,10 @@ use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 pub const NOUN: Noun = Noun::of::<Group>(&[
     Column::new("Name", |group, _| text(group, "/meta/name")),
     Column::new("Policy", |group, _| text(group, "/spec/policy").replace('_', "-")),
-    Column::new("Over", |group, _| text(group, "/spec/over") + "s"),
+    Column::new("Domain", |group, _| text(group, "/spec/over") + "s"),
     Column::new("Rule", |group, _| rule(group["spec"]["preferred"] == true).to_owned()),
     Column::new("VMs", |group, _| text(group, "/status/vms")).right(),
-    Column::new("Broken", |group, _| text(group, "/status/reason")),
+    Column::new("Violation", |group, _| text(group, "/status/reason")),
     Column::new("Age", |group, now| age(group, "/meta/created", now)).right(),
     Column::detail("Labels", |group, _| labels(group)),
     Column::detail("Owner", |group, _| text(group, "/meta/owner")),
@@ -133,8 +133,8 @@ mod tests {
             "spec": {"policy": "anti_affinity", "over": "node", "preferred": false},
             "status": {"vms": 3, "reason": "2 of its VMs are on node \"n1\""}});
         expect![[r#"
-            NAME  POLICY         OVER   RULE    VMS  BROKEN                         AGE
-            db    anti-affinity  nodes  strict    3  2 of its VMs are on node "n1"  60m"#]]
+            NAME  POLICY         DOMAIN  RULE    VMS  VIOLATION                      AGE
+            db    anti-affinity  nodes   strict    3  2 of its VMs are on node "n1"  60m"#]]
         .assert_eq(&table::list(NOUN.columns, &[group], Time(3_600_000)));
         assert_eq!(rule(true), "preferred");
     }

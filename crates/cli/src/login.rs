@@ -23,8 +23,8 @@ const FACTS: &[Column] = &[
     Column::new("Full name", |session, _| text(session, "/account/full_name")),
     Column::new("Kind", |session, _| text(session, "/account/kind")),
     Column::new("Provider", |session, _| text(session, "/account/provider")),
-    Column::new("Until", |session, _| text(session, "/expires")),
-    Column::new("Second factor since", |session, _| text(session, "/account/second_factor")),
+    Column::new("Expires", |session, _| text(session, "/expires")),
+    Column::new("2FA since", |session, _| text(session, "/account/second_factor")),
     Column::new("Recovery codes left", |session, _| text(session, "/account/recovery_codes")),
 ];
 

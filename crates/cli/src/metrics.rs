@@ -26,7 +26,7 @@ const TOP_COLUMNS: &[Column] = &[
     Column::new("CPU", |item, _| share(&item["now"]["cpu"], &item["cpus"])).right(),
     Column::new("CPUs", |item, _| text(item, "/cpus")).right(),
     Column::new("Memory", |item, _| amount(&item["now"]["memory"])).right(),
-    Column::new("Of", |item, _| amount(&item["memory_max"])).right(),
+    Column::new("Max", |item, _| amount(&item["memory_max"])).right(),
     Column::new("Read/s", |item, _| amount(&item["now"]["disk_read"])).right(),
     Column::new("Written/s", |item, _| amount(&item["now"]["disk_written"])).right(),
     Column::new("Received/s", |item, _| amount(&item["now"]["network_received"])).right(),
@@ -131,7 +131,7 @@ mod tests {
             "now": {"cpu": 1250, "memory": 1_048_576, "disk_read": 0, "disk_written": 4096},
         });
         expect![[r"
-            NAME  CPU  CPUS  MEMORY     OF  READ/S  WRITTEN/S  RECEIVED/S  SENT/S
+            NAME  CPU  CPUS  MEMORY    MAX  READ/S  WRITTEN/S  RECEIVED/S  SENT/S
             web   63%     2   1 MiB  2 GiB     0 B      4 KiB           -       -"]]
         .assert_eq(&table::list(TOP_COLUMNS, &[item], Time(0)));
     }

@@ -15,7 +15,7 @@ use crate::verbs::{ListArgs, list};
 use crate::{output, project, prompt};
 
 pub const NOUN: Noun = Noun::of::<Quota>(&[
-    Column::new("For", |quota, _| text(quota, "/meta/name")),
+    Column::new("Scope", |quota, _| text(quota, "/meta/name")),
     Column::new("Used", |quota, _| used(quota)),
     Column::new("Age", |quota, now| age(quota, "/meta/created", now)).right(),
 ]);
@@ -171,7 +171,7 @@ async fn show(session: &Session, holder: &Holder) -> Result<()> {
 }
 
 const ROWS: &[Column] = &[
-    Column::new("What", |row, _| text(row, "/what")),
+    Column::new("Resource", |row, _| text(row, "/what")),
     Column::new("Used", |row, _| text(row, "/used")).right(),
     Column::new("Soft", |row, _| text(row, "/soft")).right(),
     Column::new("Hard", |row, _| text(row, "/hard")).right(),
@@ -246,10 +246,10 @@ mod tests {
             "spec": {"hard": {"vms": 10, "memory": 64_u64 << 30}, "soft": {"vms": 8}},
             "status": {"used": {"vms": 9, "volumes": 2}, "over": {}}});
         expect![[r"
-            WHAT     USED  SOFT    HARD
-            vms         9     8      10
-            memory      0     -  64 GiB
-            volumes     2     -       -"]]
+            RESOURCE  USED  SOFT    HARD
+            vms          9     8      10
+            memory       0     -  64 GiB
+            volumes      2     -       -"]]
         .assert_eq(&sheet(&quota));
         assert_eq!(used(&quota), "memory 0 B of 64 GiB, vms 9 of 10");
     }

@@ -26,7 +26,7 @@ pub const NOUN: Noun = Noun::of::<Snapshot>(&[
     Column::new("State", |snapshot, _| text(snapshot, "/status/state")),
     Column::detail("Reason", |snapshot, _| text(snapshot, "/status/reason")),
     Column::new("Consistency", |snapshot, _| text(snapshot, "/status/data/consistency")),
-    Column::detail("Not frozen", |snapshot, _| text(snapshot, "/status/data/crash_reason")),
+    Column::detail("Freeze failure", |snapshot, _| text(snapshot, "/status/data/crash_reason")),
     Column::new("Volumes", |snapshot, _| joined(snapshot, "/status/data/volumes")),
     Column::new("Size", |snapshot, _| size(snapshot, "/status/data/size")).right(),
     Column::new("From", |snapshot, _| own(&text(snapshot, "/spec/parent"))),

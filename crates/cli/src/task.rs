@@ -28,7 +28,7 @@ pub const NOUN: Noun = Noun::of::<Task>(&[
     Column::new("Target", |task, _| target(task)),
     Column::new("Step", |task, _| step(task)),
     Column::new("Age", |task, now| age(task, "/meta/created", now)).right(),
-    Column::detail("Took", |task, _| took(task)),
+    Column::detail("Duration", |task, _| took(task)),
     Column::detail("By", |task, _| text(task, "/meta/owner")),
     Column::detail("Method", |task, _| method(&task["status"]["migration"]["method"])),
     Column::detail("Expected", |task, _| of_migration(task, "forecast")),

@@ -17,7 +17,7 @@ use crate::verbs::{ListArgs, list};
 
 pub const NOUN: Noun = Noun::of::<Token>(&[
     Column::new("Name", |token, _| text(token, "/meta/name")),
-    Column::new("For", |token, _| text(token, "/spec/purpose")),
+    Column::new("Purpose", |token, _| text(token, "/spec/purpose")),
     Column::new("User", |token, _| text(token, "/spec/user/name")),
     Column::new("Description", |token, _| text(token, "/spec/description")),
     Column::detail("Role", |token, _| text(token, "/spec/role")),

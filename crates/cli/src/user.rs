@@ -18,7 +18,7 @@ pub const NOUN: Noun = Noun::of::<User>(&[
     Column::new("Full name", |user, _| text(user, "/spec/full_name")),
     Column::new("Kind", |user, _| text(user, "/spec/kind")),
     Column::new("State", state),
-    Column::new("Second factor", |user, _| second_factor(user).to_owned()),
+    Column::new("2FA", |user, _| second_factor(user).to_owned()),
     Column::new("Last sign-in", |user, now| age(user, "/status/sign_in/at", now)).right(),
     Column::new("Age", |user, now| age(user, "/meta/created", now)).right(),
     Column::detail("Organization", |user, _| text(user, "/spec/organization")),

@@ -43,7 +43,7 @@ pub const NOUN: Noun = Noun::of::<Vm>(&[
     Column::new("Image", |vm, _| text(vm, "/spec/image")),
     Column::new("Node", |vm, _| text(vm, "/status/placement/node")),
     Column::new("Age", |vm, now| age(vm, "/meta/created", now)).right(),
-    Column::detail("On its way to", |vm, _| text(vm, "/status/migration/to")),
+    Column::detail("Migrating to", |vm, _| text(vm, "/status/migration/to")),
     Column::detail("Pending", |vm, _| hardware::pending(vm)),
     Column::detail("Disks", |vm, _| disks(vm)),
     Column::detail("NICs", |vm, _| nics(vm)),
@@ -54,7 +54,7 @@ pub const NOUN: Noun = Noun::of::<Vm>(&[
     Column::detail("TPM", |vm, _| tpm(vm)),
     Column::detail("Boot order", |vm, _| joined(vm, "/spec/boot")),
     Column::detail("Groups", |vm, _| joined(vm, "/spec/groups")),
-    Column::detail("Runs on", |vm, _| asked_of_node(vm)),
+    Column::detail("Node selector", |vm, _| asked_of_node(vm)),
     Column::detail("NUMA", |vm, _| placement::cells(vm)),
     Column::detail("Protected", |vm, _| text(vm, "/spec/protected")),
     Column::detail("Snapshots", |vm, _| crate::snapshot::facts(vm)),
@@ -63,11 +63,11 @@ pub const NOUN: Noun = Noun::of::<Vm>(&[
     Column::detail("Restarts", |vm, _| restarts(vm)),
     Column::detail("HA", |vm, _| text(vm, "/spec/ha")),
     Column::detail("Restart order", |vm, _| ha::order(vm)),
-    Column::detail("Last end", |vm, _| text(vm, "/status/runtime/exit/cause")),
-    Column::detail("Last words", |vm, _| text(vm, "/status/runtime/exit/detail")),
-    Column::detail("Guest", |vm, _| text(vm, "/status/runtime/agent/os")),
+    Column::detail("Exit cause", |vm, _| text(vm, "/status/runtime/exit/cause")),
+    Column::detail("Exit detail", |vm, _| text(vm, "/status/runtime/exit/detail")),
+    Column::detail("Guest OS", |vm, _| text(vm, "/status/runtime/agent/os")),
     Column::detail("Hostname", |vm, _| text(vm, "/status/runtime/agent/hostname")),
-    Column::detail("Process", |vm, _| text(vm, "/status/runtime/pid")),
+    Column::detail("PID", |vm, _| text(vm, "/status/runtime/pid")),
     Column::detail("Labels", |vm, _| labels(vm)),
     Column::detail("Owner", |vm, _| text(vm, "/meta/owner")),
     Column::detail("UID", |vm, _| text(vm, "/meta/uid")),
@@ -392,8 +392,8 @@ mod tests {
                        data (volume data)
             Restart:   on_failure
             Restarts:  1
-            Guest:     Debian [31m 12
-            Process:   4711
+            Guest OS:  Debian [31m 12
+            PID:       4711
             Labels:    tier=front
             Owner:     root
             UID:       0190-uid"]]

@@ -27,8 +27,8 @@ pub enum WhatIf {
 const VMS: &[Column] = &[
     Column::new("VM", |each, _| text(each, "/vm/name")),
     Column::new("Project", |each, _| text(each, "/vm/project")),
-    Column::new("Goes to", |each, _| text(each, "/node")),
-    Column::new("Why nowhere", |each, _| text(each, "/reason")),
+    Column::new("Target", |each, _| text(each, "/node")),
+    Column::new("Reason", |each, _| text(each, "/reason")),
 ];
 
 pub async fn run(session: &Session, what: WhatIf) -> Result<()> {
@@ -67,11 +67,11 @@ mod tests {
         expect![[r#"
             1 of 2 VMs of node "n1" would fit on no other node
 
-            VM   PROJECT  GOES TO  WHY NOWHERE
-            db   default  -        volume "data" is on node "n1"
-            web  team     n2       -"#]]
+            VM   PROJECT  TARGET  REASON
+            db   default  -       volume "data" is on node "n1"
+            web  team     n2      -"#]]
         .assert_eq(&written(&rehearsal));
         rehearsal["vms"].as_array_mut().unwrap().remove(0);
-        assert!(written(&rehearsal).ends_with("GOES TO\nweb  team     n2"));
+        assert!(written(&rehearsal).ends_with("TARGET\nweb  team     n2"));
     }
 }

@@ -29,7 +29,7 @@ const MOVES: &[Column] = &[
     Column::new("Project", |each, _| text(each, "/vm/project")),
     Column::new("From", |each, _| text(each, "/from")),
     Column::new("To", |each, _| text(each, "/to")),
-    Column::new("Imbalance then", |each, _| share(&each["predicted"])).right(),
+    Column::new("Imbalance after", |each, _| share(&each["predicted"])).right(),
 ];
 
 pub async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
@@ -84,8 +84,8 @@ mod tests {
         expect![[r"
             1 move brings the imbalance from 41.9 % to 5.9 %
 
-            VM   PROJECT  FROM  TO  IMBALANCE THEN
-            web  team     a     b            5.9 %
+            VM   PROJECT  FROM  TO  IMBALANCE AFTER
+            web  team     a     b             5.9 %
 
             add --apply to migrate"]]
         .assert_eq(&written(&balance));

@@ -13,7 +13,7 @@ const FACTS: &[Column] = &[
     Column::new("Key", |key, _| text(key, "/id")),
     Column::new("Since", |key, _| seconds(&text(key, "/since"))),
     Column::new("Secrets", |key, _| text(key, "/secrets")),
-    Column::new("Under former keys", |key, _| text(key, "/stale")),
+    Column::new("Stale secrets", |key, _| text(key, "/stale")),
 ];
 
 #[derive(Debug, Clone, Subcommand)]

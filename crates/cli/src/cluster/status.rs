@@ -10,9 +10,9 @@ use crate::table::{self, Column, NONE, text};
 const MEMBERS: &[Column] = &[
     Column::new("Name", |member, _| text(member, "/name")),
     Column::new("Role", |member, _| text(member, "/role")),
-    Column::new("Votes", |member, _| text(member, "/voter")),
+    Column::new("Voter", |member, _| text(member, "/voter")),
     Column::new("State", |member, _| state(member).to_owned()),
-    Column::new("Behind", |member, _| text(member, "/lag")).right(),
+    Column::new("Lag", |member, _| text(member, "/lag")).right(),
     Column::new("Address", |member, _| text(member, "/address")),
 ];
 
@@ -60,11 +60,11 @@ mod tests {
         expect![[r"
             quorum is healthy: tolerates the failure of one of 3 voters
 
-            NAME  ROLE     VOTES  STATE      BEHIND  ADDRESS
-            a     auto     yes    leader          -  10.0.0.1:7601
-            b     auto     yes    reachable       3  10.0.0.2:7601
-            c     witness  yes    lost            -  10.0.0.3:7601
-            d     worker   no     -               -  -"]]
+            NAME  ROLE     VOTER  STATE      LAG  ADDRESS
+            a     auto     yes    leader       -  10.0.0.1:7601
+            b     auto     yes    reachable    3  10.0.0.2:7601
+            c     witness  yes    lost         -  10.0.0.3:7601
+            d     worker   no     -            -  -"]]
         .assert_eq(&written(&view));
     }
 }
