@@ -1,5 +1,6 @@
 //! `novacron node …`
 
+mod capacity;
 mod fence;
 mod guests;
 mod maintenance;
@@ -19,15 +20,14 @@ use crate::verbs::{ListArgs, LogArgs, edit, list, logs, set};
 pub const NOUN: Noun = Noun::of::<Node>(&[
     Column::new("Name", |node, _| text(node, "/meta/name")),
     Column::new("State", |node, _| text(node, "/status/state")),
-    Column::new("Runs", |node, _| hypervisors(node)),
     Column::new("VMs", |node, _| text(node, "/status/allocated/vms")).right(),
-    Column::new("CPUs", |node, _| promised_of(&cpus(node), &text(node, "/status/report/cpus"))),
-    Column::new("Memory", |node, _| {
-        let memory = size(node, "/status/allocated/memory");
-        promised_of(&memory, &size(node, "/status/report/memory"))
-    }),
+    Column::list_only("CPUs allocated", |node, _| capacity::summary(capacity::cpus(node))),
+    Column::list_only("Memory allocated", |node, _| capacity::summary(capacity::memory(node))),
+    Column::detail("CPUs", |node, _| capacity::detail(capacity::cpus(node))),
+    Column::detail("Memory", |node, _| capacity::detail(capacity::memory(node))),
     Column::new("Version", |node, _| text(node, "/status/report/version")),
-    Column::new("Up", |node, now| age(node, "/status/report/started", now)).right(),
+    Column::detail("Hypervisor", |node, _| hypervisors(node)),
+    Column::detail("Uptime", |node, now| age(node, "/status/report/started", now)),
     Column::detail("State since", |node, _| text(node, "/status/health/since")),
     Column::detail("Hostname", |node, _| text(node, "/status/report/hostname")),
     Column::detail("CPU", |node, _| text(node, "/status/report/cpu_model")),
@@ -207,15 +207,6 @@ fn remarks(node: &Value) -> String {
 /// Formats `allocated / total`.
 fn promised_of(promised: &str, there: &str) -> String {
     if there == NONE { NONE.to_owned() } else { format!("{promised} / {there}") }
-}
-
-/// Formats the allocated vCPUs, which the API reports in thousandths.
-fn cpus(node: &Value) -> String {
-    match node.pointer("/status/allocated/cpu").and_then(Value::as_u64) {
-        None => NONE.to_owned(),
-        Some(milli) if milli % 1000 == 0 => (milli / 1000).to_string(),
-        Some(milli) => format!("{}.{}", milli / 1000, milli % 1000 / 100),
-    }
 }
 
 #[cfg(test)]

@@ -9,23 +9,29 @@ use serde_json::Value;
 /// Maximum table width in terminal columns.
 pub const WIDTH: u16 = 100;
 
-/// One field of a resource, shown in lists or only in the detail view.
+/// One field of a resource, shown in lists, in the detail view or in both.
 pub struct Column {
     title: &'static str,
     cell: fn(&Value, Time) -> String,
     listed: bool,
+    detailed: bool,
     right: bool,
 }
 
 impl Column {
     /// A column shown in lists and in the detail view.
     pub const fn new(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
-        Self { title, cell, listed: true, right: false }
+        Self { title, cell, listed: true, detailed: true, right: false }
     }
 
     /// A column shown only in the detail view.
     pub const fn detail(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
-        Self { title, cell, listed: false, right: false }
+        Self { title, cell, listed: false, detailed: true, right: false }
+    }
+
+    /// A column shown only in lists.
+    pub const fn list_only(title: &'static str, cell: fn(&Value, Time) -> String) -> Self {
+        Self { title, cell, listed: true, detailed: false, right: false }
     }
 
     /// Right-aligns the column in lists, for numbers and sizes.
@@ -61,6 +67,7 @@ pub fn list(columns: &[Column], objects: &[Value], now: Time) -> String {
 pub fn sheet(columns: &[Column], object: &Value, now: Time) -> String {
     let facts: Vec<(&str, String)> = columns
         .iter()
+        .filter(|column| column.detailed)
         .map(|column| (column.title, (column.cell)(object, now)))
         .filter(|(_, fact)| !fact.is_empty() && fact != NONE)
         .collect();
