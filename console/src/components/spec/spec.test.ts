@@ -30,3 +30,26 @@ test('changed lines are marked, with a few around them', () => {
   const shown = shownLines(diffLines(long.join('\n'), long.with(10, 'other').join('\n')))
   expect(shown.map((line) => (line ? line.mark : '…')).join('')).toBe('…   -+   …')
 })
+
+const withSpec = (spec: string) => readText(`meta: {}\nspec: ${spec}`)
+const list = (item: string, length: number) => `[${Array<string>(length).fill(item).join(',')}]`
+
+test('a document nested more than 64 levels is rejected', () => {
+  // The document and its spec are the first two levels.
+  const nested = (levels: number) => withSpec(`{a: ${'['.repeat(levels - 2)}${']'.repeat(levels - 2)}}`)
+  const rejected = { ok: false, message: 'The document is nested more than 64 levels deep' }
+  expect(nested(64).ok).toBe(true)
+  expect(nested(65)).toEqual(rejected)
+  expect(nested(30_000)).toEqual(rejected)
+  expect(withSpec('&self {a: *self}')).toEqual(rejected)
+})
+
+test('a document with more than 100,000 values after alias expansion is rejected', () => {
+  const repeated = (item: string, times: number) => withSpec(`{a: &a ${list('x', 1000)}, b: ${list(item, times)}}`)
+  const rejected = { ok: false, message: 'The document has more than 100,000 values after alias expansion' }
+  expect(repeated('*a', 98).ok).toBe(true)
+  expect(repeated('*a', 99)).toEqual(rejected)
+  expect(repeated('{*a : 1}', 1000)).toEqual(rejected)
+  const doubling = Array.from({ length: 40 }, (_, n) => `a${n + 1}: &a${n + 1} [*a${n}, *a${n}]`)
+  expect(withSpec(`{a0: &a0 [x], ${doubling.join(', ')}}`)).toEqual(rejected)
+})

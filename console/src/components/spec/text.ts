@@ -1,5 +1,5 @@
 // An object as text that people edit, and back: what may be changed, as YAML. Pure.
-import { dump, JSON_SCHEMA, load, YAMLException } from 'js-yaml'
+import { dump, JSON_SCHEMA, load, YAMLException, type ParserState } from 'js-yaml'
 import type { AnyObject } from '../../api/types'
 import { isRecord, type Json } from './patch'
 
@@ -13,12 +13,41 @@ export function toText(value: Json): string {
   return dump(value, { schema: JSON_SCHEMA, lineWidth: 100, noRefs: true, quotingType: '"' })
 }
 
+const MAX_DEPTH = 64
+const MAX_VALUES = 100_000
+const TOO_DEEP = `The document is nested more than ${MAX_DEPTH} levels deep`
+const TOO_LARGE = 'The document has more than 100,000 values after alias expansion'
+
+/** Throws at the first value beyond a limit, so the walk is short even for cyclic or exponential aliases. */
+function checkLimits(document: unknown): void {
+  let values = 0
+  const visit = (value: unknown, depth: number) => {
+    if (++values > MAX_VALUES) throw new YAMLException(TOO_LARGE)
+    if (typeof value !== 'object' || value === null) return
+    if (depth > MAX_DEPTH) throw new YAMLException(TOO_DEEP)
+    for (const child of Object.values(value)) visit(child, depth + 1)
+  }
+  visit(document, 1)
+}
+
+function parse(text: string): unknown {
+  // The parser expands a list alias used as a map key, before `checkLimits` can run. It reports a node at most twice.
+  let aliased = 0
+  const listener = (event: string, { kind, result }: ParserState) => {
+    if (event === 'close' && kind === null && Array.isArray(result)) aliased += result.length
+    if (aliased > 2 * MAX_VALUES) throw new YAMLException(TOO_LARGE)
+  }
+  const document = load(text, { schema: JSON_SCHEMA, listener })
+  checkLimits(document)
+  return document
+}
+
 export type Read = { ok: true; value: Json } | { ok: false; message: string }
 
 /** The text's value, or a sentence about where it is not what it should be. */
 export function readText(text: string): Read {
   try {
-    const value = load(text, { schema: JSON_SCHEMA })
+    const value = parse(text)
     if (!isRecord(value)) return { ok: false, message: 'Write two parts: meta and spec' }
     const strange = Object.keys(value).find((key) => key !== 'meta' && key !== 'spec')
     if (strange !== undefined) return { ok: false, message: `“${strange}” is neither meta nor spec` }
@@ -26,6 +55,8 @@ export function readText(text: string): Read {
     return { ok: true, value: value as Json }
   } catch (error) {
     if (!(error instanceof YAMLException)) throw error
+    // The parser stops at its own, higher depth limit before it can overflow the stack.
+    if (error.reason.includes('maxDepth')) return { ok: false, message: TOO_DEEP }
     const line = error.mark ? `Line ${error.mark.line + 1}: ` : ''
     return { ok: false, message: `${line}${error.reason}` }
   }
