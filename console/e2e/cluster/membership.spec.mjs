@@ -78,3 +78,18 @@ test('a member loses its vote, gets it back, and is removed', async () => {
   await page.getByRole('dialog').getByRole('button', { name: 'Remove', exact: true }).click()
   await main().locator('tr[data-member=c]').waitFor({ state: 'detached' })
 })
+
+test('one join token can be created for several nodes', async () => {
+  await page.getByRole('button', { name: 'Add a node' }).click()
+  const dialog = page.getByRole('dialog')
+  const submit = dialog.getByRole('button', { name: 'Continue' })
+  await dialog.getByLabel('Number of nodes').fill('1001')
+  await dialog.getByText('Enter a whole number from 1 to 1000').waitFor()
+  assert.ok(await submit.isDisabled())
+  await dialog.getByLabel('Number of nodes').fill('5')
+  nodes.a.expected = [/status of 409/]
+  await submit.click()
+  await dialog.getByLabel('All nodes run on this machine').check()
+  await submit.click()
+  await dialog.getByText('is valid for 5 nodes').waitFor()
+})

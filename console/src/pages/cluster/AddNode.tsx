@@ -4,9 +4,10 @@ import { createJoinToken } from '../../api/actions'
 import type { MemberRole, NewJoinToken } from '../../api/types'
 import { CopyButton } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
-import { SelectField } from '../../components/Field'
-import { dateTime } from '../../components/format'
+import { SelectField, TextField } from '../../components/Field'
+import { count, dateTime } from '../../components/format'
 import { errorAt, FormDialog } from '../../components/FormDialog'
+import { joinTokenSpec, MAX_NODES, parseNodeCount } from './joinToken'
 
 const ROLES: { value: MemberRole; label: string }[] = [
   { value: 'auto', label: 'votes when its vote is needed' },
@@ -19,14 +20,22 @@ export function AddNode({ onClose }: { onClose: () => void }) {
   const [role, setRole] = useState<MemberRole>('auto')
   const [loopback, setLoopback] = useState(false)
   const [token, setToken] = useState<NewJoinToken>()
+  const [nodes, setNodes] = useState('1')
+  const uses = parseNodeCount(nodes)
+  const submit = async () => setToken(await createJoinToken(joinTokenSpec(role, loopback, uses ?? 1)))
   if (token) return <JoinLine token={token} onClose={onClose} />
   return (
-    <FormDialog title="Add a node" submit="Continue" stays onSubmit={async () => setToken(await createJoinToken({ role, loopback }))} onClose={onClose}>
+    <FormDialog title="Add a node" submit="Continue" stays disabled={uses === undefined} onSubmit={submit} onClose={onClose}>
       {(problem) => (
         <>
           <SelectField
             label="The new node" data-autofocus="" value={role} options={ROLES} hint="It can be changed later"
             onChange={(event) => setRole(event.target.value as MemberRole)}
+          />
+          <TextField
+            label="Number of nodes" inputMode="numeric" value={nodes} hint="How many nodes can join with this token"
+            error={uses === undefined ? `Enter a whole number from 1 to ${MAX_NODES}` : errorAt(problem, 'spec.uses')}
+            onChange={(event) => setNodes(event.target.value)}
           />
           {(loopback || errorAt(problem, 'loopback', 'spec.loopback')) && (
             <label className="flex items-center gap-2">
@@ -43,10 +52,11 @@ export function AddNode({ onClose }: { onClose: () => void }) {
 function JoinLine({ token, onClose }: { token: NewJoinToken; onClose: () => void }) {
   const line = `novacron server --join ${token.secret}`
   const { expires } = token.spec
+  const uses = token.spec.uses ?? 1
   return (
     <Dialog title="Add a node" onClose={onClose}>
       <p className="mb-3">
-        Start the server on the new machine with this line. It is shown this once, and lets one node in{expires && ` until ${dateTime(expires)}`}.
+        Run this command on {uses > 1 ? 'each' : 'the'} new machine. The token is shown only once and is valid for {count(uses, 'node')}{expires && ` until ${dateTime(expires)}`}.
       </p>
       <code className="mb-3 block rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">{line}</code>
       <CopyButton text={line} />
