@@ -1,7 +1,7 @@
 // Where VMs are and why: explained for one, rehearsed for a node that is lost, and balanced between all.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, World } from '../support/world.mjs'
+import { navigate, picture, World } from '../support/world.mjs'
 
 let world
 let page
@@ -27,7 +27,7 @@ const heading = (text) => main().getByRole('heading', { name: text }).waitFor()
 
 test('the cluster says in a sentence what may be lost', async () => {
   await page.goto(`${world.base}/nodes`)
-  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: 'Cluster' }).click()
+  await navigate(page, 'Quorum')
   await heading('One node; add two more (or one and a witness) to survive the loss of one.')
   assert.equal(await main().locator('tr[data-member]').count(), 1)
 })
@@ -78,7 +78,7 @@ test('moves that balance the nodes are proposed, and made when somebody says so'
   await picture(page, 'balance')
   await main().getByRole('button', { name: 'Apply' }).click()
   await heading(/^The imbalance is \d+\.\d %; no move would help\.$/)
-  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: 'Tasks' }).click()
+  await navigate(page, 'Activity')
   await page.getByRole('link', { name: 'balance' }).click()
   await page.getByRole('heading', { name: 'balance all nodes' }).waitFor()
   await heading(/^The imbalance went from \d+\.\d % to \d+\.\d %; expected: \d+\.\d %\.$/)

@@ -1,7 +1,7 @@
 // What stands around every page: keys, search, theme, tasks, and what happens when the server goes away.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, until, World } from '../support/world.mjs'
+import { navigate, picture, until, World } from '../support/world.mjs'
 
 let world
 let page
@@ -78,14 +78,40 @@ test('search finds a VM and goes there', async () => {
 test('the palette reaches every page', async () => {
   await page.goto(`${world.base}/p/default`)
   await page.getByRole('heading', { name: 'Overview' }).waitFor()
-  const places = await page.getByRole('navigation', { name: 'Main' }).first().getByRole('link').allInnerTexts()
-  assert.ok(places.length >= 11, places.join())
+  const places = [
+    'VMs', 'Images', 'Placement groups', 'Volumes', 'Pools', 'Networks', 'Tasks', 'Events', 'Audit log', 'Task history', 'Event history', 'Nodes', 'Quorum',
+    'Scheduler', 'Quotas', 'Usage', 'Organizations', 'Users', 'Role grants', 'Roles', 'Tokens', 'Identity providers', 'Settings', 'Overview',
+  ]
   for (const place of places) {
     await page.keyboard.press('Control+k')
     await page.getByRole('combobox', { name: 'Search' }).fill(`page ${place}`)
     await page.keyboard.press('Enter')
     await page.getByRole('heading', { level: 1, name: place }).waitFor()
   }
+})
+
+test('the sidebar is grouped, fits the window, and shows related pages as tabs', async () => {
+  await page.goto(`${world.base}/tokens`)
+  const sidebar = page.getByRole('navigation', { name: 'Main' })
+  await sidebar.getByRole('group', { name: 'Administration' }).waitFor()
+  assert.deepEqual(await sidebar.locator('[aria-current=page]').allInnerTexts(), ['Users and access'])
+  assert.ok(await sidebar.evaluate((nav) => nav.scrollHeight <= nav.clientHeight && nav.scrollWidth <= nav.clientWidth), 'the sidebar scrolls')
+  await navigate(page, 'Activity', 'Task history')
+  await page.getByRole('heading', { level: 1, name: 'Task history' }).waitFor()
+  assert.deepEqual(await page.getByRole('navigation', { name: 'Activity' }).locator('[aria-current=page]').allInnerTexts(), ['Task history'])
+})
+
+test('search finds pages by standard terms, and administrative actions', async () => {
+  await page.goto(`${world.base}/p/default`)
+  await page.getByRole('heading', { name: 'Overview' }).waitFor()
+  await page.keyboard.press('Control+k')
+  const terms = [['rbac', /Roles/], ['2fa', /Settings/], ['high availability', /Quorum/], ['migrate hello', /Migrate hello/], ['add node', /Add a node/]]
+  for (const [text, name] of terms) {
+    await page.getByRole('combobox', { name: 'Search' }).fill(text)
+    await page.getByRole('option', { name }).waitFor()
+  }
+  await page.keyboard.press('Enter')
+  await page.getByRole('dialog', { name: 'Add a node' }).waitFor()
 })
 
 test('the palette does what it says: a verb, a dialog, a tab', async () => {
@@ -392,6 +418,6 @@ test('one stream serves the whole tab', async () => {
   const streams = []
   page.on('request', (request) => request.url().includes('/v1/watch') && streams.push(request.url()))
   await page.goto(`${world.base}/p/default`)
-  for (const place of ['VMs', 'Images', 'Nodes', 'Events']) await page.getByRole('navigation', { name: 'Main' }).first().getByRole('link', { name: place }).click()
+  for (const place of ['VMs', 'Images', 'Nodes', 'Activity']) await page.getByRole('navigation', { name: 'Main' }).first().getByRole('link', { name: place }).click()
   assert.equal(streams.length, 1, streams.join('\n'))
 })

@@ -1,7 +1,7 @@
 // Who did what: found by object, opened to what differed, and proven.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, World } from '../support/world.mjs'
+import { navigate, picture, World } from '../support/world.mjs'
 
 let world
 let page
@@ -19,7 +19,7 @@ const main = () => page.getByRole('main')
 
 test('the audit is searched by object, and opens to what was before and after', async () => {
   await page.goto(`${world.base}/p/default`)
-  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: 'History' }).click()
+  await navigate(page, 'Activity', 'Audit log')
   await main().getByLabel('Object').fill('vm/web')
   await main().getByRole('button', { name: 'Find' }).click()
   await page.waitForURL(/object=vm%2Fweb/)

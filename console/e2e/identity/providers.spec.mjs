@@ -4,7 +4,7 @@ import { after, afterEach, before, test } from 'node:test'
 import { auditLooks } from '../support/audit.mjs'
 import { CLIENT, SECRET, signIn } from '../support/providers/client.mjs'
 import { startOidc } from '../support/providers/oidc.mjs'
-import { World } from '../support/world.mjs'
+import { navigate, World } from '../support/world.mjs'
 
 let world, staff, page, dialog
 before(async () => {
@@ -29,7 +29,7 @@ async function submit(name) {
 }
 
 test('a new provider says what to register, and its groups are given roles', async () => {
-  await page.getByRole('link', { name: 'Providers' }).click()
+  await navigate(page, 'Users and access', 'Identity providers')
   await fill('Create a provider', { Name: 'staff', Issuer: staff.issuer, 'Client ID': CLIENT, 'Client secret': 'wrong', 'Groups claim': 'teams' })
   assert.deepEqual(await auditLooks(page, 'provider-form'), [])
   await submit('Create')
@@ -63,7 +63,7 @@ test('what another changes meanwhile shows, and is not written over', async () =
 })
 
 test('its users are not invited, and have no password to reset', async () => {
-  await page.getByRole('link', { name: 'Users' }).click()
+  await navigate(page, 'Users and access')
   await page.getByRole('row', { name: /ana.*by staff.*enabled/i }).waitFor()
   await button('More for ana').click()
   await page.getByRole('menuitem', { name: 'Disable' }).waitFor()

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
 import { auditLooks } from '../support/audit.mjs'
-import { until, World } from '../support/world.mjs'
+import { navigate, until, World } from '../support/world.mjs'
 
 let world, page
 before(async () => {
@@ -14,7 +14,7 @@ afterEach(() => world.checkComplaints())
 
 test('requests, users and grants are limited by the form', async () => {
   await world.cli('user', 'create', 'ana')
-  await page.getByRole('link', { name: 'Quotas' }).click()
+  await navigate(page, 'Projects and quotas')
   await page.getByRole('button', { name: 'Set a quota' }).first().click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('For').selectOption('system')

@@ -7,7 +7,7 @@ import { promisify } from 'node:util'
 import { auditLooks } from '../support/audit.mjs'
 import { register } from '../support/providers/client.mjs'
 import { agree, startOidc } from '../support/providers/oidc.mjs'
-import { until, World } from '../support/world.mjs'
+import { navigate, until, World } from '../support/world.mjs'
 
 let world, staff, acme
 before(async () => {
@@ -39,10 +39,11 @@ test('a group gives its role, and the way ends at the page that was asked for', 
   await page.getByText('Nothing was used').waitFor()
   assert.equal(page.url(), `${world.base}/p/team/usage?by=hour`)
   assert.equal(answers, 1)
-  assert.equal(await page.getByLabel('Of', { exact: true }).or(page.getByRole('link', { name: 'Providers' })).count(), 0)
+  assert.equal(await page.getByLabel('Of', { exact: true }).or(page.getByRole('link', { name: 'Quotas', exact: true })).count(), 0)
 
-  await page.getByRole('link', { name: 'Access' }).click()
+  await navigate(page, 'Users and access', 'Role grants')
   await page.getByRole('row', { name: /ana member project team/ }).waitFor()
+  assert.equal(await page.getByRole('link', { name: 'Identity providers' }).count(), 0)
   await page.getByRole('link', { name: 'Settings' }).click()
   await page.getByText('are the provider’s').waitFor()
   assert.equal(await page.getByRole('button', { name: /password|second factor|Rotate/ }).count(), 0)

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { after, afterEach, before, test } from 'node:test'
 import { auditLooks } from '../support/audit.mjs'
-import { until, World } from '../support/world.mjs'
+import { navigate, until, World } from '../support/world.mjs'
 
 let world, page
 before(async () => {
@@ -19,7 +19,7 @@ test('a project is shown alone or among all, and the address keeps the choice', 
   await world.cli('project', 'create', 'team')
   for (const project of ['default', 'team']) await world.cli('volume', 'create', 'data', '--size', '100GiB', '--project', project)
   await until('the meters have looked', async () => (await world.api(page, 'GET', '/v1/projects/team/usage')).total.storage_gib_hours > 0.01)
-  await page.getByRole('link', { name: 'Usage' }).click()
+  await navigate(page, 'Projects and quotas', 'Usage')
   await row(/^\d{4}-\d\d-\d\d default/).waitFor()
   assert.equal(await row(/team/).count(), 0)
   assert.ok(Number(await row(/^Total/).getByRole('cell').last().textContent()) > 0)

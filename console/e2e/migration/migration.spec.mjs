@@ -1,7 +1,7 @@
 // VMs go from node to node while one watches: one by one, and because their node is drained.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { focusedOn, picture, pressTo, until, World } from '../support/world.mjs'
+import { focusedOn, navigate, picture, pressTo, until, World } from '../support/world.mjs'
 
 const PROJECT = '/v1/projects/default'
 /** Large enough for its memory to be on its way for some seconds. */
@@ -44,7 +44,7 @@ test('a VM is migrated, and its task shows how far it is, what was expected and 
   await picture(page, 'migrate')
   await dialog().getByRole('button', { name: 'Migrate' }).click()
   await advances(drawer().getByRole('progressbar', { name: 'copying memory' }))
-  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: 'Tasks' }).click()
+  await navigate(page, 'Activity')
   await page.getByRole('link', { name: 'migrate' }).first().click()
   await page.getByRole('heading', { name: 'migrate VM goes' }).waitFor()
   const main = page.getByRole('main')
@@ -67,7 +67,7 @@ test('a VM goes ahead of its memory when that is asked for', async () => {
   await dialog().getByRole('button', { name: 'Migrate' }).click()
   await drawer().getByRole('progressbar', { name: 'fetching the rest of its memory' }).waitFor()
   assert.equal(await nodeOf('goes'), 'n3')
-  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: 'Tasks' }).click()
+  await navigate(page, 'Activity')
   await page.getByRole('link', { name: 'migrate' }).first().click()
   await page.getByRole('main').getByText('post-copy', { exact: true }).waitFor()
   await page.getByRole('main').getByText('Measured').waitFor()

@@ -191,3 +191,9 @@ export async function picture(page, name) {
   await mkdir(folder, { recursive: true })
   await page.screenshot({ path: path.join(folder, `${name}.png`) })
 }
+
+/** Clicks a sidebar entry and then, if given, one of its tabs. */
+export async function navigate(page, entry, tab) {
+  await page.getByRole('navigation', { name: 'Main' }).getByRole('link', { name: entry, exact: true }).click()
+  if (tab) await page.getByRole('navigation', { name: entry }).getByRole('link', { name: tab, exact: true }).click()
+}

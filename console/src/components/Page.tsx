@@ -1,6 +1,7 @@
 // The frame of every page: its heading, its actions, and what stands there while it loads or fails.
 import { useEffect, useRef, type ReactNode } from 'react'
 import { ProblemBox } from './Problem'
+import { SectionTabs } from './Tabs'
 
 interface Props {
   title: string
@@ -28,6 +29,7 @@ export function Page({ title, extra, actions, children, fill }: Props) {
         {extra}
         {actions && <div className="ml-auto flex flex-wrap items-center gap-2">{actions}</div>}
       </header>
+      <SectionTabs />
       {children}
     </div>
   )

@@ -7,12 +7,14 @@ import { noteWanted } from '../../pages/signin/attempt'
 import { listOf } from '../back'
 import { useKeys } from '../keys'
 import { useLiveStream } from '../liveState'
+import { pagesOf } from '../navigation'
+import { useNavigation } from '../useNavigation'
 import { OpenSearch } from '../openSearch'
 import { rememberProject, useProject } from '../project'
 import { Banner } from './Banner'
 import { Drawer } from './Drawer'
 import { Help } from './Help'
-import { BottomBar, projectPlaces, SideNav, useSystemPlaces } from './Nav'
+import { BottomBar, SideNav } from './Nav'
 import { Palette } from './Palette'
 import { TopBar } from './TopBar'
 
@@ -49,7 +51,7 @@ export function Frame() {
       <TopBar project={project} onSearch={search} onHelp={() => setOver('help')} onTasks={() => setDrawer(!drawer)} />
       <Banner />
       <div className="flex min-h-0 flex-1">
-        <SideNav project={project} />
+        <SideNav />
         <main id="content" className="min-h-0 min-w-0 flex-1 overflow-y-auto" tabIndex={-1}>
           <OpenSearch value={search}>
             <Outlet />
@@ -57,7 +59,7 @@ export function Frame() {
         </main>
       </div>
       <Drawer project={project} open={drawer} onToggle={() => setDrawer(!drawer)} />
-      <BottomBar project={project} />
+      <BottomBar />
       <Notices />
       {over === 'help' && <Help onClose={close} />}
       {over === 'search' && (
@@ -70,13 +72,13 @@ export function Frame() {
 
 function useFrameKeys(project: string, setOver: (over: Over) => void, close: () => void) {
   const navigate = useNavigate()
-  const system = useSystemPlaces()
+  const pages = pagesOf(useNavigation())
   const go = (to: string) => () => void navigate({ to })
   useKeys({
     '?': () => setOver('help'),
     '/': () => setOver('search'),
     'Ctrl-K': () => setOver('search'),
-    ...Object.fromEntries([...projectPlaces(project), ...system].filter((place) => place.key).map((place) => [`g ${place.key}`, go(place.to)])),
+    ...Object.fromEntries(pages.filter((page) => page.key).map((page) => [`g ${page.key}`, go(page.to)])),
     c: go(`/p/${project}/launch`),
     f: () => document.querySelector<HTMLElement>('[data-filter]')?.focus(),
     Escape: close,

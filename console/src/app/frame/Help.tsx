@@ -1,7 +1,8 @@
 // The list of key bindings.
 import { Dialog } from '../../components/Dialog'
 import { Kbd } from './Kbd'
-import { projectPlaces, useSystemPlaces } from './Nav'
+import { pagesOf } from '../navigation'
+import { useNavigation } from '../useNavigation'
 
 /** `the overview`, `VMs`, `networks` */
 function inSentence(label: string): string {
@@ -25,12 +26,11 @@ const IN_LISTS = [
 ]
 
 export function Help({ onClose }: { onClose: () => void }) {
-  const places = [...projectPlaces(''), ...useSystemPlaces()]
-  const ways = places.flatMap(({ key, label }) => (key ? [[`g ${key}`, `Go to ${inSentence(label)}`]] : []))
+  const shortcuts = pagesOf(useNavigation()).flatMap(({ key, label }) => (key ? [[`g ${key}`, `Go to ${inSentence(label)}`]] : []))
   return (
     <Dialog title="Keys" onClose={onClose}>
       <dl className="grid grid-cols-[5rem_1fr] gap-y-1.5">
-        {[...EVERYWHERE, ...ways, ...IN_LISTS].map(([key = '', text]) => (
+        {[...EVERYWHERE, ...shortcuts, ...IN_LISTS].map(([key = '', text]) => (
           <div key={key} className="contents">
             <dt>
               <Kbd keys={key} />

@@ -1,13 +1,14 @@
 // What the palette finds: every page, every object, and everything that can be asked for.
 import { lazy } from 'react'
 import type { ReactNode } from 'react'
-import { useList } from '../../api/queries'
+import { useList, useSystemRole } from '../../api/queries'
 import type { Node, Snapshot, Vm } from '../../api/types'
 import { backUpState } from '../../pages/settings/backUpState'
 import { setTheme } from '../theme'
 import { CreateProject } from './CreateProject'
 import { nodeHits } from './nodeHits'
-import { projectPlaces, useSystemPlaces } from './Nav'
+import type { NavGroup } from '../navigation'
+import { useNavigation } from '../useNavigation'
 import type { Hit } from './rank'
 import { vmHits } from './vmHits'
 
@@ -19,6 +20,13 @@ const UploadImage = lazy(() => import('../../pages/images/UploadImage').then((mo
 const CreateNetwork = lazy(() => import('../../pages/networks/CreateNetwork').then((module) => ({ default: module.CreateNetwork })))
 const CreateGroup = lazy(() => import('../../pages/groups/CreateGroup').then((module) => ({ default: module.CreateGroup })))
 const CreatePool = lazy(() => import('../../pages/pools/CreatePool').then((module) => ({ default: module.CreatePool })))
+const AddNode = lazy(() => import('../../pages/cluster/AddNode').then((module) => ({ default: module.AddNode })))
+const CreateUser = lazy(() => import('../../pages/users/CreateUser').then((module) => ({ default: module.CreateUser })))
+const GiveRole = lazy(() => import('../../pages/access/GiveRole').then((module) => ({ default: module.GiveRole })))
+const CreateRole = lazy(() => import('../../pages/roles/CreateRole').then((module) => ({ default: module.CreateRole })))
+const CreateOrganization = lazy(() => import('../../pages/organizations/CreateOrganization').then((module) => ({ default: module.CreateOrganization })))
+const SetQuota = lazy(() => import('../../pages/quotas/SetQuota').then((module) => ({ default: module.SetQuota })))
+const ProviderForm = lazy(() => import('../../pages/providers/ProviderForm').then((module) => ({ default: module.ProviderForm })))
 const CreateToken = lazy(() => import('../../pages/tokens/CreateToken').then((module) => ({ default: module.CreateToken })))
 
 export interface Doings {
@@ -31,12 +39,19 @@ export function useHits(project: string, text: string, doings: Doings): Hit[] {
   const snapshots = useList('snapshot', project).data?.items ?? []
   const nodes = useList('node', '').data?.items ?? []
   const objects = useObjects(project, vms, snapshots, nodes)
-  const places = [...projectPlaces(project), ...useSystemPlaces()]
-  return [...pages(project, places), ...objects, ...vmHits(project, vms, snapshots, text), ...nodeHits(nodes, text), ...actions(project, doings)]
+  const groups = useNavigation()
+  const system = useSystemRole()
+  return [...pages(project, groups), ...objects, ...vmHits(project, vms, snapshots, text), ...nodeHits(nodes, text), ...actions(project, system, doings)]
 }
 
-function pages(project: string, places: ReturnType<typeof projectPlaces>): Hit[] {
-  const pages = places.map(({ to, label, key }) => ({ id: to, what: 'page', name: label, to, keys: key && `g ${key}` }))
+function pages(project: string, groups: NavGroup[]): Hit[] {
+  const pages = groups.flatMap((group) =>
+    group.entries.flatMap((entry) =>
+      entry.pages.map(({ to, label, key, keywords }) => ({
+        id: to, what: 'page', name: label, to, keys: key && `g ${key}`, keywords: [group.label, entry.label, keywords].join(' '),
+      })),
+    ),
+  )
   const launch = `/p/${project}/launch`
   return [...pages, { id: launch, what: 'page', name: 'Launch', to: launch, keys: 'c' }]
 }
@@ -63,11 +78,11 @@ function useObjects(project: string, vms: Vm[], snapshots: Snapshot[], nodes: No
   ]
 }
 
-function actions(project: string, doings: Doings): Hit[] {
+function actions(project: string, system: boolean, doings: Doings): Hit[] {
   const dialog = (name: string, content: (close: () => void) => ReactNode): Hit => ({ id: name, what: 'action', name, dialog: content })
   const run = (name: string, act: () => void): Hit => ({ id: name, what: 'action', name, run: act })
   return [
-    { id: 'launch', what: 'action', name: 'Launch a VM', to: `/p/${project}/launch` },
+    { id: 'launch', what: 'action', name: 'Launch a VM', keywords: 'create new', to: `/p/${project}/launch` },
     dialog('Create a volume', (close) => <CreateVolume project={project} onClose={close} />),
     dialog('Import a VM', (close) => <ImportVm project={project} onClose={close} />),
     dialog('Import an image from a URL', (close) => <ImportImage project={project} onClose={close} />),
@@ -75,10 +90,21 @@ function actions(project: string, doings: Doings): Hit[] {
     dialog('Upload an image', (close) => <UploadImage project={project} onClose={close} />),
     dialog('Create a network', (close) => <CreateNetwork project={project} onClose={close} />),
     dialog('Create a group', (close) => <CreateGroup project={project} onClose={close} />),
-    dialog('Create a pool', (close) => <CreatePool onClose={close} />),
     dialog('Create a token', (close) => <CreateToken onClose={close} />),
     dialog('Create a project', (close) => <CreateProject onClose={close} />),
-    run('Back the state up', backUpState),
+    dialog('Create a user', (close) => <CreateUser onClose={close} />),
+    dialog('Give a role', (close) => <GiveRole project={project} onClose={close} />),
+    ...(system
+      ? [
+          dialog('Create a pool', (close) => <CreatePool onClose={close} />),
+          dialog('Add a node', (close) => <AddNode onClose={close} />),
+          dialog('Create a role', (close) => <CreateRole onClose={close} />),
+          dialog('Create an organization', (close) => <CreateOrganization onClose={close} />),
+          dialog('Set a quota', (close) => <SetQuota onClose={close} />),
+          dialog('Create a provider', (close) => <ProviderForm onClose={close} />),
+          run('Back the state up', backUpState),
+        ]
+      : []),
     run('Keys and help', doings.help),
     run('Light theme', () => setTheme('light')),
     run('Dark theme', () => setTheme('dark')),

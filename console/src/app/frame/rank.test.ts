@@ -15,3 +15,9 @@ test('a kind with a name finds what it names', () => {
 test('words are found in any order', () => {
   expect(names('web stop')).toEqual(['Stop web'])
 })
+
+test('a keyword finds a page, below the matches by name', () => {
+  const pages = [{ id: 'a', what: 'page', name: 'Roles', keywords: 'Administration rbac' }, { id: 'b', what: 'VM', name: 'test-rbac' }]
+  expect(rank(pages, 'RBAC').map((hit) => hit.name)).toEqual(['test-rbac', 'Roles'])
+  expect(rank(pages, 'strat')).toEqual([])
+})

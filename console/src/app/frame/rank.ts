@@ -8,6 +8,8 @@ export interface Hit {
   what: string
   name: string
   state?: string
+  /** Additional search terms, matched by word prefix and ranked below the name. */
+  keywords?: string
   /** Which keys lead there without the search. */
   keys?: string
   /** Where it leads … */
@@ -35,7 +37,9 @@ function score(hit: Hit, wanted: string, words: readonly string[]): number {
   if (name.startsWith(wanted)) return 3
   if (name.includes(wanted)) return 2
   const all = `${hit.what} ${name}`.toLowerCase()
-  return words.every((word) => all.includes(word)) ? 1 : 0
+  if (words.every((word) => all.includes(word))) return 1
+  const terms = ` ${all} ${hit.keywords ?? ''}`.toLowerCase()
+  return words.every((word) => terms.includes(` ${word}`)) ? 0.5 : 0
 }
 
 const NAMED_MAX = 20

@@ -8,6 +8,7 @@ import { ExportVm } from '../../pages/exports/ExportVm'
 import { protect, runVerb } from '../../pages/vms/actions'
 import { CloneVm } from '../../pages/vms/CloneVm'
 import { HarshDialog } from '../../pages/vms/HarshDialog'
+import { MigrateVm } from '../../pages/vms/MigrateVm'
 import { LabelDialog } from '../../pages/vms/LabelDialog'
 import { ownName, snapshotsOf } from '../../pages/vm/snapshots/names'
 import { TakeSnapshot } from '../../pages/vm/snapshots/TakeSnapshot'
@@ -15,7 +16,7 @@ import { namedBy, type Hit } from './rank'
 
 const RestoreDialog = lazy(() => import('../../pages/vm/snapshots/RestoreDialog').then((module) => ({ default: module.RestoreDialog })))
 
-const TABS = ['Serial', 'Screen', 'Hardware', 'Snapshots', 'Logs', 'Events', 'Spec']
+const TABS = ['Serial', 'Screen', 'Hardware', 'Snapshots', 'Placement', 'Logs', 'Events', 'Spec']
 const VERBS = { start: 'Start', stop: 'Stop', restart: 'Restart', pause: 'Pause', resume: 'Resume' } as const
 
 export function vmHits(project: string, vms: readonly Vm[], snapshots: readonly Snapshot[], text: string): Hit[] {
@@ -42,6 +43,7 @@ function dialogs(vm: Vm): Hit[] {
     ...(can.stop ? [hit('Cut the power of', (close) => <HarshDialog vm={vm} verb="cut" onClose={close} />)] : []),
     hit('Take a snapshot of', (close) => <TakeSnapshot vms={[vm]} onClose={close} />),
     hit('Clone', (close) => <CloneVm vm={vm} onClose={close} />),
+    hit('Migrate', (close) => <MigrateVm vm={vm} onClose={close} />),
     hit('Export', (close) => <ExportVm vm={vm} onClose={close} />),
     hit('Label', (close) => <LabelDialog vms={[vm]} onClose={close} />),
     hit('Delete', (close) => <DeleteDialog targets={[refOf('vm', vm)]} running={can.stop ? [name] : []} unprotect={vm.spec.protected} onClose={close} />),

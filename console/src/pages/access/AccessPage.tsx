@@ -36,7 +36,7 @@ export function AccessPage() {
   return (
     <>
       <ListPage
-        title="Access" id="access" query={useList('grant', '')} columns={COLUMNS} actions={give} signature={called}
+        title="Role grants" id="access" query={useList('grant', '')} columns={COLUMNS} actions={give} signature={called}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('grant', row))} verb="Revoke" onDone={clear} />}
         empty={
           <Empty

@@ -26,7 +26,7 @@ export function ClusterPage() {
   })
   return (
     <Page
-      title="Cluster"
+      title="Quorum"
       actions={
         <button type="button" className="btn btn-primary" onClick={() => setAdding(true)}>
           Add a node

@@ -36,7 +36,7 @@ export function GroupsPage() {
   return (
     <>
       <ListPage
-        title="Groups" id="groups" query={useList('group', project)} columns={COLUMNS} actions={create}
+        title="Placement groups" id="groups" query={useList('group', project)} columns={COLUMNS} actions={create}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('group', row))} onDone={clear} />}
         signature={(group) => group.status.reason ?? ''}
         empty={

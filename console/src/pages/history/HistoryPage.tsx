@@ -4,7 +4,6 @@ import type { ReactNode } from 'react'
 import type { AuditEntry, ClusterEvent, Task } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { Empty, Loaded, Page } from '../../components/Page'
-import { Tabs } from '../../components/Tabs'
 import { EventList } from '../events/EventList'
 import { AuditList } from './AuditList'
 import { Chain } from './Chain'
@@ -12,14 +11,13 @@ import { EndedTasks } from './EndedTasks'
 import { useFind, useHistory, type Search } from './find'
 import { FindBar } from './FindBar'
 
-const TABS: [string, string][] = [['audit', 'Audit'], ['events', 'Events'], ['tasks', 'Tasks']]
+const TITLES: Partial<Record<string, string>> = { events: 'Event history', tasks: 'Task history' }
 
 export function HistoryPage() {
   const { tab = 'audit' } = useParams({ strict: false })
   const { search, set } = useFind()
   return (
-    <Page title="History" actions={tab === 'audit' && <Chain />}>
-      <Tabs label="History" base="/history" tabs={TABS} current={tab} />
+    <Page title={TITLES[tab] ?? 'Audit log'} actions={tab === 'audit' && <Chain />}>
       <FindBar key={tab} search={search} onSearch={set} />
       {tab === 'audit' && <Found<AuditEntry> stream="audit" search={search} list={(entries) => <AuditList entries={entries} />} />}
       {tab === 'events' && <Found<ClusterEvent> stream="events" search={search} list={(events) => <EventList events={events} />} />}

@@ -20,7 +20,7 @@ export function PlacementPage() {
     refetchInterval: EVERY_MS,
   })
   return (
-    <Page title="Placement">
+    <Page title="Scheduler">
       <Loaded query={query}>{(balance) => <Proposal balance={balance} />}</Loaded>
     </Page>
   )

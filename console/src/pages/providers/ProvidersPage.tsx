@@ -19,7 +19,7 @@ export function ProvidersPage() {
   )
   const command = <CommandLine text="novacron provider create staff --issuer https://sso.example.org --client-id novacron --client-secret" />
   return (
-    <Page title="Providers" actions={create}>
+    <Page title="Identity providers" actions={create}>
       <Loaded query={useList('provider', '')}>
         {({ items }) =>
           items.length === 0 ? (

@@ -1,0 +1,96 @@
+// The console's pages, grouped as the sidebar shows them. The sidebar, tabs, search and keyboard shortcuts all read this table.
+import {
+  Activity, Boxes, CircleGauge, Database, Disc3, Gauge, Group, HardDrive, Monitor, Network, Scale, Server, Settings, Users, type LucideIcon,
+} from 'lucide-react'
+
+export interface NavPage {
+  to: string
+  label: string
+  /** Additional search terms. */
+  keywords?: string
+  /** The shortcut is `g` followed by this key. */
+  key?: string
+  /** Shown only to users with a system-wide role. */
+  system?: boolean
+}
+
+/** A sidebar link. It opens its first page; several pages are shown as tabs. */
+export interface NavEntry {
+  label: string
+  icon: LucideIcon
+  to: string
+  pages: NavPage[]
+}
+
+export interface NavGroup {
+  label?: string
+  entries: NavEntry[]
+}
+
+export function navigation(project: string, systemRole: boolean): NavGroup[] {
+  const base = `/p/${project}`
+  const tabs = (label: string, icon: LucideIcon, all: NavPage[]): NavEntry[] => {
+    const pages = all.filter((page) => systemRole || !page.system)
+    return pages[0] ? [{ label, icon, to: pages[0].to, pages }] : []
+  }
+  const single = (icon: LucideIcon, page: NavPage) => tabs(page.label, icon, [page])
+  const group = (label: string | undefined, ...entries: NavEntry[][]): NavGroup => ({ label, entries: entries.flat() })
+  return [
+    group(undefined, single(CircleGauge, { to: base, label: 'Overview', key: 'o', keywords: 'dashboard capacity metrics' })),
+    group(
+      'Compute',
+      single(Monitor, { to: `${base}/vms`, label: 'VMs', key: 'v', keywords: 'virtual machines instances snapshots live migration migrate' }),
+      single(Disc3, { to: `${base}/images`, label: 'Images', key: 'i', keywords: 'iso templates catalog' }),
+      single(Group, { to: `${base}/groups`, label: 'Placement groups', key: 'g', keywords: 'anti-affinity affinity' }),
+    ),
+    group(
+      'Storage',
+      single(HardDrive, { to: `${base}/volumes`, label: 'Volumes', key: 'd', keywords: 'disks' }),
+      single(Database, { to: '/pools', label: 'Pools', key: 'p', system: true, keywords: 'nfs datastores' }),
+    ),
+    group('Network', single(Network, { to: `${base}/networks`, label: 'Networks', key: 'w', keywords: 'bridges nat' })),
+    group(
+      'Monitoring',
+      tabs('Activity', Activity, [
+        { to: `${base}/tasks`, label: 'Tasks', key: 't', keywords: 'jobs' },
+        { to: `${base}/events`, label: 'Events', key: 'e' },
+        { to: '/history', label: 'Audit log', system: true, keywords: 'history' },
+        { to: '/history/tasks', label: 'Task history', system: true },
+        { to: '/history/events', label: 'Event history', system: true },
+      ]),
+    ),
+    group(
+      'Cluster',
+      single(Server, { to: '/nodes', label: 'Nodes', key: 'n', system: true, keywords: 'hosts hypervisors drain maintenance fence metrics' }),
+      single(Boxes, { to: '/cluster', label: 'Quorum', system: true, keywords: 'high availability ha raft members voters upgrade' }),
+      single(Scale, { to: '/placement', label: 'Scheduler', system: true, keywords: 'placement rebalance balance' }),
+    ),
+    group(
+      'Administration',
+      tabs('Projects and quotas', Gauge, [
+        { to: '/quotas', label: 'Quotas', system: true, keywords: 'rate limits' },
+        { to: `${base}/usage`, label: 'Usage', keywords: 'billing metering' },
+        { to: '/organizations', label: 'Organizations', keywords: 'tenants' },
+      ]),
+      tabs('Users and access', Users, [
+        { to: '/users', label: 'Users', key: 'u', keywords: 'service accounts' },
+        { to: '/access', label: 'Role grants', key: 'a', keywords: 'rbac bindings permissions' },
+        { to: '/roles', label: 'Roles', keywords: 'rbac permissions' },
+        { to: '/tokens', label: 'Tokens', keywords: 'api keys sessions' },
+        { to: '/providers', label: 'Identity providers', system: true, keywords: 'sso single sign-on oidc oauth github' },
+      ]),
+      single(Settings, { to: '/settings', label: 'Settings', keywords: 'password two-factor authentication 2fa mfa totp backup encryption key theme' }),
+    ),
+  ].filter(({ entries }) => entries.length > 0)
+}
+
+export const entriesOf = (groups: NavGroup[]) => groups.flatMap((group) => group.entries)
+
+export const pagesOf = (groups: NavGroup[]) => entriesOf(groups).flatMap((entry) => entry.pages)
+
+/** The page that a path belongs to: `/nodes/n1/logs` belongs to Nodes. The overview has no subpages. */
+export function pageAt(groups: NavGroup[], pathname: string): NavPage | undefined {
+  const path = pathname.replace(/%3A/gi, ':').replace(/\/$/, '')
+  const matches = pagesOf(groups).filter(({ to, label }) => path === to || (label !== 'Overview' && path.startsWith(`${to}/`)))
+  return matches.sort((a, b) => b.to.length - a.to.length)[0]
+}
