@@ -121,6 +121,7 @@ test('the same port again is refused at its field, with the VM that has it', asy
 test('what the command line does shows in the open page', async () => {
   await page.goto(`${world.base}/p/default/vms`)
   await state('web').and(page.locator('[data-state=running]')).waitFor()
+  await page.locator('tr[data-name=web]').getByRole('button', { name: 'Copy 127.0.0.1:18080' }).waitFor()
   await world.cli('launch', 'debian-12', 'from-cli', '--no-ssh-key')
   await state('from-cli').and(page.locator('[data-state=running]')).waitFor()
 })

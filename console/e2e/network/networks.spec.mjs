@@ -74,6 +74,6 @@ test('the list says, as the command line does, that nobody knows an address', as
     await route.fulfill({ json: list })
   })
   await page.goto(`${world.base}/p/default/vms`)
-  await (await cell('web', 'IP or ports')).filter({ hasText: 'unknown (no guest agent)' }).waitFor()
+  await (await cell('web', 'Address')).filter({ hasText: 'unknown (no guest agent)' }).waitFor()
   await page.unroute(vms)
 })

@@ -39,7 +39,7 @@ function FactsPanel({ vm }: { vm: Vm }) {
     ['Memory', bytes(vm.spec.memory)],
     ['Image', vm.spec.image ?? '–'],
     ['Guest', agent ? [agent.os, agent.hostname].filter(Boolean).join(', ') || 'agent answers' : 'no guest agent'],
-    ['Addresses', addressText(vm)],
+    ['Guest addresses', addressText(vm)],
     ['Up', up && runtime.started ? span(now - Date.parse(runtime.started)) : '–'],
     ['Restart', words(vm.spec.restart)],
     ['Created', `${dateTime(vm.meta.created)}${vm.meta.owner ? ` by ${vm.meta.owner}` : ''}`],

@@ -11,7 +11,7 @@ import { StateMark } from '../../components/StateMark'
 import { Tabs } from '../../components/Tabs'
 import { useFlash } from '../../components/hooks'
 import { CopyText } from '../../components/Copy'
-import { vmAddresses } from '../vms/columns'
+import { endpoints } from './connect'
 import { Pending } from './Pending'
 import { VmActions } from './VmActions'
 import { VmEvents } from './VmEvents'
@@ -108,7 +108,7 @@ function Head({ vm }: { vm: Vm }) {
           {vm.status.migration && `, on its way to ${vm.status.migration.to}`}
         </span>
       )}
-      {vmAddresses(vm).slice(0, 1).map((address) => (
+      {endpoints(vm, location.hostname).slice(0, 1).map((address) => (
         <CopyText key={address} text={address} />
       ))}
       {Object.entries(vm.meta.labels ?? {}).map(([key, value]) => (

@@ -20,11 +20,27 @@ export function connectLines(vm: Vm, here: string): ConnectLine[] {
   // Which NIC an address is of is not known: only where all are on bridges can one be reached from outside.
   const nics = vm.status.runtime?.nics ?? []
   const outside = nics.length > 0 && nics.every((nic) => nic.bridge)
-  for (const address of vm.status.runtime?.agent?.addresses ?? [])
+  for (const address of bridgedAddresses(vm))
     if (outside && !address.startsWith('fe80:')) lines.push({ what: 'Address on its bridge', text: `ssh ${userOf(vm)}@${address}` })
     else lines.push({ what: 'Address inside its network', text: address })
   lines.push({ what: 'Serial console', text: `novacron console ${vm.meta.name}` })
   return lines
+}
+
+/** QEMU's user-mode network. Every guest gets the same addresses in it, and none is reachable from outside. */
+const USER_NETWORK = /^(10\.0\.2\.|fec0:)/
+
+function bridgedAddresses(vm: Vm): string[] {
+  const { nics = [], agent } = vm.status.runtime ?? {}
+  if (!nics.some((nic) => nic.bridge)) return []
+  const addresses = agent?.addresses ?? []
+  return nics.every((nic) => nic.bridge) ? addresses : addresses.filter((address) => !USER_NETWORK.test(address))
+}
+
+/** Where the VM is reachable from outside: its addresses on bridges, then its forwarded ports as `host:port`. */
+export function endpoints(vm: Vm, here: string): string[] {
+  const ports = (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
+  return [...bridgedAddresses(vm), ...ports.map((port) => `${bracketed(hostOf(port, here))}:${port.host}${port.protocol === 'udp' ? '/udp' : ''}`)]
 }
 
 export const UNKNOWN_ADDRESS = 'unknown (no guest agent)'

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { Vm } from '../../api/types'
-import { addressText, connectLines } from './connect'
+import { addressText, connectLines, endpoints } from './connect'
 
 test('forwarded ports become lines to connect with', () => {
   const vm = {
@@ -24,4 +24,12 @@ test('the address of a guest on a bridge is unknown without its agent', () => {
   expect(addressText(vm({ nics: [{ mac: '52:00', bridge: 'br0' }], agent }))).toBe('192.0.2.7, 2001:db8::7')
   expect(addressText(vm({ nics: [{ mac: '52:00' }] }))).toBe('–')
   expect(addressText(vm({ nics: [] }))).toBe('–')
+})
+
+test('a VM on a user network shows its forwarded port, not 10.0.2.15', () => {
+  const spec = { nics: [{ ports: [{ host: 8080, guest: 80, protocol: 'tcp' }] }] }
+  const vm = (nics: object[], addresses: string[]) => ({ spec, status: { runtime: { nics, agent: { addresses } } } }) as unknown as Vm
+  expect(endpoints(vm([{}], ['10.0.2.15', 'fe80::1']), 'tower')).toEqual(['127.0.0.1:8080'])
+  expect(endpoints(vm([{}, { bridge: 'br0' }], ['10.0.2.15', '192.0.2.7']), 'tower')).toEqual(['192.0.2.7', '127.0.0.1:8080'])
+  expect(endpoints(vm([{ bridge: 'br0' }], ['10.0.2.15']), 'tower')[0], 'a LAN may use the same range').toBe('10.0.2.15')
 })

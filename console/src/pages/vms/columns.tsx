@@ -8,7 +8,7 @@ import { VmCpu, VmMemory } from '../../components/figures/VmCells'
 import { StateMark } from '../../components/StateMark'
 import { urgency, verbsFor } from '../../components/state'
 import type { Column } from '../../components/table/columns'
-import { addressUnknown, UNKNOWN_ADDRESS } from '../vm/connect'
+import { addressUnknown, endpoints, UNKNOWN_ADDRESS } from '../vm/connect'
 import { runVerb } from './actions'
 import { VmMenu } from './VmMenu'
 
@@ -21,14 +21,14 @@ export function vmPorts(vm: Vm): PortForward[] {
   return (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
 }
 
-export function vmAddresses(vm: Vm): string[] {
+function vmAddresses(vm: Vm): string[] {
   return vm.status.runtime?.agent?.addresses ?? []
 }
 
 export function vmTexts(vm: Vm): string[] {
   return [
     vm.status.state, vm.status.placement?.node ?? '', vm.spec.image ?? '', vm.status.runtime?.agent?.os ?? '',
-    ...vmAddresses(vm), ...vmPorts(vm).map(portText),
+    ...vmAddresses(vm), ...vmPorts(vm).map(portText), ...endpoints(vm, location.hostname),
   ]
 }
 
@@ -52,8 +52,7 @@ function NameCell({ vm }: { vm: Vm }) {
 }
 
 function Reach({ vm }: { vm: Vm }) {
-  const texts = [...vmAddresses(vm), ...vmPorts(vm).map(portText)]
-  const [first, ...rest] = texts
+  const [first, ...rest] = endpoints(vm, location.hostname)
   if (!first) {
     return addressUnknown(vm) ? <span className="text-dim" title={UNKNOWN_ADDRESS}>{UNKNOWN_ADDRESS}</span> : <Dash />
   }
@@ -112,7 +111,7 @@ export const VM_COLUMNS: Column<Vm>[] = [
     id: 'memory', title: 'Memory', width: '8rem', right: true, choice: 'shown', sort: (vm) => vm.spec.memory,
     cell: (vm) => <VmMemory vm={vm} />,
   },
-  { id: 'reach', title: 'IP or ports', width: '8.5rem', choice: 'shown', cell: (vm) => <Reach vm={vm} /> },
+  { id: 'reach', title: 'Address', width: '10rem', choice: 'shown', cell: (vm) => <Reach vm={vm} /> },
   {
     id: 'image', title: 'Image', width: '6.5rem', choice: 'shown', sort: (vm) => vm.spec.image ?? '',
     cell: (vm) => vm.spec.image ?? <Dash />,
