@@ -60,3 +60,12 @@ test('nodes and the overview show what is in use', async () => {
   await meter.waitFor()
   assert.match(await meter.getAttribute('aria-valuetext'), /of 48 CPUs$/)
 })
+
+test('the overview shows allocated, allocatable and physical CPUs, and provisioned storage', async () => {
+  await world.cli('volume', 'create', 'thin', '--size', '420GiB')
+  await page.goto(`${world.base}/p/default`)
+  await page.getByText(/^[\d.]+ allocated \/ 192 allocatable \/ 48 physical$/).waitFor()
+  await page.getByText(/^4[2-9]\d(\.\d)? GiB provisioned \//).waitFor()
+  await page.goto(`${world.base}/nodes`)
+  await row('n1').getByText('16 physical').waitFor()
+})

@@ -101,7 +101,7 @@ export function Meter({ label, used, total, text }: { label: string; used: numbe
   const tone = share > 0.95 ? 'bg-bad' : share > 0.85 ? 'bg-warn' : 'bg-accent'
   return (
     <div>
-      <div className="mb-1 flex justify-between gap-2">
+      <div className="mb-1 flex flex-wrap justify-between gap-x-2">
         <span>{label}</span>
         <span className="text-dim">{text}</span>
       </div>

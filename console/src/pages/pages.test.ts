@@ -1,14 +1,15 @@
 import { expect, test } from 'vitest'
-import type { ClusterEvent, Node, Snapshot, Task, Vm, Volume } from '../api/types'
+import type { ClusterEvent, Node, Pool, Snapshot, Task, Vm, Volume } from '../api/types'
 import { eventMatches } from './events/filter'
 import { changeText, difference } from './history/change'
 import { queryOf } from './history/find'
 import { nameFromFile } from './images/names'
 import { imageUsers, usersText } from './images/users'
-import { capacityOf, roomOn } from './nodes/capacity'
+import { allocationOf, allocationText, capacityOf, roomOn } from './nodes/capacity'
 import { eventsDuring, taskLog, timeLeft } from './tasks/story'
 import { readLabels } from './vms/labels'
 import { snapshotCounts } from './volumes/snapshots'
+import { provisionedBytes } from './pools/provisioned'
 
 test('labels are set and taken away in one line', () => {
   expect(readLabels('tier=web, old- a/b=1')).toEqual({ tier: 'web', old: null, 'a/b': '1' })
@@ -100,4 +101,18 @@ test('a history is searched by whole days', () => {
   const query = new URLSearchParams(queryOf({ since: '2026-01-31', until: '2026-01-31', actor: ' ana ', object: '' }, '7'))
   const span = Date.parse(query.get('until') ?? '') - Date.parse(query.get('since') ?? '')
   expect([span, query.get('actor'), query.has('object'), query.get('page_token')]).toEqual([86_400_000, 'ana', false, '7'])
+})
+
+test('node resources are shown as allocated, allocatable and physical', () => {
+  const node = {
+    spec: { cpu_overcommit: 4, memory_overcommit: 1, memory_reserved: 2 ** 30 },
+    status: { report: { cpus: 16, memory: 64 * 2 ** 30 }, allocated: { cpu: 14_000, memory: 2 ** 33 } },
+  } as unknown as Node
+  expect(allocationText(allocationOf([node], 'cpu'), 'cpu')).toBe('14 allocated / 64 allocatable / 16 physical')
+  expect(allocationText(allocationOf([node, node], 'memory'), 'memory')).toBe('16 GiB allocated / 126 GiB allocatable / 128 GiB physical')
+})
+
+test('provisioned storage is the total size of the volumes in a pool', () => {
+  const volumes = [['fast', 400], ['fast', 20], ['slow', 7]].map(([pool, size]) => ({ spec: { pool, size } })) as Volume[]
+  expect(provisionedBytes({ meta: { name: 'fast' } } as Pool, volumes)).toBe(420)
 })

@@ -3,12 +3,12 @@ import { useParams } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { useObject } from '../../api/queries'
 import type { Node } from '../../api/types'
-import { bytes, count, cpus, dateTime, words } from '../../components/format'
+import { bytes, count, dateTime, words } from '../../components/format'
 import { HourCharts } from '../../components/figures/HourCharts'
-import { Facts, Loaded, Meter, Page, Panel, Skeleton } from '../../components/Page'
+import { Facts, Loaded, Page, Panel, Skeleton } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { Tabs } from '../../components/Tabs'
-import { capacityOf } from './capacity'
+import { AllocationMeters } from './Allocation'
 import { Maintenance } from './Maintenance'
 import { Held, NodeActions } from './NodeActions'
 import { NodeCells } from './NodeCells'
@@ -67,14 +67,12 @@ function Tab({ tab, node }: { tab: string; node: Node }) {
 
 function Overview({ node }: { node: Node }) {
   const { allocated, health, report } = node.status
-  const capacity = capacityOf(node)
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <HourCharts path={`/v1/nodes/${node.meta.name}`} />
-      <Panel title="Promised to guests">
+      <Panel title="Allocation">
         <div className="space-y-4">
-          <Meter label="CPUs" used={allocated.cpu} total={capacity.cpu} text={`${cpus(allocated.cpu)} of ${cpus(capacity.cpu)}`} />
-          <Meter label="Memory" used={allocated.memory} total={capacity.memory} text={`${bytes(allocated.memory)} of ${bytes(capacity.memory)}`} />
+          <AllocationMeters nodes={[node]} />
           <p className="text-dim">
             {count(allocated.vms, 'VM')}. CPU overcommit {node.spec.cpu_overcommit}, memory overcommit {node.spec.memory_overcommit}, {bytes(node.spec.memory_reserved)} kept for the host.
           </p>
@@ -110,7 +108,7 @@ function Hardware({ node }: { node: Node }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <Panel title="Machine">
-        <Facts facts={[['CPU', report.cpu_model], ['CPUs', report.cpus], ['Memory', bytes(report.memory)], ['Boot', <code key="boot" className="font-mono text-[13px]">{report.boot_id}</code>]]} />
+        <Facts facts={[['CPU', report.cpu_model], ['Physical CPUs', report.cpus], ['Physical memory', bytes(report.memory)], ['Boot', <code key="boot" className="font-mono text-[13px]">{report.boot_id}</code>]]} />
       </Panel>
       {report.hypervisors.map((driver) => (
         <Panel key={driver.driver} title={`${driver.driver} ${driver.version}`}>

@@ -5,13 +5,14 @@ import { useList } from '../../api/queries'
 import type { Node } from '../../api/types'
 import { Dash } from '../../components/cells'
 import { CpuSpark } from '../../components/figures/Spark'
-import { bytes, cpus, usedOf } from '../../components/format'
+import { usedOf } from '../../components/format'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { acceleratorOf, capacityOf } from './capacity'
+import { AllocationCell } from './Allocation'
+import { acceleratorOf } from './capacity'
 import { holdOf } from './hold'
 
 const HELD = 'guests kept down'
@@ -29,19 +30,19 @@ const COLUMNS: Column<Node>[] = [
       </>
     ),
   },
-  { id: 'accelerator', title: 'Runs on', width: '6rem', choice: 'shown', sort: acceleratorOf, cell: (node) => acceleratorOf(node) || <Dash /> },
+  { id: 'accelerator', title: 'Accelerator', width: '7rem', choice: 'shown', sort: acceleratorOf, cell: (node) => acceleratorOf(node) || <Dash /> },
   {
-    id: 'cpu', title: 'CPUs promised', width: '9rem', right: true, choice: 'shown', sort: (node) => node.status.allocated.cpu,
-    cell: (node) => `${cpus(node.status.allocated.cpu)} of ${cpus(capacityOf(node).cpu)}`,
+    id: 'cpu', title: 'CPUs allocated', width: '9rem', right: true, choice: 'shown', sort: (node) => node.status.allocated.cpu,
+    cell: (node) => <AllocationCell node={node} resource="cpu" />,
   },
   {
-    id: 'memory', title: 'Memory promised', width: '10.5rem', right: true, choice: 'shown', sort: (node) => node.status.allocated.memory,
-    cell: (node) => `${bytes(node.status.allocated.memory)} of ${bytes(capacityOf(node).memory)}`,
+    id: 'memory', title: 'Memory allocated', width: '10.5rem', right: true, choice: 'shown', sort: (node) => node.status.allocated.memory,
+    cell: (node) => <AllocationCell node={node} resource="memory" />,
   },
-  { id: 'use', title: 'CPU', width: '7.5rem', right: true, choice: 'shown', cell: (node) => <NodeCpu name={node.meta.name} /> },
-  { id: 'used', title: 'Memory', width: '8rem', right: true, choice: 'shown', cell: (node) => <NodeMemory name={node.meta.name} /> },
-  { id: 'vms', title: 'VMs', width: '5rem', right: true, narrow: true, sort: (node) => node.status.allocated.vms, cell: (node) => node.status.allocated.vms },
-  { id: 'version', title: 'Version', width: '7rem', choice: 'shown', cell: (node) => node.status.report?.version ?? <Dash /> },
+  { id: 'use', title: 'CPU usage', width: '7.5rem', right: true, choice: 'shown', cell: (node) => <NodeCpu name={node.meta.name} /> },
+  { id: 'used', title: 'Memory usage', width: '8rem', right: true, choice: 'shown', cell: (node) => <NodeMemory name={node.meta.name} /> },
+  { id: 'vms', title: 'VMs', width: '4rem', right: true, narrow: true, sort: (node) => node.status.allocated.vms, cell: (node) => node.status.allocated.vms },
+  { id: 'version', title: 'Version', width: '5rem', choice: 'shown', cell: (node) => node.status.report?.version ?? <Dash /> },
 ]
 
 function useFiguresOf(name: string) {

@@ -17,12 +17,30 @@ export function capacityOf(node: Node): Capacity {
   }
 }
 
-export function totalOf(nodes: readonly Node[]): { used: Capacity; capacity: Capacity } {
+/** One resource of one or more nodes. Allocatable is the physical amount less the host's reserve, times the overcommit ratio. */
+export interface Allocation {
+  allocated: number
+  allocatable: number
+  physical: number
+}
+
+export type Resource = keyof Capacity
+
+export function allocationOf(nodes: readonly Node[], resource: Resource): Allocation {
   const sum = (pick: (node: Node) => number) => nodes.reduce((total, node) => total + pick(node), 0)
   return {
-    used: { cpu: sum((n) => n.status.allocated.cpu), memory: sum((n) => n.status.allocated.memory) },
-    capacity: { cpu: sum((n) => capacityOf(n).cpu), memory: sum((n) => capacityOf(n).memory) },
+    allocated: sum((node) => node.status.allocated[resource]),
+    allocatable: sum((node) => capacityOf(node)[resource]),
+    physical: sum(({ status: { report } }) => (!report ? 0 : resource === 'cpu' ? report.cpus * 1000 : report.memory)),
   }
+}
+
+export const FORMATS: Record<Resource, (amount: number) => string> = { cpu: cpus, memory: bytes }
+
+/** `14 allocated / 64 allocatable / 16 physical` */
+export function allocationText({ allocated, allocatable, physical }: Allocation, resource: Resource): string {
+  const format = FORMATS[resource]
+  return `${format(allocated)} allocated / ${format(allocatable)} allocatable / ${format(physical)} physical`
 }
 
 /** What the node lacks for another guest of this size; `undefined` when it has room. */

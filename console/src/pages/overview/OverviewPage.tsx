@@ -1,6 +1,7 @@
 // The first page: what needs a person, how full the cluster is, what happened last.
 import { Link } from '@tanstack/react-router'
 import { Check } from 'lucide-react'
+import { useAcross } from '../../api/across'
 import { useNodeFigures } from '../../api/figures'
 import { useEvents, useList, useSystemRole } from '../../api/queries'
 import type { Node, Pool, Vm } from '../../api/types'
@@ -12,7 +13,9 @@ import { useNow } from '../../components/hooks'
 import { Empty, Loaded, Meter, Page, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { EventList } from '../events/EventList'
-import { acceleratorOf, totalOf } from '../nodes/capacity'
+import { AllocationMeters } from '../nodes/Allocation'
+import { acceleratorOf } from '../nodes/capacity'
+import { provisionedBytes } from '../pools/provisioned'
 import { taskMark, TaskProgress, TaskTarget, took } from '../tasks/parts'
 import { needsAttention, type Matter } from './attention'
 
@@ -37,7 +40,7 @@ export function OverviewPage() {
           </Loaded>
         </Panel>
         {system && (
-          <Panel title="Promised to guests">
+          <Panel title="Allocation">
             <Loaded query={nodes} rows={3}>
               {(list) => <Capacity nodes={list.items} pools={pools.data?.items ?? []} />}
             </Loaded>
@@ -99,16 +102,16 @@ function Matters({ matters }: { matters: Matter[] }) {
 }
 
 function Capacity({ nodes, pools }: { nodes: Node[]; pools: Pool[] }) {
-  const { used, capacity } = totalOf(nodes)
+  const volumes = useAcross('volume', useProject()).data
   return (
     <div className="space-y-4">
-      <Meter label="CPUs" used={used.cpu} total={capacity.cpu} text={`${cpus(used.cpu)} of ${cpus(capacity.cpu)}`} />
-      <Meter label="Memory" used={used.memory} total={capacity.memory} text={`${bytes(used.memory)} of ${bytes(capacity.memory)}`} />
+      <AllocationMeters nodes={nodes} />
       {pools.map((pool) => {
         const usage = pool.status.usage
         if (!usage) return null
-        const full = usage.total - usage.free
-        return <Meter key={pool.meta.uid} label={`Pool ${pool.meta.name}`} used={full} total={usage.total} text={`${bytes(full)} of ${bytes(usage.total)}`} />
+        const provisioned = volumes && provisionedBytes(pool, volumes)
+        const text = `${provisioned === undefined ? '–' : bytes(provisioned)} provisioned / ${bytes(usage.total)} capacity / ${bytes(usage.total - usage.free)} used`
+        return <Meter key={pool.meta.uid} label={`Pool ${pool.meta.name}`} used={provisioned ?? 0} total={usage.total} text={text} />
       })}
     </div>
   )

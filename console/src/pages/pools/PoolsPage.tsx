@@ -14,6 +14,7 @@ import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreatePool } from './CreatePool'
+import { provisionedBytes } from './provisioned'
 
 /** It is always there. */
 const FIRST = 'default'
@@ -26,7 +27,7 @@ function Usage({ pool }: { pool: Pool }) {
   const tone = share > 95 ? 'bg-bad' : share > 85 ? 'bg-warn' : 'bg-accent'
   return (
     <span className="flex items-center gap-2">
-      <span className="h-2 w-24 shrink-0 overflow-hidden rounded-full bg-line" aria-hidden="true">
+      <span className="h-2 w-12 shrink-0 overflow-hidden rounded-full bg-line" aria-hidden="true">
         <span className={`block h-full ${tone}`} style={{ width: `${share}%` }} />
       </span>
       {bytes(used)} of {bytes(usage.total)}
@@ -48,17 +49,19 @@ function Reached({ pool }: { pool: Pool }) {
 
 /** `volumes` of all projects; absent while they are being read. */
 function columns(volumes: Volume[] | undefined): Column<Pool>[] {
+  const provisioned = (pool: Pool) => provisionedBytes(pool, volumes ?? [])
   const count = (pool: Pool) => volumes?.filter((volume) => volume.spec.pool === pool.meta.name).length ?? 0
   return [
-    { id: 'state', title: 'State', width: '7.5rem', narrow: true, cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} /> },
+    { id: 'state', title: 'State', width: '6rem', narrow: true, cell: (pool) => <StateMark state={pool.status.state} title={pool.status.reason} /> },
     nameColumn(),
-    { id: 'kind', title: 'Kind', width: '5rem', choice: 'shown', cell: (pool) => pool.spec.kind },
+    { id: 'kind', title: 'Kind', width: '5rem', choice: 'hidden', cell: (pool) => pool.spec.kind },
     {
-      id: 'path', title: 'Directory', width: '17rem', choice: 'shown',
+      id: 'path', title: 'Directory', width: '9rem', choice: 'shown',
       cell: (pool) => (pool.status.usage ? <CopyText text={pool.status.usage.path} /> : (pool.spec.path ?? <Dash />)),
     },
-    { id: 'usage', title: 'Used', width: '15.5rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
-    { id: 'nodes', title: 'Nodes', width: '8rem', choice: 'shown', cell: (pool) => <Reached pool={pool} /> },
+    { id: 'usage', title: 'Used', width: '13rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
+    { id: 'provisioned', title: 'Provisioned', width: '7rem', right: true, sort: provisioned, cell: (pool) => (volumes ? bytes(provisioned(pool)) : <Dash />) },
+    { id: 'nodes', title: 'Nodes', width: '7.5rem', choice: 'shown', cell: (pool) => <Reached pool={pool} /> },
     { id: 'volumes', title: 'Volumes', width: '5rem', right: true, narrow: true, sort: count, cell: (pool) => (volumes ? count(pool) : <Dash />) },
     ageColumn(),
     {
