@@ -65,6 +65,9 @@ test('what another changes meanwhile shows, and is not written over', async () =
 test('its users are not invited, and have no password to reset', async () => {
   await navigate(page, 'Users and access')
   await page.getByRole('row', { name: /ana.*by staff.*enabled/i }).waitFor()
+  const box = await button('More for ana').boundingBox()
+  const table = await page.locator('[data-table]').boundingBox()
+  assert.ok(box.x + box.width <= table.x + table.width, 'the row menu is clipped')
   await button('More for ana').click()
   await page.getByRole('menuitem', { name: 'Disable' }).waitFor()
   assert.equal(await page.getByRole('menuitem', { name: 'Reset password' }).count(), 0)

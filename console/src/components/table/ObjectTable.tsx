@@ -9,6 +9,8 @@ import type { Row } from './calm'
 import { nextSort, readSort, type Column } from './columns'
 
 const ROW_PX = 36
+/** This column stays visible when a wide table scrolls sideways. */
+const ACTIONS = 'actions'
 
 interface Props<T extends AnyObject> {
   label: string
@@ -135,7 +137,7 @@ function Head<T extends AnyObject>({ columns, rows, sort, onSort, selected, onSe
           const Arrow = order.descending ? ArrowDown : ArrowUp
           return (
             <th
-              key={column.id} scope="col" className={`${cell} ${column.right ? 'text-right' : ''}`}
+              key={column.id} scope="col" className={`${cell} ${column.right ? 'text-right' : ''} ${column.id === ACTIONS ? 'right-0' : ''}`}
               aria-sort={active ? (order.descending ? 'descending' : 'ascending') : undefined}
             >
               {column.sort ? (
@@ -177,7 +179,7 @@ const BodyRow = memo(PlainRow, (a, b) => {
 function PlainRow<T extends AnyObject>({ row, index, columns, current, selected, selectable, signature, onCurrent, onToggle }: BodyRowProps<T>) {
   const flash = useFlash(signature)
   const name = row.item.meta.name
-  const tint = selected ? 'bg-accent-soft' : 'hover:bg-hover'
+  const tint = selected ? 'bg-accent-soft' : 'bg-panel hover:bg-hover'
   const marker = current ? 'shadow-[inset_3px_0_0_var(--accent)]' : ''
   return (
     <tr
@@ -194,7 +196,7 @@ function PlainRow<T extends AnyObject>({ row, index, columns, current, selected,
       {columns.map((column, at) => (
         <td
           key={column.id}
-          className={`h-9 border-b border-line px-2 py-0 first:pl-3 ${column.right ? 'text-right' : ''} ${at === 0 && !onToggle ? marker : ''}`}
+          className={`h-9 border-b border-line px-2 py-0 first:pl-3 ${column.right ? 'text-right' : ''} ${at === 0 && !onToggle ? marker : ''} ${column.id === ACTIONS ? 'sticky right-0 bg-inherit' : ''}`}
         >
           <div className="truncate">{column.cell(row.item)}</div>
         </td>

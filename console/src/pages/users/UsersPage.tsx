@@ -31,17 +31,17 @@ const kindOf = ({ spec, status }: User) => (status.identity ? `by ${status.ident
 
 const COLUMNS: Column<User>[] = [
   nameColumn(),
-  { id: 'full_name', title: 'Full name', width: '14rem', sort: (user) => user.spec.full_name, cell: (user) => user.spec.full_name || <Dash /> },
-  { id: 'email', title: 'E-mail', width: '14rem', choice: 'shown', sort: (user) => user.spec.email, cell: (user) => user.spec.email || <Dash /> },
-  { id: 'kind', title: 'Kind', width: '7rem', sort: kindOf, cell: kindOf },
-  { id: 'state', title: 'State', width: '8rem', narrow: true, sort: stateOf, cell: (user) => <StateMark state={LOOKS[stateOf(user)]} word={stateOf(user)} /> },
-  { id: 'factor', title: 'Second factor', width: '8rem', choice: 'shown', sort: (user) => user.status.second_factor ?? '', cell: (user) => (user.status.identity ? <Dash /> : user.status.second_factor ? 'yes' : 'no') },
+  { id: 'full_name', title: 'Full name', width: '9rem', sort: (user) => user.spec.full_name, cell: (user) => user.spec.full_name || <Dash /> },
+  { id: 'email', title: 'E-mail', width: '11rem', choice: 'shown', sort: (user) => user.spec.email, cell: (user) => user.spec.email || <Dash /> },
+  { id: 'kind', title: 'Kind', width: '6rem', sort: kindOf, cell: kindOf },
+  { id: 'state', title: 'State', width: '6.5rem', narrow: true, sort: stateOf, cell: (user) => <StateMark state={LOOKS[stateOf(user)]} word={stateOf(user)} /> },
+  { id: 'factor', title: '2FA', width: '4rem', choice: 'shown', sort: (user) => user.status.second_factor ?? '', cell: (user) => (user.status.identity ? <Dash /> : user.status.second_factor ? 'yes' : 'no') },
   {
-    id: 'sign_in', title: 'Last sign-in', width: '9rem', right: true, choice: 'shown', sort: (user) => user.status.sign_in?.at ?? '',
+    id: 'sign_in', title: 'Last sign-in', width: '7rem', right: true, choice: 'shown', sort: (user) => user.status.sign_in?.at ?? '',
     cell: (user) => (user.status.sign_in ? <Age from={user.status.sign_in.at} /> : <Dash />),
   },
   ageColumn(),
-  { id: 'actions', title: '', width: '6rem', narrow: true, right: true, cell: (user) => <Actions user={user} /> },
+  { id: 'actions', title: '', width: '5rem', narrow: true, right: true, cell: (user) => <Actions user={user} /> },
 ]
 
 function Actions({ user }: { user: User }) {
@@ -54,7 +54,7 @@ function Actions({ user }: { user: User }) {
   if (kind === 'person' && !user.status.identity) items.push({ label: 'Reset password …', onSelect: () => setResetting(true) })
   if (user.status.lock) items.push({ label: 'Unlock', onSelect: () => change(unlockUser(user)) })
   return (
-    <span className="inline-flex">
+    <span className="flex justify-end">
       <Menu
         label={`More for ${user.meta.name}`} className="btn btn-quiet btn-icon h-7 w-7" button={<Ellipsis size={14} aria-hidden="true" />}
         items={items}
