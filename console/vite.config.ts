@@ -1,5 +1,5 @@
-// Build, development server and unit tests of the console.
-// Leaves a second copy of every text file beside it as .br and .gz, for a server that sends them as they are.
+// Build, development server and unit test configuration. The build also writes .br and .gz copies of text files for the
+// server to send.
 import { promises as fs } from 'node:fs'
 import path from 'node:path'
 import { promisify } from 'node:util'
@@ -31,8 +31,8 @@ export default defineConfig({
 })
 
 /**
- * What the first paint does without comes as one file: dozens of small ones compress badly. Apart from it stay the large
- * libraries, each with what uses it.
+ * Bundles the lazily loaded pages into one chunk, because dozens of small files compress badly. Each large library stays in
+ * a separate chunk with the code that uses it.
  */
 function chunkOf(id: string, { getModuleInfo }: Rollup.ManualChunkMeta) {
   const large = /node_modules\/(@xterm|@novnc|uplot|js-yaml)\//

@@ -1,4 +1,4 @@
-// The part of js-yaml that the console uses; the package brings no types.
+// Types for the part of js-yaml that the console uses; the package has none.
 declare module 'js-yaml' {
   export class YAMLException extends Error {
     constructor(reason: string)

@@ -1,4 +1,4 @@
-// The console's beginning.
+// The console's entry point.
 import { QueryClientProvider } from '@tanstack/react-query'
 import { RouterProvider } from '@tanstack/react-router'
 import { StrictMode } from 'react'

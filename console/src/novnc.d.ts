@@ -1,4 +1,4 @@
-// The part of noVNC that the console uses; the package brings no types.
+// Types for the part of noVNC that the console uses; the package has none.
 declare module '@novnc/novnc' {
   export default class RFB extends EventTarget {
     constructor(target: HTMLElement, urlOrChannel: string | WebSocket, options?: { shared?: boolean })
@@ -9,7 +9,7 @@ declare module '@novnc/novnc' {
     viewOnly: boolean
     background: string
     sendCtrlAltDel(): void
-    /** Down and up, unless one of them is said. */
+    /** Sends a press and a release if `down` is omitted. */
     sendKey(keysym: number, code: string, down?: boolean): void
     focus(): void
     disconnect(): void

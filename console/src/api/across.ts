@@ -1,5 +1,5 @@
-// Objects of all projects at once. The stream of a tab tells of the project in view; what lies in the
-// others is asked for again every few seconds, for as long as somebody looks.
+// Lists objects across all projects. The watch stream covers only the current project, so the others are polled while a
+// component uses them.
 import { useQueries, type UseQueryResult } from '@tanstack/react-query'
 import { fetchList, keys } from './cache'
 import type { Listing } from './changes'
@@ -9,19 +9,19 @@ import type { KindName, Kinds } from './types'
 const AGAIN_MS = 15_000
 
 export interface Across<T> {
-  /** All that is known; `undefined` until each project has answered. */
+  /** `undefined` until every project has responded. */
   data: T[] | undefined
   error: Error | null
   refetch: () => unknown
 }
 
-/** `project` is the one in view. */
+/** `project` is the current project. */
 export function useAcross<K extends KindName>(kind: K, project: string): Across<Kinds[K]> {
   const projects = useList('project', '')
   const names = projects.data?.items.map((each) => each.meta.name) ?? []
   const lists = useQueries({
     queries: names.map((name) => ({
-      // Not the key of a list that the stream keeps current, which this one would overwrite or pass for.
+      // Polled lists use their own cache key so that they never overwrite or pose as a watched list.
       queryKey: name === project ? keys.list(kind, name) : ['across', kind, name],
       queryFn: ({ signal }: { signal: AbortSignal }) => fetchList(kind, name, signal),
       ...(name !== project && { refetchInterval: AGAIN_MS, staleTime: 0 }),

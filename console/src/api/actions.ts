@@ -1,5 +1,4 @@
-// What the console can ask for: one function per verb of the API. Each answers once the request is
-// accepted; the task that carries it out shows up in the drawer.
+// One function per API action. Each returns once the request is accepted; the resulting task appears in the drawer.
 import { noteObject, noteTask } from './cache'
 import { noteRenewal, request, send } from './client'
 import { listPath, objectPath } from './kinds'
@@ -14,17 +13,17 @@ export async function vmVerb(vm: Vm, verb: VmVerb, body?: StopRequest): Promise<
   return begin(vm, verb, body ?? {})
 }
 
-/** Puts the disks back to what they were, `stop`: between a stop and a start of a VM that runs. `snapshot` is its name without the VM's. */
+/** Restores the disks from `snapshot` (named without the VM prefix). `stop` stops a running VM first and restarts it afterwards. */
 export function restoreVm(vm: Vm, snapshot: string, stop: boolean): Promise<Task> {
   return begin(vm, 'restore', { snapshot, stop })
 }
 
-/** Makes a VM `name`, from the disks as they are or at a snapshot, which is named without the VM. */
+/** Clones the VM as `name`, from its current disks or from `snapshot` (named without the VM prefix). */
 export function cloneVm(vm: Vm, name: string, snapshot: string | undefined, start: boolean): Promise<Task> {
   return begin(vm, 'clone', { name, snapshot, run: start ? 'running' : 'stopped' })
 }
 
-/** Without `to` the scheduler chooses the node, and without `pool` disks come into pools of the same names. */
+/** Without `to`, the scheduler chooses the node. Without `pool`, disks move to pools of the same name. */
 export function migrateVm(vm: Vm, wish: { to?: string; pool?: string; max_downtime_ms?: number; deadline?: number; mode?: string; bandwidth?: number }): Promise<Task> {
   return begin(vm, 'migrate', wish)
 }
@@ -40,10 +39,10 @@ function create<T>(kind: KindName, project: string, draft: object, key: string =
   return request<T>('POST', listPath(kind, project), { body: draft, headers: { 'idempotency-key': key } })
 }
 
-/** The same `key` again makes no second VM. */
+/** `key` is the idempotency key: repeating it creates no second VM. */
 export const createVm = (project: string, draft: VmDraft, key: string) => create<Vm>('vm', project, draft, key)
 
-/** `name` is the snapshot's own; the API puts the VM's before it. */
+/** `name` is the snapshot's name without the VM prefix. */
 export const createSnapshot = (vm: Vm, name: string) =>
   create<Snapshot>('snapshot', vm.meta.project ?? '', { meta: { name: `${vm.meta.name}.${name}` }, spec: { vm: vm.meta.name } })
 
@@ -51,26 +50,26 @@ export const createVolume = (project: string, draft: VolumeDraft) => create<Volu
 
 export const createImage = (project: string, draft: ImageDraft) => create<Image>('image', project, draft)
 
-/** On a bridge of the nodes, or without one on the host's own stack. */
+/** Creates a bridged network, or a user-mode network if `bridge` is omitted. */
 export const createNetwork = (project: string, name: string, bridge?: string) =>
   create('network', project, { meta: { name }, spec: bridge === undefined ? { kind: 'user' } : { kind: 'bridge', bridge } })
 
 export const createGroup = (project: string, name: string, spec: GroupSpec) => create('group', project, { meta: { name }, spec })
 
-/** Without a path it lies in each node's data directory. */
+/** Without `path`, the pool is stored in each node's data directory. */
 export const createPool = (name: string, path?: string, shared?: boolean) =>
   create('pool', '', { meta: { name }, spec: { kind: 'dir', path, shared } })
 
 export const createProject = (name: string, description: string) =>
   create('project', '', { meta: { name }, spec: { description } })
 
-/** `role`: permits no more than that. */
+/** `role` limits the token's permissions. */
 export const createToken = (name: string, description: string, expires?: string, role?: string) =>
   create<NewToken>('token', '', { meta: { name }, spec: { purpose: 'api', description, expires, role } })
 
 export const createOrganization = (name: string, description: string) => create('organization', '', { meta: { name }, spec: { description } })
 
-/** Sets limits, and leaves those alone that are not named. `known`: there is such a quota already. */
+/** Sets the given limits and keeps the others. `known` means that the quota already exists. */
 export async function setQuota(holder: string, spec: Quota['spec'], known: boolean): Promise<void> {
   if (known) noteObject('quota', await request<Quota>('PATCH', objectPath('quota', '', holder), { body: { spec } }))
   else await create('quota', '', { meta: { name: holder }, spec })
@@ -79,7 +78,7 @@ export async function setQuota(holder: string, spec: Quota['spec'], known: boole
 export const createRole = (name: string, description: string, permissions: string[]) =>
   create('role', '', { meta: { name }, spec: { description, permissions } })
 
-/** Gives a role to a user. */
+/** Grants a role to a user. */
 export const createGrant = (spec: GrantSpec) => create('grant', '', { meta: {}, spec })
 
 export const createProvider = (name: string, spec: object) => create('provider', '', { meta: { name }, spec })
@@ -92,32 +91,31 @@ export async function patchProvider({ meta }: Provider, spec: object): Promise<v
 
 export const createUser = (name: string, spec: UserSpec) => create<User>('user', '', { meta: { name }, spec })
 
-/** Nobody comes in as a user who is disabled. */
+/** A disabled user cannot sign in. */
 export async function disableUser(user: User, disabled: boolean): Promise<void> {
   noteObject('user', await request<User>('PATCH', objectPath('user', '', user.meta.name), { body: { spec: { disabled } } }))
 }
 
-/** A link with which the user chooses a password; the present one and all sessions end. */
+/** Returns a link to set a new password. Revokes the current password and all sessions. */
 export const resetPassword = (name: string, second_factor = false) =>
   request<SignInLink>('POST', `${objectPath('user', '', name)}/reset-password`, { body: { second_factor } })
 
-/** Forgets wrong passwords. */
+/** Clears the failed sign-in attempts. */
 export async function unlockUser(user: User): Promise<void> {
   noteObject('user', await request<User>('POST', `${objectPath('user', '', user.meta.name)}/unlock`, { body: {} }))
 }
 
-/** Lets one more machine join; its secret is what the server there is started with. Nobody need know its name. */
+/** Creates a join token with a random name. Its secret is passed to `novacron server --join`. */
 export function createJoinToken(spec: JoinTokenSpec): Promise<NewJoinToken> {
   const name = `join-${crypto.randomUUID().slice(0, 8)}`
   return request<NewJoinToken>('POST', '/v1/join-tokens', { body: { meta: { name }, spec } })
 }
 
-/** It grows by itself after this; its state tells. `null` takes a limit away. */
+/** The resize is asynchronous and shows in the volume's state. `null` removes a limit. */
 export const patchVolume = (volume: Volume, spec: { size?: number; limits: { iops: number | null; bandwidth: number | null } }) =>
   request<Volume>('PATCH', objectPath('volume', volume.meta.project ?? '', volume.meta.name), { body: { spec } })
 
-/** A guest that runs gets it, or is asked to let go of it, in a task. */
-/** Without a `bus` the VM's preset decides. */
+/** Hot-plugs the volume if the VM is running. Without `bus`, the VM's preset selects it. */
 export async function attach(project: string, vm: string, volume: string, bus?: DiskBus): Promise<void> {
   noteTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/attach`, { body: { volume, bus } }))
 }
@@ -126,7 +124,7 @@ export async function detach(project: string, vm: string, volume: string): Promi
   noteTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/detach`, { body: { volume } }))
 }
 
-/** Changes what `vm` says, unless somebody was faster: then the answer is `precondition_failed`. */
+/** Patches the VM, or fails with `precondition_failed` if it changed since `vm` was read. */
 export function patchVm(vm: Vm, patch: VmPatch): Promise<Vm> {
   return request<Vm>('PATCH', objectPath('vm', vm.meta.project ?? '', vm.meta.name), {
     body: patch,
@@ -142,35 +140,35 @@ export function patchNode(node: Node, patch: NodePatch): Promise<Node> {
   })
 }
 
-/** Shuts all guests down until the host's next boot, or until they may start again. */
+/** Stops all guests until the host reboots or `startGuests` is called. */
 export const stopGuests = (node: Node, how: StopRequest) => ofGuests(node, 'stop-guests', how)
 
 export const startGuests = (node: Node) => ofGuests(node, 'start-guests', {})
 
-/** Says that the machine of a lost node is off. */
+/** Confirms that a lost node is powered off. */
 export const fenceNode = (node: Node) => ofGuests(node, 'fence', {})
 
 async function ofGuests(node: Node, verb: string, body: object): Promise<void> {
   noteObject('node', await request<Node>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
 }
 
-/** All VMs leave for other nodes, and none comes. Asked again, it changes how. */
+/** Migrates all VMs off the node and blocks new placements. Repeating the call updates the options. */
 export const drainNode = (node: Node, how: DrainRequest) => ofNode(node, 'drain', how)
 
-/** VMs may come again, and those that have left come back. */
+/** Ends maintenance: allows placements again and migrates the drained VMs back. */
 export const restoreNode = (node: Node) => ofNode(node, 'restore', {})
 
 export const changeVote = (member: string, verb: 'promote' | 'demote') => request<unknown>('POST', `/v1/members/${member}/${verb}`, { body: {} })
 
-/** `force`: also with what lies on its node. */
+/** `force` removes the member even if its node still holds VMs or files. */
 export const removeMember = (member: string, force: boolean) => request<unknown>('DELETE', `/v1/members/${member}?force=${force}`)
 
 export const activateVersion = () => request<unknown>('POST', '/v1/cluster/activate')
 
-/** Ends all sessions, this one too. */
+/** Ends all sessions, including this one. */
 export const rotateDataKey = () => request<unknown>('POST', '/v1/cluster/key/rotate', { body: {} })
 
-/** Has the moves made that the server proposes. */
+/** Starts the migrations that the scheduler proposes. */
 export async function applyBalance(): Promise<void> {
   noteTask(await request<Task>('POST', '/v1/cluster/balance', { body: {} }))
 }
@@ -179,12 +177,12 @@ async function ofNode(node: Node, verb: string, body: object): Promise<void> {
   noteTask(await request<Task>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
 }
 
-/** Asks for the machine again that the running guest has. */
+/** Discards pending changes by resetting the spec to the running configuration. */
 export function revertVm(vm: Vm): Promise<Vm> {
   return request<Vm>('POST', `${objectPath('vm', vm.meta.project ?? '', vm.meta.name)}/revert`, { body: {} })
 }
 
-/** Sets labels; `null` takes one away. */
+/** Sets labels; `null` removes one. */
 export async function setLabels(
   kind: KindName, project: string, name: string, labels: Record<string, string | null>,
 ): Promise<void> {
@@ -212,20 +210,20 @@ export function openTicket(project: string, vm: string, stream: TicketRequest['s
   return request<Ticket>('POST', `${objectPath('vm', project, vm)}/tickets`, { body: { stream } })
 }
 
-/** `object`: path of what the log is of. */
+/** `object` is the API path of the VM or node. */
 export function logPath(object: string, source: string | undefined, tail: number, follow: boolean): string {
   const query = new URLSearchParams({ ...(source && { source }), tail: String(tail) })
   if (follow) query.set('follow', 'true')
   return `${object}/logs?${query}`
 }
 
-/** Where the file of an object's export comes from. */
+/** The download URL of an object's export. */
 export function exportPath(object: string, choice: { format?: string; snapshot?: string }): string {
   const query = new URLSearchParams({ ...(choice.format && { format: choice.format }), ...(choice.snapshot && { snapshot: choice.snapshot }) }).toString()
   return `${object}/export${query && `?${query}`}`
 }
 
-/** By a name and a password, by the code of a link, or by a provider's answer. */
+/** Signs in with a password, a sign-in link's code, or an identity provider's response. */
 export async function signIn(how: SignIn): Promise<void> {
   await send('POST', '/v1/session', { body: how })
   noteRenewal()
@@ -237,7 +235,7 @@ export async function changePassword(password: string, new_password: string): Pr
 
 export const offerSecondFactor = () => request<SecondFactorOffer>('GET', '/v1/session/second-factor')
 
-/** Without a secret: sign in without a second factor from now on. */
+/** Enables two-factor authentication, or disables it if there is no secret. Returns the recovery codes. */
 export async function chooseSecondFactor(choice: SecondFactorChoice): Promise<string[]> {
   return (await request<RecoveryCodes>('PUT', '/v1/session/second-factor', { body: choice })).codes
 }

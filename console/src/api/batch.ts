@@ -1,4 +1,4 @@
-// The same request for many objects.
+// Sends the same request for many objects with limited concurrency.
 
 const AT_ONCE = 8
 
@@ -13,7 +13,7 @@ export async function forEachOf<T>(items: readonly T[], act: (item: T) => Promis
   return failures
 }
 
-/** The answers in the order of the items, asked for a few at a time; throws the first failure. */
+/** Returns the results in item order; throws the first failure. */
 export async function allOf<T, U>(items: readonly T[], ask: (item: T) => Promise<U>): Promise<U[]> {
   const answers: U[] = []
   const rest = items.entries()

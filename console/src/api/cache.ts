@@ -1,12 +1,12 @@
-// The query cache and how live changes reach it. Lists stay current by the watch stream, so nothing
-// is ever stale by age; after a gap in the stream everything is asked for again.
+// The query cache and its live updates. The watch stream keeps lists current, so entries never expire; after a gap in the
+// stream everything is refetched.
 import { QueryClient } from '@tanstack/react-query'
 import { applyEvent, applyLive, applyToList, ChangeLog, withLive, type Change, type Listing } from './changes'
 import { Problem, request } from './client'
 import { listPath, objectPath, scopeOf } from './kinds'
 import type { AnyObject, ClusterEvent, KindName, Kinds, Page, Session, Task, Unreadable } from './types'
 
-/** By status; the pause doubles from one second on. A rate that is used up is whole again after ten. */
+/** Retries by HTTP status. The delay doubles from 1 s; an exhausted rate limit refills in 10 s. */
 const RETRIES: Partial<Record<number, number>> = { 0: 2, 429: 5 }
 
 export const queryClient = new QueryClient({
@@ -31,11 +31,11 @@ export const keys = {
 const PAGE = 1000
 const NEWEST_TASKS = 500
 
-/** Reads a whole list, page by page, then what changed meanwhile. Of tasks only the newest. */
+/** Fetches all pages of a list, then applies the changes received meanwhile. For tasks, fetches only the newest. */
 export async function fetchList<K extends KindName>(
   kind: K, project: string, signal?: AbortSignal,
 ): Promise<Listing<Kinds[K]>> {
-  // Whoever has no role on the whole system is not asked to wonder about a refusal.
+  // Listing nodes requires a system-wide role; avoid a request that would be denied.
   if (kind === 'node' && queryClient.getQueryData<Session>(['session'])?.system === false) return { items: [] }
   const mark = log.mark
   const items: Kinds[K][] = []
@@ -71,7 +71,7 @@ export async function fetchEvents(project: string, object: string, signal?: Abor
   return (await request<Page<ClusterEvent>>('GET', path, { signal })).items
 }
 
-/** Brings a batch from the watch stream into the cache. */
+/** Applies a batch from the watch stream to the cache. */
 export function absorb(changes: Change[]): void {
   log.add(changes)
   if (changes.some((change) => change.type === 'reset')) void queryClient.invalidateQueries()
@@ -123,14 +123,14 @@ function byList(changes: readonly Change[]): { key: string[]; changes: Change[] 
   return [...groups.values()]
 }
 
-/** An object that an answer of the API brought, unless the stream was faster. */
+/** Caches an object from an API response, unless the stream already delivered that revision. */
 export function noteObject(kind: KindName, object: AnyObject): void {
   const scope = scopeOf(kind, object.meta.project)
   const known = queryClient.getQueryData<AnyObject>(['object', kind, scope, object.meta.name])
   if (!known || known.meta.revision < object.meta.revision) absorb([{ type: 'object', kind, scope, object }])
 }
 
-/** A task that an answer of the API brought, before the stream does. */
+/** Caches a task from an API response before the stream delivers it. */
 export function noteTask(task: Task | undefined): void {
   if (!task?.meta.project) return
   queryClient.setQueryData<Listing<Task>>(keys.list('task', task.meta.project), (list) =>

@@ -1,5 +1,4 @@
-// What a live message means for cached lists: pure functions from (cached, changes) to cached.
-// `live` reads the messages, `cache` keeps the results.
+// Pure functions that apply watch events to cached lists. `live` reads the events and `cache` stores the results.
 import { readKind, scopeOf } from './kinds'
 import type { SseMessage } from './sse'
 import type { AnyObject, ClusterEvent, KindName, Live, Task, Unreadable } from './types'
@@ -13,11 +12,11 @@ export type Change =
 
 export interface Listing<T> {
   items: T[]
-  /** What is there and cannot be read by this version of the server. */
+  /** Objects that this server version cannot decode. */
   unreadable?: Unreadable[]
 }
 
-/** Reads a message of the multiplexed stream; `undefined` for what the console has no use for. */
+/** Parses a message of the multiplexed stream; returns `undefined` for messages the console ignores. */
 export function readChange(message: SseMessage): Change | undefined {
   if (message.event === 'reset') return { type: 'reset' }
   const data = JSON.parse(message.data) as Record<string, unknown>
@@ -37,8 +36,8 @@ export function readChange(message: SseMessage): Change | undefined {
 }
 
 /**
- * Applies changes of one kind and scope. The stream is in order and complete, so a listing that is
- * already ahead of a change is behind for a moment and right again with the changes that follow.
+ * Applies changes of one kind and scope. The stream is ordered and complete, so a list that is ahead of a change is
+ * briefly outdated and then corrected by the following changes.
  */
 export function applyToList<T extends AnyObject>(list: Listing<T>, changes: readonly Change[]): Listing<T> {
   const byName = new Map(list.items.map((item) => [item.meta.name, item]))
@@ -50,12 +49,12 @@ export function applyToList<T extends AnyObject>(list: Listing<T>, changes: read
     changed = true
   }
   if (!changed) return list
-  // What was told anew can be read, or is gone.
+  // An object that was updated or deleted is no longer unreadable.
   const told = new Set(changes.map((change) => (change.type === 'gone' ? change.name : change.type === 'object' ? change.object.meta.name : '')))
   return { ...list, items: [...byName.values()], unreadable: list.unreadable?.filter(({ name }) => !told.has(name)) }
 }
 
-/** Gives a task its newest progress, if this is of it and it still runs. */
+/** Updates the task's progress if the name matches and the task is still running. */
 export function withLive(task: Task, name: string, live: Live): Task {
   return task.meta.name === name && task.status.state === 'running' ? { ...task, status: { ...task.status, live } } : task
 }
@@ -67,7 +66,7 @@ export function applyLive(list: Listing<Task>, name: string, live: Live): Listin
 
 const EVENTS_KEPT = 2000
 
-/** Puts a new event on top, once. */
+/** Inserts an event in sequence order, ignoring duplicates. */
 export function applyEvent(events: ClusterEvent[], event: ClusterEvent): ClusterEvent[] {
   if (events.some((known) => known.sequence === event.sequence)) return events
   const newer = events.findIndex((known) => known.sequence < event.sequence)
@@ -75,12 +74,12 @@ export function applyEvent(events: ClusterEvent[], event: ClusterEvent): Cluster
   return [...events.slice(0, at), event, ...events.slice(at)].slice(0, EVENTS_KEPT)
 }
 
-/** The newest changes, so that a listing which was under way while they came can catch up. */
+/** Recent changes, kept so that a list request in flight can catch up. */
 export class ChangeLog {
   private entries: Change[] = []
   private dropped = 0
 
-  /** Counts every change ever added: a mark to read from later. */
+  /** The number of changes ever added; pass it to `since` later. */
   get mark(): number {
     return this.dropped + this.entries.length
   }

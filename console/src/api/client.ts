@@ -1,5 +1,4 @@
-// One request to the API, and the one error it can end with.
-// Knows HTTP and problem+json; leaves paths and shapes to its callers.
+// The HTTP client: sends API requests and turns problem+json into errors. Callers supply paths and types.
 
 /** An RFC 9457 problem, or a failure to reach the server (code `unreachable`). */
 export class Problem extends Error {
@@ -20,7 +19,7 @@ export class Problem extends Error {
 
 export interface Options {
   body?: unknown
-  /** Sent as it is, with its own type. */
+  /** Sent as binary data instead of JSON. */
   raw?: Blob
   headers?: Record<string, string>
   signal?: AbortSignal
@@ -29,7 +28,7 @@ export interface Options {
 type Listener = () => void
 const signedOutListeners = new Set<Listener>()
 
-/** Called when the server no longer knows this browser. */
+/** Registers a listener for the end of the session. */
 export function onSignedOut(listener: Listener): () => void {
   signedOutListeners.add(listener)
   return () => signedOutListeners.delete(listener)
@@ -51,7 +50,7 @@ export async function send(method: string, path: string, options: Options = {}):
   throw readProblemText(response.status, await response.text())
 }
 
-/** Sends a request and reads its JSON answer; `undefined` for an empty one. */
+/** Sends a request and parses the JSON response; returns `undefined` for an empty body. */
 export async function request<T>(method: string, path: string, options?: Options): Promise<T> {
   const response = await send(method, path, options)
   const text = await response.text()
@@ -60,23 +59,23 @@ export async function request<T>(method: string, path: string, options?: Options
 
 const SIGN_IN = '/v1/session'
 const RENEWED = 'novacron-renewed'
-/** What shows the session is good for 15 minutes. */
+/** The access token is valid for 15 minutes. */
 const RENEW_AFTER_MS = 10 * 60_000
 let renewing: Promise<boolean> | undefined
 
-/** Sends a request as whoever is signed in; what shows the session is renewed if it has to be. */
+/** Sends an authenticated request, refreshing the access token if it has expired. */
 export async function ask(path: string, init: RequestInit): Promise<Response> {
   const response = await reach(path, init)
   const signingIn = path === SIGN_IN && init.method === 'POST'
   return response.status === 401 && !signingIn && (await renewSession()) ? reach(path, init) : response
 }
 
-/** Answers whether there is a session still; one request for all who ask at the same time. */
+/** Returns whether the session is still valid. Concurrent callers share one request. */
 function renewSession(): Promise<boolean> {
   renewing ??= reach(`${SIGN_IN}/refresh`, { method: 'POST' })
     .then(async (response) => {
       if (response.ok) noteRenewal()
-      // Anything else than a refusal says nothing about the session.
+      // Only a 401 means that the session has ended.
       else if (response.status !== 401) throw readProblemText(response.status, await response.text())
       return response.ok
     })
@@ -84,12 +83,12 @@ function renewSession(): Promise<boolean> {
   return renewing
 }
 
-/** All tabs know when it was. */
+/** Records the refresh time for all browser tabs. */
 export function noteRenewal(): void {
   localStorage.setItem(RENEWED, String(Date.now()))
 }
 
-/** Renews in time, so that downloads work too, which cannot try again. */
+/** Refreshes the token before it expires, because downloads cannot retry. */
 export function keepSession(): void {
   if (Date.now() - Number(localStorage.getItem(RENEWED)) > RENEW_AFTER_MS) renewSession().catch(() => undefined)
 }
@@ -108,13 +107,13 @@ async function reach(path: string, init: RequestInit): Promise<Response> {
   }
 }
 
-/** Reads the body of a failed answer. */
+/** Parses the body of an error response. */
 export function readProblemText(status: number, body: string): Problem {
   let parts: Record<string, unknown> = {}
   try {
     parts = JSON.parse(body) as Record<string, unknown>
   } catch {
-    // Something before NovaCron answered; its words are not for people.
+    // A proxy responded; its body is not meant for display.
   }
   const text = (key: string) => (typeof parts[key] === 'string' ? parts[key] : undefined)
   return new Problem({

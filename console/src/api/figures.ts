@@ -1,13 +1,13 @@
-// Figures of VMs and nodes: the last hour of one, asked again every few seconds for what is new.
+// Queries for VM and node metrics. Polling fetches only the new samples.
 import { useQuery, useQueryClient } from '@tanstack/react-query'
 import { request } from './client'
 import { mergeHour } from './hour'
 import type { FigureList, Figures } from './types'
 
-/** As often as the server measures. */
+/** The server's sampling interval. */
 export const FIGURES_EVERY_MS = 5000
 
-/** `path` is that of the VM or the node. */
+/** `path` is the API path of the VM or node. */
 export function useHour(path: string) {
   const cache = useQueryClient()
   const queryKey = ['figures', path]
@@ -20,7 +20,7 @@ export function useHour(path: string) {
       return mergeHour(known, await request<Figures>('GET', `${path}/figures${since}`, { signal }))
     },
     refetchInterval: FIGURES_EVERY_MS,
-    // What was known before the page was left may be far from what is new.
+    // Cached samples may be far out of date when the user returns to the page.
     gcTime: 0,
     retry: false,
   })

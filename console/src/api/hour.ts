@@ -1,9 +1,9 @@
-// An hour of figures: what is new joined to what is known, and the columns that a chart takes. Pure.
+// Merges metric samples into a one-hour history and converts it to chart columns.
 import type { Figure, Figures } from './types'
 
 export const HOUR_MS = 3_600_000
 
-/** The newest points replace those of the same time; what lies more than an hour back goes. */
+/** New samples replace those with the same time; samples older than an hour are dropped. */
 export function mergeHour(known: Figures | undefined, news: Figures): Figures {
   const first = news.points[0]
   if (!known || !first) return known && news.now ? { ...news, points: known.points } : news
@@ -16,8 +16,8 @@ export function mergeHour(known: Figures | undefined, news: Figures): Figures {
 export type Quantity = Exclude<keyof Figure, 'time'>
 
 /**
- * Times in seconds, and a column for each quantity. Where nothing was measured a point without values
- * breaks the line; the end of what no longer runs is no line to zero.
+ * Returns times in seconds and one column per metric. A gap in the samples inserts nulls, which break the line instead
+ * of drawing it to zero.
  */
 export function columns(hour: Figures, quantities: readonly Quantity[]): [number[], ...(number | null)[][]] {
   const times: number[] = []
@@ -35,7 +35,7 @@ export function columns(hour: Figures, quantities: readonly Quantity[]): [number
   return [times, ...values]
 }
 
-/** The newest and the largest value; nothing where no point knows any. */
+/** The current and maximum value, or `undefined` if there are no samples. */
 export function extent(hour: Figures, quantity: Quantity): { now: number | undefined; most: number } | undefined {
   const known = hour.points.flatMap((point) => point[quantity] ?? [])
   const now = hour.now?.[quantity] ?? undefined

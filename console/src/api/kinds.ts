@@ -1,4 +1,4 @@
-// Where each kind lives in the API. Knows paths, not transport.
+// API paths and display names of each resource kind.
 import type { KindName } from './types'
 
 const PLURALS: Record<KindName, string> = {
@@ -32,17 +32,17 @@ export function objectPath(kind: KindName, project: string, name: string): strin
   return `${listPath(kind, project)}/${encodeURIComponent(name)}`
 }
 
-/** Reads a kind from the wire, in the singular or the plural. */
+/** Parses a singular or plural kind name. */
 export function readKind(text: string): KindName | undefined {
   return ALL_KINDS.find((kind) => kind === text || PLURALS[kind] === text)
 }
 
-/** As written in sentences. */
+/** The kind's name as used in a sentence. */
 export function displayKind(kind: string): string {
   return kind === 'vm' ? 'VM' : kind
 }
 
-/** An object as it is called in sentences: `VM web`. What is asked of all nodes has but a name. */
+/** An object's name as used in a sentence: `VM web`. A cluster-wide target has no kind prefix. */
 export function called({ kind, name }: { kind: string; name: string }): string {
   return kind === 'cluster' ? name : `${displayKind(kind)} ${name}`
 }

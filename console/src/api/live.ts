@@ -1,5 +1,5 @@
-// The one watch stream of this tab: connects, reads, reconnects, and says how current the page is.
-// Hands batches of changes to its listener; knows nothing of the cache.
+// The browser tab's single watch stream. It reconnects, reports its state and passes batches of changes to a listener; it
+// does not touch the cache.
 //
 //   connecting ─▶ live ─▶ lost ─▶ live …        any ─▶ closed
 import { readChange, type Change } from './changes'
@@ -96,7 +96,7 @@ export class LiveStream {
     }
   }
 
-  /** Collects what comes close together: one update of the page for many changes. */
+  /** Batches changes that arrive close together into one render. */
   private enqueue(change: Change): void {
     this.batch.push(change)
     if (this.flushing) return

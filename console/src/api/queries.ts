@@ -1,4 +1,4 @@
-// React's view of the cache: hooks that read lists, objects, events, the session and the system.
+// React hooks that read lists, objects, events, the session and system information from the cache.
 import { queryOptions, useQuery } from '@tanstack/react-query'
 import { fetchEvents, fetchList, fetchObject, keys } from './cache'
 import { request } from './client'
@@ -9,7 +9,7 @@ export const sessionQuery = queryOptions({
   queryFn: ({ signal }) => request<Session>('GET', '/v1/session', { signal }),
 })
 
-/** Whether the user sees more than projects; until it is known, yes. */
+/** Whether the user has a system-wide role; `true` until the session is loaded. */
 export function useSystemRole(): boolean {
   return useQuery(sessionQuery).data?.system !== false
 }
@@ -19,7 +19,7 @@ export const systemQuery = queryOptions({
   queryFn: ({ signal }) => request<System>('GET', '/v1/system', { signal }),
 })
 
-/** Read once: it changes with the server's settings. */
+/** Fetched once: it changes only with the server's settings. */
 export const catalogueQuery = queryOptions({
   queryKey: ['catalogue'],
   queryFn: ({ signal }) => request<Catalogue>('GET', '/v1/catalogue', { signal }),

@@ -1,4 +1,4 @@
-// Pointing at objects.
+// Builds object references.
 import type { KindName, Meta, ObjectRef } from './types'
 
 export function refOf(kind: KindName, object: { meta: Meta }): ObjectRef {

@@ -1,9 +1,9 @@
-// Reads the text of a server-sent event stream (WHATWG HTML §9.2.6). Pure; leaves the connection to `live`.
+// Parses a server-sent event stream (WHATWG HTML §9.2.6). `live` owns the connection.
 
 export interface SseMessage {
   event: string
   data: string
-  /** Only where the message itself carries one. */
+  /** Set only if this message has an `id` field. */
   id?: string
 }
 

@@ -1,13 +1,13 @@
-// What the VMs in sight use: each row says that it is there, and one request asks for all of them every
-// few seconds. Rows are told one by one, so that a list is not drawn again for it.
+// Metrics of the visible VM rows. Rows subscribe individually and one request polls for all of them, so an update does not
+// re-render the list.
 import { useCallback, useSyncExternalStore } from 'react'
 import { request } from './client'
 import { FIGURES_EVERY_MS } from './figures'
 import type { FigureList, FigureSummary } from './types'
 
-/** Rows that come into sight are asked for together, not while they fly past. */
+/** Rows that scroll into view are fetched together after this delay. */
 const GATHER_MS = 250
-/** As many as the server takes at once. */
+/** The server's limit on names per request. */
 const AT_ONCE = 200
 
 type Listener = () => void
@@ -47,7 +47,7 @@ class Summaries {
     if (this.rows.size > 0) return
     clearInterval(this.every)
     this.every = undefined
-    // Whoever comes back later wants no old figures.
+    // A later subscriber must not see stale metrics.
     this.known.clear()
   }
 
@@ -59,7 +59,7 @@ class Summaries {
         const list = await request<FigureList>('GET', `/v1/projects/${this.project}/figures?names=${some}`)
         for (const item of list.items) this.tell(item)
       } catch {
-        // The banner tells of a server that does not answer; the next round asks again.
+        // The banner reports an unreachable server, and the next poll retries.
       }
     }
   }
@@ -80,7 +80,7 @@ function summariesOf(project: string): Summaries {
   return summaries
 }
 
-/** What a VM uses, as long as somebody looks at it. */
+/** Subscribes to a VM's metrics while the component is mounted. */
 export function useSummary(project: string, name: string): FigureSummary | undefined {
   const summaries = summariesOf(project)
   const follow = useCallback((listener: Listener) => summaries.follow(name, listener), [summaries, name])

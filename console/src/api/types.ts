@@ -1,13 +1,9 @@
-// The API's shapes under the names that the console uses. `schema.d.ts` is generated from the server's
-// OpenAPI document (`npm run types`); nothing here restates it.
+// Aliases for the API types. `schema.d.ts` is generated from the server's OpenAPI document (`npm run types`).
 import type { components } from './schema'
 
 type S = components['schemas']
 
-/**
- * A shape as the server sends it: what has a default is always there, and only what may be null may
- * be missing.
- */
+/** A type as the server sends it: fields with defaults are always present, and only nullable fields are optional. */
 type Sent<T> = T extends readonly (infer U)[]
   ? Sent<U>[]
   : T extends object
@@ -55,7 +51,7 @@ export type NumaPolicy = S['NumaPolicy']
 
 export type Volume = Obj<Sent<S['VolumeSpec']>, Sent<S['VolumeStatus']>>
 export type VolumeDraft = S['VolumeDraft']
-/** An image that lies on one node has no list of copies. */
+/** An image stored on a single node has no `copies`. */
 type ImageStatus = Sent<Omit<S['ImageStatus'], 'copies'>> & Pick<S['ImageStatus'], 'copies'>
 export type Image = Obj<Sent<S['ImageSpec']>, ImageStatus>
 export type ImageDraft = S['ImageDraft']
@@ -72,7 +68,7 @@ export type Token = Obj<Sent<S['TokenSpec']>>
 export type NewToken = S['NewToken']
 export type User = Obj<Sent<S['UserSpec']>, Sent<S['UserStatus']>>
 export type UserSpec = S['UserSpec']
-/** What is empty is left out. */
+/** Empty fields are omitted. */
 export type Quota = Obj<S['QuotaSpec'], S['QuotaStatus']>
 export type Organization = Obj<Sent<S['OrganizationSpec']>>
 export type Role = Obj<Sent<S['RoleSpec']>>

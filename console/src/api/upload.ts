@@ -1,29 +1,28 @@
-// Sending an image's content from this machine. When the connection breaks, the server tells how
-// much has arrived, and the rest follows.
+// Resumable image upload. After a connection failure, the upload continues from the offset that the server reports.
 import { fetchObject } from './cache'
 import { asProblem, Problem, readProblemText, request } from './client'
 import { objectPath } from './kinds'
 import type { Image } from './types'
 
-/** How long it is tried again without a new byte arriving. */
+/** How long to retry without progress. */
 const PATIENCE_MS = 120_000
 const RETRY_MS = 250
 const RETRY_MAX_MS = 4000
 
 export interface Sending {
-  /** Bytes of the file that have left. */
+  /** Bytes sent so far. */
   sent: number
-  /** Why it stands still for now. */
+  /** Why the upload is stalled. */
   broken?: string
 }
 
-/** Sends what has not arrived yet; returns once all has. */
+/** Uploads the remaining bytes and returns when the server has them all. */
 export async function uploadImage(
   project: string, name: string, file: Blob, tell: (sending: Sending) => void, signal: AbortSignal,
 ): Promise<void> {
   const path = `${objectPath('image', project, name)}/content`
   let furthest = -1
-  // Runs from the first break after which no new byte has arrived.
+  // Starts at the first failure since the last progress.
   let deadline: number | undefined
   let pause = RETRY_MS
   for (;;) {
@@ -48,27 +47,27 @@ export async function uploadImage(
   }
 }
 
-/** The annotation that tells which file an image is made of, so that no other one goes on with it. */
+/** Identifies the source file of an image, so that a different file cannot resume its upload. */
 export const FILE_ANNOTATION = 'upload-file'
 
 export function fingerprint({ name, size, lastModified }: File): string {
   return `${name} ${size} ${lastModified}`
 }
 
-/** The state of the image that a former try made of this very file, with this checksum; nothing for another's. */
+/** The image's state if an earlier upload used the same file and checksum, otherwise `undefined`. */
 export async function formerUpload(project: string, name: string, file: File, sha256: string | undefined): Promise<Image['status']['state'] | undefined> {
   const { meta, spec, status } = await fetchObject('image', project, name)
   const same = meta.annotations?.[FILE_ANNOTATION] === fingerprint(file) && (spec.sha256 ?? undefined) === sha256
   return same && 'upload' in spec.source ? status.state : undefined
 }
 
-/** Whether another try may help: nobody answers, not now, or the rest begins elsewhere by now. */
+/** Whether a retry may succeed: the server is unreachable or unavailable, or the offset has changed. */
 export function passes(problem: Problem): boolean {
   const { code, field, status } = problem
   return code === 'unavailable' || code === 'unreachable' || field === 'Upload-Offset' || (code.startsWith('http_') && status >= 500)
 }
 
-/** One request that tells how far it has come, which `fetch` cannot. Answers whether all is there. */
+/** Uses XMLHttpRequest because `fetch` reports no upload progress. Resolves to whether the upload is complete. */
 function put(path: string, file: Blob, offset: number, progress: (sent: number) => void, signal: AbortSignal): Promise<boolean> {
   return new Promise((resolve, reject: (problem: Problem) => void) => {
     const upload = new XMLHttpRequest()

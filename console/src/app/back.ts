@@ -1,8 +1,8 @@
-// Where Esc leads from a page that belongs to a list. Pure; the frame listens.
+// Maps a detail page to the list that Esc returns to.
 
 const OBJECT_PAGES = [/^(\/p\/[^/]+\/vms)\/[^/]+/, /^(\/nodes)\/[^/]+/]
 
-/** The list of the object whose page this is; `undefined` on every other page, which Esc does not leave. */
+/** The parent list of a detail page, or `undefined` for any other page. */
 export function listOf(path: string): string | undefined {
   return OBJECT_PAGES.map((page) => page.exec(path)?.[1]).find((list) => list !== undefined)
 }

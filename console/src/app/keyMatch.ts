@@ -1,4 +1,4 @@
-// Which binding a key press completes. Pure; `keys` listens.
+// Matches key presses against shortcuts. `keys` owns the event listener.
 
 export interface Press {
   key: string

@@ -1,5 +1,5 @@
-// Key bindings of the whole console. The binding registered last wins, so a page may take over a key of
-// the frame. None works while a guest, a dialog, a menu or a text field has the focus.
+// Global keyboard shortcuts. The last registered binding wins, so a page can override the layout's. Shortcuts are off
+// while a guest console, dialog, menu or text field has the focus.
 import { useEffect, useRef } from 'react'
 import { matchKey } from './keyMatch'
 
@@ -31,13 +31,13 @@ function onKeyDown(event: KeyboardEvent): void {
   layers.findLast((layer) => binding in layer.current)?.current[binding]?.()
 }
 
-/** Text fields keep their keys but for those with Ctrl; guests, dialogs and menus keep all. */
+/** Text fields let only Ctrl shortcuts through; guest consoles, dialogs and menus let none through. */
 function listens(target: EventTarget | null, control: boolean, key: string): boolean {
   if (!(target instanceof Element)) return true
   if (target.closest('[data-guest]')) return false
   if (document.querySelector('dialog[open], :popover-open') || target.closest('[popover]')) return false
   if (target.closest('textarea, select, [contenteditable], input:not([type=checkbox])')) return control
-  // Enter on a link or button is that element's own.
+  // Enter on a link or button activates that element.
   if (key === 'Enter') return !target.closest('a, button, summary, input')
   return true
 }

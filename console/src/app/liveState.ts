@@ -1,4 +1,4 @@
-// Runs the tab's watch stream for the project in view, and tells how current the page is.
+// Runs the watch stream for the current project and exposes its connection state.
 import { useEffect, useSyncExternalStore } from 'react'
 import { absorb, queryClient } from '../api/cache'
 import { LiveStream, type LiveState } from '../api/live'
@@ -22,7 +22,7 @@ export function useLiveState(): LiveState {
   )
 }
 
-/** Lists of another project would miss what happens while its stream is not read: they are let go. */
+/** Drops cached lists when the project changes, because they would miss updates. */
 export function useLiveStream(project: string, signedOut: () => void): void {
   useEffect(() => {
     const revision = queryClient.getQueryData(systemQuery.queryKey)?.revision ?? 0

@@ -1,4 +1,4 @@
-// Which project the page speaks of: the URL's, else the one last looked at.
+// The current project: from the URL, otherwise the last one visited.
 import { useParams } from '@tanstack/react-router'
 
 const KEY = 'novacron.project'
@@ -15,7 +15,7 @@ export function rememberProject(project: string): void {
   try {
     localStorage.setItem(KEY, project)
   } catch {
-    // Forgotten at the next visit; the URL still says it.
+    // Without storage the project is not remembered; the URL still has it.
   }
 }
 

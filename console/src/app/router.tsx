@@ -1,4 +1,4 @@
-// The console's pages and their URLs. All but those that a visit begins with are loaded when one of them is first needed.
+// The console's routes. Pages other than the entry pages load lazily.
 import { createRootRoute, createRoute, createRouter, lazyRouteComponent, Outlet, redirect } from '@tanstack/react-router'
 import { fetchList, keys, queryClient } from '../api/cache'
 import { asProblem } from '../api/client'
@@ -24,7 +24,7 @@ const signIn = createRoute({
 
 const signInByProvider = createRoute({ getParentRoute: () => root, path: '/signin/$provider', component: ProviderPage })
 
-/** Everything behind the sign-in. */
+/** The routes that require a session. */
 const frame = createRoute({
   getParentRoute: () => root,
   id: 'frame',
@@ -112,9 +112,9 @@ export const router = createRouter({
   defaultPreload: 'intent',
   defaultErrorComponent: Failed,
   defaultPendingMs: 200,
-  // `acme:web` reads better than its code.
+  // Keeps `acme:web` readable instead of percent-encoded.
   pathParamsAllowedCharacters: [':'],
-  // The query is read by people: plain text, no JSON.
+  // Query parameters are plain text rather than JSON, to keep URLs readable.
   parseSearch: (text) => Object.fromEntries(new URLSearchParams(text)),
   stringifySearch: (search) => {
     const text = new URLSearchParams(readListSearch(search)).toString()

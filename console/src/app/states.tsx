@@ -1,4 +1,4 @@
-// What stands in place of a page that does not exist, failed, or has not begun.
+// The not-found, error and loading pages.
 import { Link, useLocation, useRouter, type ErrorComponentProps } from '@tanstack/react-router'
 import { Search } from 'lucide-react'
 import { useContext } from 'react'

@@ -1,4 +1,4 @@
-// Light, dark, or as the system says; kept in this browser. `public/theme.js` sets the first paint.
+// The light, dark or system theme, stored in this browser. `public/theme.js` applies it before the first paint.
 import { useSyncExternalStore } from 'react'
 
 export type Theme = 'system' | 'light' | 'dark'

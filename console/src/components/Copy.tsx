@@ -55,7 +55,7 @@ function unbroken(text: string): string[] {
   return text.split(/ (?=--)/).flatMap((part, index) => (index === 0 ? part.split(' ') : [part]))
 }
 
-/** A command line with a button beside it. It acts on the project that the page speaks of. */
+/** A CLI command for the current project, with a copy button. */
 export function CommandLine({ text: line, stacked }: { text: string; stacked?: boolean }) {
   const text = inProject(line, useProject())
   return (

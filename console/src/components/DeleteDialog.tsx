@@ -1,6 +1,5 @@
-// Asks before something goes for good: lists what goes with it and what stays, as the server says; of
-// many, also themselves.
-// The focus starts on Cancel; for many at once, and for what is protected, a word has to be typed.
+// The delete confirmation. It lists what the server will delete and keep. The focus starts on Cancel; bulk deletion and
+// protected objects require a typed phrase.
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { previewDelete, remove } from '../api/actions'
@@ -14,20 +13,20 @@ import { notify, notifyError } from './notices'
 import { Skeleton } from './Page'
 import { ProblemBox } from './Problem'
 
-/** Each target is asked about by itself; beyond this many the dialog says how many it did not ask about. */
+/** Each target needs its own dry run. Beyond this limit the dialog only counts the remaining targets. */
 const PREVIEWED_MAX = 500
 
 interface Props {
   targets: ObjectRef[]
-  /** Names of those that run: they are only deleted by force. */
+  /** Running VMs, which require a forced delete. */
   running?: string[]
-  /** The one target is protected: its name has to be typed. */
+  /** The single target is protected, so the user must type its name. */
   unprotect?: boolean
-  /** Names of those that were chosen but are protected: they stay. */
+  /** Selected objects that are skipped because they are protected. */
   kept?: string[]
-  /** What the button says: a token is revoked. */
+  /** The button label, such as "Revoke" for a token. */
   verb?: string
-  /** What the one target is called, where its name says nothing to people. */
+  /** A display name for a single target whose own name is generated. */
   called?: string
   onClose: () => void
   onDone?: () => void

@@ -1,4 +1,4 @@
-// A modal dialog on the browser's own element, which keeps the focus inside and gives it back.
+// A modal built on the native `dialog` element, which traps and restores the focus.
 import { X } from 'lucide-react'
 import { useEffect, useId, useRef, type ReactNode } from 'react'
 

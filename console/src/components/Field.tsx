@@ -1,4 +1,4 @@
-// Form fields: a label, an input, a hint, and the error that the server named for it.
+// Form fields with a label, a hint and a validation error.
 import { useId, type InputHTMLAttributes, type ReactNode, type SelectHTMLAttributes, type TextareaHTMLAttributes } from 'react'
 
 interface Frame {

@@ -1,4 +1,4 @@
-// A dialog around a form: sends it once, shows what the server says is wrong at the field it names.
+// A form in a dialog. It prevents double submission and shows server errors at their fields.
 import { useId, useState, type ReactNode } from 'react'
 import { asProblem, type Problem } from '../api/client'
 import { Dialog } from './Dialog'
@@ -9,12 +9,12 @@ interface Props {
   submit: string
   onSubmit: () => Promise<unknown>
   onClose: () => void
-  /** Gets the failure of the last try, to show it at its field. */
+  /** Receives the last error so that it can be shown at its field. */
   children: (problem: Problem | undefined) => ReactNode
   disabled?: boolean
-  /** What it does is not easily undone: the focus starts on Cancel. */
+  /** The action is destructive: the focus starts on Cancel. */
   danger?: boolean
-  /** What comes after it was sent is the caller's to show. */
+  /** Keeps the dialog open after a successful submit. */
   stays?: boolean
 }
 

@@ -7,7 +7,7 @@ export interface MenuItem {
   onSelect: () => void
   disabled?: boolean
   danger?: boolean
-  /** Ticks the entry: it is a choice that stays. */
+  /** Makes the item a checkbox and sets its state. */
   checked?: boolean
 }
 
@@ -26,7 +26,7 @@ export function Menu({ label, button, items, className = 'btn', sticky }: Props)
   const list = useRef<HTMLDivElement>(null)
   const [open, setOpen] = useState(false)
 
-  // Only once the entries are drawn is it known how large the menu is, and what takes the focus.
+  // The menu's size and first item are known only after it renders.
   useLayoutEffect(() => {
     if (!open || !trigger.current || !list.current) return
     place(list.current, trigger.current.getBoundingClientRect())

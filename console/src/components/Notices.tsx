@@ -1,4 +1,4 @@
-// The corner where short messages appear.
+// Renders toast notifications.
 import { Check, X } from 'lucide-react'
 import { dismiss, useNotices } from './notices'
 import { AlertIcon } from './StateMark'

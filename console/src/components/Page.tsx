@@ -1,4 +1,4 @@
-// The frame of every page: its heading, its actions, and what stands there while it loads or fails.
+// Page building blocks: heading, actions, and loading, error and empty states.
 import { useEffect, useRef, type ReactNode } from 'react'
 import { ProblemBox } from './Problem'
 import { SectionTabs } from './Tabs'
@@ -17,7 +17,7 @@ export function Page({ title, extra, actions, children, fill }: Props) {
   const heading = useRef<HTMLHeadingElement>(null)
   useEffect(() => {
     document.title = `${title} – NovaCron`
-    // A reader of the screen hears where it is, unless the focus already stands somewhere on the page.
+    // Focus the heading so that screen readers announce the page, unless something else has the focus.
     if (document.activeElement === document.body) heading.current?.focus({ preventScroll: true })
   }, [title])
   return (
@@ -51,14 +51,14 @@ interface Query<T> {
   refetch: () => unknown
 }
 
-/** Shows data once it is there, a skeleton before, and the problem instead. */
+/** Renders the data, a skeleton while it loads, or the error. */
 export function Loaded<T>({ query, rows, children }: { query: Query<T>; rows?: number; children: (data: T) => ReactNode }) {
   if (query.data !== undefined) return <>{children(query.data)}</>
   if (query.error) return <ProblemBox error={query.error} retry={() => void query.refetch()} />
   return <Skeleton rows={rows} />
 }
 
-/** A list without rows says how its first one comes to be. */
+/** The empty state of a list, which explains how to create the first row. */
 export function Empty({ text, action, command }: { text: string; action?: ReactNode; command?: ReactNode }) {
   return (
     <div className="flex flex-col items-center gap-3 px-4 py-16 text-center">

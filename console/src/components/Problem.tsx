@@ -1,4 +1,4 @@
-// How a failed request is shown: title, field, hint, code, and a way to try again.
+// Shows a failed request: message, field, hint, code and a retry button.
 import { asProblem } from '../api/client'
 import { AlertIcon } from './StateMark'
 

@@ -1,9 +1,9 @@
-// Command lines as they stand on the pages. Pure.
+// Formats the CLI commands shown on pages.
 
-/** The CLI speaks of project `default` until it is told otherwise. */
+/** The CLI's default project. */
 const ASSUMED = 'default'
 
-/** The line with the project named wherever `novacron` is called. */
+/** Adds `--project` to every `novacron` invocation in the line. */
 export function inProject(line: string, project: string): string {
   return project === ASSUMED ? line : line.replace(/(^|&& )novacron /g, `$1novacron --project ${project} `)
 }

@@ -1,4 +1,4 @@
-// Numbers, sizes and times as people read them. Pure.
+// Formats and parses numbers, sizes and times.
 
 const UNITS: [string, number][] = [['TiB', 2 ** 40], ['GiB', 2 ** 30], ['MiB', 2 ** 20], ['KiB', 2 ** 10]]
 
@@ -10,7 +10,7 @@ export function bytes(count: number): string {
   return `${tenths % 10 === 0 ? tenths / 10 : (tenths / 10).toFixed(1)} ${unit[0]}`
 }
 
-/** As the command line takes it: `4GiB`, exact. */
+/** The exact size in CLI syntax: `4GiB`. */
 export function bytesFlag(count: number): string {
   const unit = UNITS.find(([, factor]) => count >= factor && count % factor === 0)
   return unit ? `${count / unit[1]}${unit[0]}` : String(count)
@@ -21,7 +21,7 @@ const FACTORS: Record<string, number> = {
   kb: 1e3, mb: 1e6, gb: 1e9, tb: 1e12,
 }
 
-/** Reads `20GiB`, `512 M`; `undefined` for what is no size. A bare number counts `unit`. */
+/** Parses `20GiB` or `512 M`; returns `undefined` for invalid input. A bare number is in `unit`. */
 export function parseBytes(text: string, unit = ''): number | undefined {
   const match = /^\s*(\d+(?:\.\d+)?)\s*([a-z]*)\s*$/i.exec(text)
   const factor = match && FACTORS[(match[2] || unit).toLowerCase()]
@@ -34,7 +34,7 @@ export function cpus(milli: number): string {
   return String(Math.round(milli / 100) / 10)
 }
 
-/** Thousandths of a CPU as a share of `cpus`: `7.5 %`, `63 %`. */
+/** Millicores as a percentage of `cpus`: `7.5 %`, `63 %`. */
 export function share(milli: number, cpus: number): string {
   const percent = milli / 10 / cpus
   return `${percent < 9.95 ? Math.round(percent * 10) / 10 : Math.round(percent)} %`

@@ -1,4 +1,4 @@
-// Small hooks of no page in particular: the passing of time, the flash of a change, kept choices.
+// General hooks: a shared clock, change highlighting, and browser storage.
 import { useCallback, useEffect, useRef, useState, useSyncExternalStore } from 'react'
 
 let now = Date.now()
@@ -21,7 +21,7 @@ function watchClock(listener: () => void): () => void {
   }
 }
 
-/** The time, moving on every five seconds: ages count up without anybody asking. */
+/** The current time, updated every five seconds. */
 export function useNow(): number {
   return useSyncExternalStore(watchClock, () => now)
 }
@@ -41,7 +41,7 @@ export function useFlash(value: string): string {
 
 const narrow = typeof matchMedia === 'undefined' ? undefined : matchMedia('(max-width: 47.99rem)')
 
-/** Whether the window is a phone's: the same width as the `md:` classes begin at. */
+/** Whether the window is narrower than the `md:` breakpoint. */
 export function useNarrow(): boolean {
   return useSyncExternalStore(
     (listener) => {
@@ -52,7 +52,7 @@ export function useNarrow(): boolean {
   )
 }
 
-/** A choice kept in this browser. */
+/** A preference kept in local storage. */
 export function useStored<T>(key: string, initial: T): [T, (value: T) => void] {
   const full = `novacron.${key}`
   const [value, setValue] = useState<T>(() => {
@@ -77,7 +77,7 @@ export function useStored<T>(key: string, initial: T): [T, (value: T) => void] {
   return [value, store]
 }
 
-/** What was typed and not sent yet: kept while this tab of the browser lives, a reload included. No secrets. */
+/** Unsent form input, kept in session storage so that it survives a reload. Do not store secrets in it. */
 export function useDraft<T>(key: string): [T | undefined, (value: T | undefined) => void] {
   const full = `novacron.draft.${key}`
   const [value, setValue] = useState<T | undefined>(() => {

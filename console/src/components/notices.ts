@@ -1,4 +1,4 @@
-// Short messages about what has just been asked for: kept here, drawn by `Notices`.
+// The store of toast notifications, which `Notices` renders.
 import { useSyncExternalStore } from 'react'
 import { asProblem } from '../api/client'
 

@@ -1,4 +1,4 @@
-// Which tone and icon a state has, of whatever kind. Pure; `StateMark` draws it.
+// The colour and icon of each state, which `StateMark` renders.
 import type { Vm } from '../api/types'
 
 export type Tone = 'ok' | 'busy' | 'warn' | 'bad' | 'idle'
@@ -39,7 +39,7 @@ export function lookOf(state: string): Look {
   return LOOKS[state] ?? { tone: 'idle', shape: 'square' }
 }
 
-/** How urgent a state is in a list sorted by it: what needs a person comes first. */
+/** The sort order of states: those that need attention come first. */
 const URGENCY = ['failed', 'pending', 'paused', 'deleting', 'stopping', 'starting', 'creating', 'running', 'stopped']
 
 export function urgency(state: string): number {
@@ -47,7 +47,7 @@ export function urgency(state: string): number {
   return at < 0 ? URGENCY.length : at
 }
 
-/** Which verbs make sense for a VM now. */
+/** The power actions available in the VM's current state. */
 export function verbsFor(vm: Vm): { start: boolean; stop: boolean; pause: boolean; resume: boolean; restart: boolean } {
   const state = vm.status.state
   const up = state === 'running' || state === 'starting'

@@ -1,4 +1,4 @@
-// What users must know on every page: simulated hosts, no KVM, a full store, a page that is not current.
+// Warnings shown on every page: simulated hosts, no KVM, a full state store, a lost connection.
 import { TriangleAlert } from 'lucide-react'
 import { useEffect, useState } from 'react'
 import { useQuery } from '@tanstack/react-query'
@@ -36,7 +36,7 @@ function withoutKvm(nodes: Node[]): boolean {
 
 const PATIENCE_MS = 1500
 
-/** Since when the page is not current; a short break is not worth a word. */
+/** When the connection was lost. Brief interruptions are ignored. */
 function useLost(): Date | undefined {
   const live = useLiveState()
   const since = live.state === 'lost' ? live.since : undefined

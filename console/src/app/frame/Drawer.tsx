@@ -1,5 +1,5 @@
-// The task drawer at the bottom: closed it shows the newest task, open it lists running, failed and
-// recent ones, each with its details at a click. A failure stays until it is dismissed in this browser.
+// The task drawer. Closed, it shows the newest task; open, it lists running, failed and recent tasks. A failure stays
+// until it is dismissed in this browser.
 import { ChevronDown, ChevronRight, ChevronUp, X } from 'lucide-react'
 import { lazy, Suspense, useState } from 'react'
 import { useList } from '../../api/queries'
@@ -93,7 +93,7 @@ function Open({ tasks, failed, onDismiss }: { tasks: Task[]; failed: Task[]; onD
   )
 }
 
-/** A click anywhere on the row but on its links and buttons opens the details. */
+/** Clicking the row, outside its links and buttons, opens the details. */
 function DrawerRow({ task, onDismiss }: { task: Task; onDismiss?: () => void }) {
   const now = useNow()
   const [open, setOpen] = useState(false)

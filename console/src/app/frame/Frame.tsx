@@ -1,4 +1,4 @@
-// What stands around every page: top bar, banner, navigation, task drawer, key bindings.
+// The layout around every page: top bar, banner, navigation, task drawer and keyboard shortcuts.
 import { Outlet, useLocation, useNavigate, useRouter } from '@tanstack/react-router'
 import { Suspense, useCallback, useEffect, useRef, useState, type ReactNode } from 'react'
 import { keepSession, onSignedOut } from '../../api/client'
@@ -85,7 +85,7 @@ function useFrameKeys(project: string, setOver: (over: Over) => void, close: () 
   })
 }
 
-/** From an object's page to its list, filtered and sorted as it was left. */
+/** Returns from a detail page to its list, restoring the filter and sort order. */
 function useBack(): () => void {
   const { history } = useRouter()
   const { pathname, href } = useLocation()

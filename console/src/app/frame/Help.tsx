@@ -1,4 +1,4 @@
-// The list of key bindings.
+// The keyboard shortcuts dialog.
 import { Dialog } from '../../components/Dialog'
 import { Kbd } from './Kbd'
 import { pagesOf } from '../navigation'

@@ -39,7 +39,7 @@ export function Palette({ project, onClose, onHelp, onDialog }: Props) {
       setAt((Math.min(at, hits.length - 1) + step + hits.length) % Math.max(1, hits.length))
     }
     if (event.key === 'Enter') {
-      event.preventDefault() // else the same key presses what the opened dialog puts the focus on
+      event.preventDefault() // otherwise the key also activates the focused control of the new dialog
       open(chosen)
     }
   }

@@ -1,4 +1,4 @@
-// The switch between projects, with what makes and deletes them.
+// The project switcher, with actions to create and delete projects.
 import { useNavigate } from '@tanstack/react-router'
 import { ChevronDown, Plus, Trash2 } from 'lucide-react'
 import { useState } from 'react'
@@ -8,7 +8,7 @@ import { DeleteDialog } from '../../components/DeleteDialog'
 import { Menu } from '../../components/Menu'
 import { CreateProject } from './CreateProject'
 
-/** It is always there. */
+/** Built in; cannot be deleted. */
 const FIRST = 'default'
 
 export function ProjectSwitch({ project }: { project: string }) {

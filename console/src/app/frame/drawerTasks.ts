@@ -1,4 +1,4 @@
-// Which tasks the drawer shows. Pure.
+// Which tasks the drawer shows.
 import type { Task } from '../../api/types'
 
 export type Tab = 'Running' | 'Failed' | 'Recent'

@@ -1,4 +1,4 @@
-// What the palette finds: every page, every object, and everything that can be asked for.
+// The search index: pages, objects and actions.
 import { lazy } from 'react'
 import type { ReactNode } from 'react'
 import { useList, useSystemRole } from '../../api/queries'

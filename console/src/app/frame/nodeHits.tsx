@@ -1,4 +1,4 @@
-// What the palette offers for the nodes that a text names.
+// Search results for the nodes named in the query.
 import { lazy } from 'react'
 import type { Node } from '../../api/types'
 import { endMaintenance, letStart } from '../../pages/nodes/actions'

@@ -1,5 +1,4 @@
-// Orders search results: whole names first, then beginnings, then what contains the text, then what has
-// all of its words. Pure.
+// Ranks search results: exact name, prefix, substring, all words, then keywords.
 import type { ReactNode } from 'react'
 
 export interface Hit {
@@ -10,13 +9,13 @@ export interface Hit {
   state?: string
   /** Additional search terms, matched by word prefix and ranked below the name. */
   keywords?: string
-  /** Which keys lead there without the search. */
+  /** The keyboard shortcut. */
   keys?: string
-  /** Where it leads … */
+  /** A page to open. */
   to?: string
-  /** … or what it does … */
+  /** An action to run. */
   run?: () => void
-  /** … or the dialog that it opens. */
+  /** A dialog to open. */
   dialog?: (close: () => void) => ReactNode
 }
 
@@ -44,7 +43,7 @@ function score(hit: Hit, wanted: string, words: readonly string[]): number {
 
 const NAMED_MAX = 20
 
-/** Those of which a word of the text is a part of the name. */
+/** The objects whose name contains a word of the query. */
 export function namedBy<T extends { meta: { name: string } }>(text: string, objects: readonly T[]): T[] {
   const words = text.toLowerCase().split(/\s+/).filter(Boolean)
   return objects.filter(({ meta }) => words.some((word) => meta.name.includes(word))).slice(0, NAMED_MAX)

@@ -1,4 +1,4 @@
-// Ending the session of this browser.
+// Signs out of this browser's session.
 import { useNavigate } from '@tanstack/react-router'
 import { signOut } from '../../api/actions'
 import { queryClient } from '../../api/cache'

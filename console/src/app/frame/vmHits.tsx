@@ -1,4 +1,4 @@
-// What the palette offers for the VMs that a text names: of all of them their verbs and tabs would bury the rest.
+// Search results for the VMs named in the query. Listing every VM's actions and tabs would bury the other results.
 import { lazy, type ReactNode } from 'react'
 import { refOf } from '../../api/refs'
 import type { Snapshot, Vm } from '../../api/types'

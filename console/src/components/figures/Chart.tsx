@@ -1,4 +1,4 @@
-// One chart, drawn by uPlot. Loaded apart from the rest; what it shows is said in words by its parent.
+// A uPlot chart, loaded lazily. The parent provides the text alternative.
 import { useEffect, useRef } from 'react'
 import uPlot from 'uplot'
 import 'uplot/dist/uPlot.min.css'
@@ -9,7 +9,7 @@ import { clock } from '../format'
 import type { Graph } from './HourCharts'
 
 const HEIGHT = 144
-/** Steps of an axis of bytes: powers of two read well, others do not. */
+/** Tick steps for a byte axis: powers of two. */
 const BINARY = Array.from({ length: 50 }, (_, power) => 2 ** power)
 
 export default function Chart({ graph, hour }: { graph: Graph; hour: Figures }) {

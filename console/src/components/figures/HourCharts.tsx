@@ -1,4 +1,4 @@
-// The last hour of a VM or a node: four charts, which are loaded when they are first looked at.
+// CPU, memory, disk and network charts for the last hour of a VM or node.
 import { lazy, Suspense } from 'react'
 import { useHour } from '../../api/figures'
 import { extent, type Quantity } from '../../api/hour'
@@ -10,7 +10,7 @@ const Chart = lazy(() => import('./Chart'))
 
 export interface Graph {
   title: string
-  /** What a line is called, and its colour's name among the theme's. */
+  /** The series, each with its label and theme colour. */
   lines: { quantity: Quantity; name: string; tone: 'accent' | 'ok' }[]
   say: (value: number) => string
   /** The top of the scale, unless values are larger. */
@@ -34,7 +34,7 @@ function graphs(hour: Figures): Graph[] {
   ]
 }
 
-/** `unknown` says why a chart without any figures has none. */
+/** `unknown` explains, by chart title, why a chart has no data. */
 export function HourCharts({ path, unknown }: { path: string; unknown?: Partial<Record<string, string>> }) {
   const query = useHour(path)
   return (

@@ -1,11 +1,11 @@
-// A quarter of an hour of CPU as a small line beside its newest number.
+// A sparkline of the last 15 minutes of CPU usage, next to the current value.
 import type { FigureSummary } from '../../api/types'
 import { share } from '../format'
 import { Dash } from '../cells'
 
 const WIDTH = 56
 const HEIGHT = 18
-/** A line is drawn as if at least this share of the CPUs could be seen: noise stays small. */
+/** The minimum y range as a fraction of all CPUs, so that noise stays small. */
 const LEAST = 0.25
 
 export function CpuSpark({ summary }: { summary: FigureSummary | undefined }) {
@@ -30,7 +30,7 @@ function Spark({ shares }: { shares: readonly (number | null)[] }) {
   )
 }
 
-/** Each run of known values is a line of its own. */
+/** Builds an SVG path; missing values break the line. */
 export function pathOf(shares: readonly (number | null)[], top: number): string {
   const step = WIDTH / Math.max(1, shares.length - 1)
   let path = ''

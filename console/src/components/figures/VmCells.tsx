@@ -1,4 +1,4 @@
-// Cells of the VM list that show what a VM uses.
+// The CPU and memory usage cells of the VM list.
 import { useSummary } from '../../api/summaries'
 import type { Vm } from '../../api/types'
 import { bytes, usedOf } from '../format'

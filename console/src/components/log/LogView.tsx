@@ -1,4 +1,4 @@
-// A log to read: searched, followed, downloaded. What it is of, the page says.
+// A log viewer with search, follow and download.
 import { Download } from 'lucide-react'
 import { useEffect, useRef, useState } from 'react'
 import type { ReactNode } from 'react'
@@ -10,7 +10,7 @@ import { useListState } from '../table/listState'
 import { shownLines } from './logText'
 import { useLog } from './useLog'
 
-const WHOLE = 67_108_864 // the most that the API gives
+const WHOLE = 67_108_864 // the API's maximum
 const LINES_DRAWN = 5000
 
 interface Props {
@@ -19,7 +19,7 @@ interface Props {
   name: string
   /** Which of the object's logs, if it has several. */
   source?: string
-  /** What shows the same on the command line. */
+  /** The equivalent CLI command. */
   command: string
   children?: ReactNode
 }

@@ -1,4 +1,4 @@
-// Turns a log's bytes into lines to read: drops terminal control sequences, keeps the newest. Pure.
+// Turns a log's bytes into lines to read: drops terminal control sequences, keeps the newest.
 
 // ECMA-48 control sequences, operating system commands, and single escapes.
 const CONTROLS = /\x1b\[[0-?]*[ -/]*[@-~]|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)|\x1b[@-Z\\-_=>78()][0-9A-Za-z]?|[\x00-\x08\x0b\x0c\x0e-\x1a\x7f]/g
@@ -7,7 +7,7 @@ const LINES_KEPT = 10_000
 
 export interface LogText {
   lines: string[]
-  /** What came after the last line's end. */
+  /** The incomplete last line. */
   rest: string
 }
 

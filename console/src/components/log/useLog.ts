@@ -1,4 +1,4 @@
-// Reads a log, and follows it while that is wanted.
+// Fetches a log and optionally follows it.
 import { useEffect, useState } from 'react'
 import { logPath } from '../../api/actions'
 import { asProblem, send, type Problem } from '../../api/client'
@@ -34,7 +34,7 @@ export function useLog(object: string, source: string | undefined, follow: boole
       } catch (error) {
         if (abort.signal.aborted) return
         const problem = asProblem(error)
-        // What was read stays in sight.
+        // Keep showing the lines already read.
         setState((before) => ({ ...before, loading: false, problem }))
         if (follow && isAway(problem)) timer = setTimeout(() => void read(), RETRY_MS)
       }
@@ -48,7 +48,7 @@ export function useLog(object: string, source: string | undefined, follow: boole
   return state
 }
 
-/** A server or node that may be back soon; other problems stay. */
+/** Whether the error is temporary: the server or node is unreachable. */
 function isAway({ status }: Problem): boolean {
   return status === 0 || status === 503
 }

@@ -1,4 +1,4 @@
-// Shows what is about to be saved, line by line.
+// Shows a diff of the changes before they are saved.
 import { useState } from 'react'
 import { Dialog } from '../Dialog'
 import { count } from '../format'

@@ -1,5 +1,4 @@
-// An object's spec as YAML: read it, change it, look at the difference, save it. What somebody else changed
-// meanwhile is never written over: then the own changes are put on top of theirs, or given up.
+// The YAML editor for an object's spec. It never overwrites a concurrent change: the user rebases or discards the edit.
 import { useState } from 'react'
 import { noteObject, queryClient, keys } from '../../api/cache'
 import { asProblem, type Problem } from '../../api/client'
@@ -13,7 +12,7 @@ import { ReviewDialog } from './ReviewDialog'
 import { editable, readText, toText } from './text'
 
 interface Edit<T> {
-  /** What the user saw when the editing began. */
+  /** The object as it was when editing started. */
   base: T
   text: string
 }
@@ -21,9 +20,9 @@ interface Edit<T> {
 interface Props<K extends KindName> {
   kind: K
   object: Kinds[K]
-  /** What opens the same in an editor. */
+  /** The equivalent CLI command. */
   command: string
-  /** Changes `base`, unless somebody was faster. */
+  /** Patches `base`; fails if the object has changed since. */
   save: (base: Kinds[K], patch: Json) => Promise<Kinds[K]>
 }
 

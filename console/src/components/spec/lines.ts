@@ -1,11 +1,11 @@
-// The difference of two texts, line by line. Pure.
+// A line-based diff.
 
 export interface Line {
   mark: ' ' | '-' | '+'
   text: string
 }
 
-/** By the longest common subsequence; short texts only, as its table has an entry for each pair of lines. */
+/** Uses the longest common subsequence. Memory is quadratic, so it suits only short texts. */
 export function diffLines(before: string, after: string): Line[] {
   const [a, b] = [linesOf(before), linesOf(after)]
   const width = b.length + 1

@@ -1,4 +1,4 @@
-// JSON merge patches (RFC 7396): the difference of two values, and a value with a patch on it. Pure.
+// Computes and applies JSON merge patches (RFC 7396).
 
 export type Json = null | boolean | number | string | Json[] | { [key: string]: Json }
 
@@ -8,7 +8,7 @@ export function isRecord(value: unknown): value is Map {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
 }
 
-/** The patch that makes `to` of `from`; `undefined` when they are the same. */
+/** The patch that turns `from` into `to`, or `undefined` if they are equal. */
 export function difference(from: Json, to: Json): Json | undefined {
   if (!isRecord(from) || !isRecord(to)) return same(from, to) ? undefined : to
   const patch: Map = {}

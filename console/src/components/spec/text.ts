@@ -1,4 +1,4 @@
-// An object as text that people edit, and back: what may be changed, as YAML. Pure.
+// Converts the editable part of an object to and from YAML.
 import { dump, JSON_SCHEMA, load, YAMLException, type ParserState } from 'js-yaml'
 import type { AnyObject } from '../../api/types'
 import { isRecord, type Json } from './patch'
@@ -44,7 +44,7 @@ function parse(text: string): unknown {
 
 export type Read = { ok: true; value: Json } | { ok: false; message: string }
 
-/** The text's value, or a sentence about where it is not what it should be. */
+/** Parses and validates the text; returns the value or an error message. */
 export function readText(text: string): Read {
   try {
     const value = parse(text)

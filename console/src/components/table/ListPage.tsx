@@ -1,5 +1,5 @@
-// A live list as a page: reads, filters, sorts, keeps still under the pointer, selects, answers keys.
-// Each noun's page gives the columns and what can be done with rows.
+// A live list page with filtering, sorting, selection and keyboard shortcuts. Each resource page supplies its columns and
+// actions.
 import type { UseQueryResult } from '@tanstack/react-query'
 import { useNavigate } from '@tanstack/react-router'
 import { useDeferredValue, useMemo, useRef, useState, type ReactNode } from 'react'
@@ -19,14 +19,14 @@ import { ObjectTable, toggled } from './ObjectTable'
 
 export interface ListPageProps<T extends AnyObject> {
   title: string
-  /** Names the kept choice of columns. */
+  /** The storage key for the column selection. */
   id: string
   query: UseQueryResult<Listing<T>>
   columns: Column<T>[]
-  /** More texts that the filter looks into. */
+  /** Additional text for the filter to search. */
   texts?: (row: T) => string[]
   signature?: (row: T) => string
-  /** Lets rows through, on top of text and labels. */
+  /** An additional row filter. */
   where?: (row: T, state: ListState) => boolean
   sort?: string
   actions?: ReactNode
@@ -34,9 +34,9 @@ export interface ListPageProps<T extends AnyObject> {
   empty: ReactNode
   /** Shown while rows are selected. */
   bulk?: (rows: T[], clear: () => void) => ReactNode
-  /** Which rows can be selected; all, unless said. */
+  /** Which rows can be selected; all by default. */
   selectable?: (row: T) => boolean
-  /** Where a row leads. */
+  /** The row's detail page. */
   href?: (row: T) => string
   keys?: Record<string, (row: T) => void>
 }
@@ -80,7 +80,7 @@ const EACH = () => true
 function List<T extends AnyObject>({
   title, id, items: newest, columns, texts = NO_TEXTS, signature, where, sort = 'name', toolbar, bulk, selectable = EACH, href, keys,
 }: ListPageProps<T> & { items: T[] }) {
-  // What changes in the world waits for what the user does: scrolling and typing come first.
+  // Defer live updates so that scrolling and typing stay responsive.
   const items = useDeferredValue(newest)
   const state = useListState()
   const [hidden, setHidden] = useStored(`columns.${id}`, columns.filter((c) => c.choice === 'hidden').map((c) => c.id))
@@ -93,7 +93,7 @@ function List<T extends AnyObject>({
   const wanted = useMemo(() => {
     const pass = items.filter((row) => matches(row, state.q, state.labels, texts(row)) && (where?.(row, state) ?? true))
     return sortRows(pass, columns, order)
-    // `asked` stands for all of `state`, which is made anew at every render.
+    // `asked` represents `state`, which is a new object on every render.
     // eslint-disable-next-line react-hooks/exhaustive-deps
   }, [items, columns, order, asked, texts, where])
   const rows = useCalmRows(wanted, hovered, asked)
@@ -138,7 +138,7 @@ function List<T extends AnyObject>({
   )
 }
 
-/** What a text, labels and a state let through, in one step: for many more rows than one sees. */
+/** Selects all rows that match the filter, including those not rendered. */
 function SelectMatching({ count, onSelect }: { count: number; onSelect: () => void }) {
   return (
     <button type="button" className="link" onClick={onSelect}>
@@ -147,7 +147,7 @@ function SelectMatching({ count, onSelect }: { count: number; onSelect: () => vo
   )
 }
 
-/** The order on the screen holds while the pointer is over it, unless the user asks for another (`asked` changes). */
+/** Freezes the row order while the pointer is over the table, unless the filter or sort order (`asked`) changes. */
 function useCalmRows<T extends AnyObject>(wanted: T[], hovered: boolean, asked: string): Row<T>[] {
   const screen = useRef<{ asked: string; rows: Row<T>[] }>({ asked, rows: [] })
   return useMemo(() => {

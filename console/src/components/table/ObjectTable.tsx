@@ -1,5 +1,4 @@
-// A table of objects: fixed rows, of which only those in sight are drawn; selection and a current row.
-// What stands in it comes from its columns; which rows, from `ListPage`.
+// A virtualized table with fixed-height rows, selection and a current row. `ListPage` supplies the rows.
 import { useVirtualizer } from '@tanstack/react-virtual'
 import { ArrowDown, ArrowUp } from 'lucide-react'
 import { memo, useCallback, useEffect, useRef } from 'react'
@@ -20,12 +19,12 @@ interface Props<T extends AnyObject> {
   onSort: (sort: string) => void
   selected: ReadonlySet<string>
   onSelect?: (uids: ReadonlySet<string>) => void
-  /** Rows that nothing can be done with at once have no checkbox. */
+  /** Rows without bulk actions have no checkbox. */
   selectable: (row: T) => boolean
   current: number
   onCurrent: (index: number) => void
   onHover: (inside: boolean) => void
-  /** A short text of what a row shows; when it changes the row flashes. */
+  /** A summary of the row's content; the row flashes when it changes. */
   signature: (row: T) => string
 }
 
@@ -48,7 +47,7 @@ export function ObjectTable<T extends AnyObject>(props: Props<T>) {
   useEffect(() => {
     latest.current = { selected, onSelect }
   })
-  // The same function at every render, so that only rows that have changed are drawn again.
+  // A stable callback, so that unchanged rows do not re-render.
   const toggle = useCallback((uid: string) => latest.current.onSelect?.(toggled(latest.current.selected, uid)), [])
 
   const above = shown[0]?.start ?? 0
@@ -59,7 +58,7 @@ export function ObjectTable<T extends AnyObject>(props: Props<T>) {
       <table className="w-full table-fixed border-separate border-spacing-0 text-left" style={{ minWidth: leastWidth(columns) }} aria-label={props.label} aria-rowcount={rows.length + 1}>
         <Columns columns={columns} selectable={onSelect !== undefined} />
         <Head {...props} />
-        {/* A row's dialog lies inside of the table, and goes without the pointer having left it. */}
+        {/* A row's dialog is a child of the table and closes without a pointerleave event. */}
         <tbody onPointerOver={(event) => onHover(!isInDialog(event.target))} onPointerLeave={() => onHover(false)}>
           <Gap height={above} width={width} />
           {shown.map(({ index }) => {
@@ -86,7 +85,7 @@ export function toggled(set: ReadonlySet<string>, uid: string): Set<string> {
   return next
 }
 
-/** Below this the list scrolls sideways instead of squeezing the column that takes the rest. */
+/** Below this width the table scrolls sideways instead of squeezing its flexible column. */
 function leastWidth<T extends AnyObject>(columns: Column<T>[]): string {
   return `calc(${columns.map((column) => column.width ?? '5rem').join(' + ')} + 2rem)`
 }
@@ -102,7 +101,7 @@ function Columns<T extends AnyObject>({ columns, selectable }: { columns: Column
   )
 }
 
-/** Room of the rows that are not drawn. */
+/** A spacer for the rows that are not rendered. */
 function Gap({ height, width }: { height: number; width: number }) {
   if (height <= 0) return null
   return (
@@ -168,7 +167,7 @@ interface BodyRowProps<T extends AnyObject> {
   onToggle?: (uid: string) => void
 }
 
-/** Of a thousand rows that change two hundred times a second, few are in sight and fewer differ. */
+/** Memoized: with 1,000 rows and 200 updates per second, few visible rows actually change. */
 const BodyRow = memo(PlainRow, (a, b) => {
   const { row, ...rest } = a
   const others: BodyRowProps<AnyObject> = b

@@ -1,5 +1,4 @@
-// Keeps rows where they are while the pointer is over them: a live change may alter a row, never move
-// it. New rows wait at the end, gone ones stay, marked. Pure.
+// Keeps the row order stable under the pointer. New rows are appended, and deleted rows stay, marked as gone.
 
 export interface Row<T> {
   item: T

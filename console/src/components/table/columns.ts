@@ -1,4 +1,4 @@
-// What a list's columns are.
+// Column definitions and sorting.
 import type { ReactNode } from 'react'
 import type { AnyObject } from '../../api/types'
 
@@ -10,11 +10,11 @@ export interface Column<T extends AnyObject> {
   right?: boolean
   cell: (row: T) => ReactNode
   sort?: (row: T) => string | number
-  /** May be taken away; `hidden` ones are away at first. */
+  /** Makes the column optional and sets its default visibility. */
   choice?: 'shown' | 'hidden'
-  /** Also stands on a narrow screen. */
+  /** Also shown on narrow screens. */
   narrow?: boolean
-  /** Its width there, if another. */
+  /** The width on narrow screens, if different. */
   narrowWidth?: string
 }
 
@@ -23,12 +23,12 @@ export interface Sort {
   descending: boolean
 }
 
-/** `name` or `-name`, as it stands in the URL. */
+/** Parses the URL's `name` or `-name`. */
 export function readSort(text: string): Sort {
   return text.startsWith('-') ? { column: text.slice(1), descending: true } : { column: text, descending: false }
 }
 
-/** What a click on a column's title asks for next. */
+/** The sort order after a click on a column header. */
 export function nextSort(current: string, column: string): string {
   return current === column ? `-${column}` : column
 }
@@ -44,7 +44,7 @@ export function sortRows<T extends AnyObject>(rows: readonly T[], columns: reado
 
 const DIGITS = 16
 
-/** Made once for each row: `Intl.Collator` at each comparison took longer than all the rest of a change. */
+/** Computed once per row: using `Intl.Collator` in each comparison dominated the cost of an update. */
 function keyOf(value: string | number): string | number {
   return typeof value === 'number' ? value : value.toLowerCase().replace(/\d+/g, (digits) => digits.padStart(DIGITS, '0'))
 }

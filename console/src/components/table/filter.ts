@@ -1,4 +1,4 @@
-// Which objects a text and label chips let through. Pure.
+// Filters objects by text and labels.
 import type { AnyObject } from '../../api/types'
 
 /** Every word must be found in the name, a label, or the texts that the page adds (state, node, image…). */

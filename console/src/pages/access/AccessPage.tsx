@@ -1,4 +1,4 @@
-// Who has which role, and where: give one, take one back.
+// The list of RBAC role grants: grant, revoke.
 import { useState } from 'react'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'

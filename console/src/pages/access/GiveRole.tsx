@@ -1,4 +1,4 @@
-// The form that gives a role to a user.
+// The form that grants a role to a user.
 import { useState } from 'react'
 import { createGrant } from '../../api/actions'
 import { TextField } from '../../components/Field'

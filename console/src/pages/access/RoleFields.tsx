@@ -1,4 +1,4 @@
-// The fields that choose a role and where it counts.
+// The role and scope fields of a grant.
 import type { Problem } from '../../api/client'
 import { useList, useSystemRole } from '../../api/queries'
 import { SelectField } from '../../components/Field'
@@ -6,7 +6,7 @@ import { errorAt } from '../../components/FormDialog'
 
 interface Choice {
   role: string
-  /** As `readPlace` reads it. */
+  /** In the format that `readPlace` parses. */
   place: string
 }
 

@@ -1,4 +1,4 @@
-// Where a role counts: on the whole system, in an organization, in a project.
+// The scope of a role grant: the system, an organization or a project.
 import type { GrantSpec } from '../../api/types'
 
 type Place = Pick<GrantSpec, 'organization' | 'project'>
@@ -9,7 +9,7 @@ export function placeOf({ spec }: { spec: Place }): string {
   return spec.organization ? `organization ${spec.organization}` : 'the whole system'
 }
 
-/** The same as it stands in a form: `project acme:web`, `organization acme`, `system`. */
+/** Parses a form value: `project acme:web`, `organization acme` or `system`. */
 export function readPlace(text: string): Place {
   const [kind, name] = text.split(' ')
   return kind === 'project' ? { project: name } : kind === 'organization' ? { organization: name } : {}

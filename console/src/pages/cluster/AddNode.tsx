@@ -1,4 +1,4 @@
-// What lets one more machine join: a line to be run there, which is shown once.
+// Creates a join token and shows the join command once.
 import { useState } from 'react'
 import { createJoinToken } from '../../api/actions'
 import type { MemberRole, NewJoinToken } from '../../api/types'

@@ -1,4 +1,4 @@
-// Who belongs to the cluster, who of them votes and is there, and what may be lost before it stops.
+// Cluster members, their voting status and reachability, and the quorum's failure tolerance.
 import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
 import { useState } from 'react'
@@ -14,7 +14,7 @@ import { AddNode } from './AddNode'
 import { MemberMenu } from './MemberMenu'
 import { Version } from './Version'
 
-/** That a member is there or not nobody tells this page of. */
+/** The watch stream does not cover member reachability, so the page polls. */
 const EVERY_MS = 3000
 
 export function ClusterPage() {

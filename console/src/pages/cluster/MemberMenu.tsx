@@ -1,4 +1,4 @@
-// What can be done with a member: it gets a vote, loses it, or goes.
+// Member actions: promote, demote, remove.
 import { Ellipsis } from 'lucide-react'
 import { useState } from 'react'
 import { changeVote, removeMember } from '../../api/actions'

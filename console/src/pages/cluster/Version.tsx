@@ -1,4 +1,4 @@
-// Which version of the cluster is active, and the step to the next once all members are upgraded.
+// The active cluster version, and activation of the next one once all members are upgraded.
 import { useState } from 'react'
 import { activateVersion } from '../../api/actions'
 import type { ClusterVersion } from '../../api/types'

@@ -1,4 +1,4 @@
-// What happened in the project, as it happens.
+// The project's live event list.
 import { Search } from 'lucide-react'
 import { useState } from 'react'
 import { useEvents } from '../../api/queries'

@@ -1,9 +1,9 @@
-// Which events a text and a level let through. Pure.
+// Filters events by text and level.
 import type { ClusterEvent, Level } from '../../api/types'
 
 const ORDER: Level[] = ['info', 'warning', 'error']
 
-/** `level` and what is worse; every word must be found in the text, kind, object or actor. */
+/** Matches `level` or higher. Every word must occur in the text, kind, object or actor. */
 export function eventMatches(event: ClusterEvent, text: string, level: string): boolean {
   const least = ORDER.indexOf(level as Level)
   if (least > ORDER.indexOf(event.level)) return false

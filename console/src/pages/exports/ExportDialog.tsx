@@ -1,4 +1,4 @@
-// Asks which moment is exported and hands the file to the browser's downloads.
+// Selects the point in time to export and starts the download.
 import { useState, type ReactNode } from 'react'
 import { CommandLine } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
@@ -8,7 +8,7 @@ import type { Moment } from './moments'
 interface Props {
   title: string
   moments: Moment[]
-  /** The VM that may keep it from being read now. */
+  /** The VM that may be writing to the disk. */
   holder?: string
   path: (snapshot?: string) => string
   command: (snapshot?: string) => string

@@ -1,4 +1,4 @@
-// Saves a whole VM, or one of its snapshots, as one file that can be uploaded as an image.
+// Exports a VM or one of its snapshots as a file that can be uploaded as an image.
 import { exportPath } from '../../api/actions'
 import { objectPath } from '../../api/kinds'
 import { useList } from '../../api/queries'

@@ -1,4 +1,4 @@
-// Saves what a volume holds, or one of its snapshots, as a disk file.
+// Exports a volume or one of its snapshots as a disk file.
 import { Download } from 'lucide-react'
 import { useState } from 'react'
 import { exportPath } from '../../api/actions'

@@ -1,10 +1,10 @@
-// What of a VM or a volume can be exported: what it holds now while no guest writes it, and its snapshots. Pure.
+// The points in time that can be exported: the current state if no guest is writing, and the snapshots.
 import type { Snapshot, Vm } from '../../api/types'
 import { ownName, takenAt } from '../vm/snapshots/names'
 
 export interface Moment {
   label: string
-  /** `VM.SNAPSHOT`; absent: now. */
+  /** `VM.SNAPSHOT`, or absent for the current state. */
   snapshot?: string
 }
 

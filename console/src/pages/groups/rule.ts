@@ -1,7 +1,7 @@
-// A placement group's rule in words. Pure.
+// Describes a placement group's policy.
 import type { Group } from '../../api/types'
 
-/** `apart, no two on one node` */
+/** For example, `anti-affinity by node`. */
 export function ruleOf({ spec }: Pick<Group, 'spec'>): string {
   const where = spec.over === 'zone' ? 'in one zone' : 'on one node'
   const rule = spec.policy === 'affinity' ? `all ${where}` : `no two ${where}`

@@ -1,4 +1,4 @@
-// Who changed what, newest first. Each opens to what differed before and after.
+// Audit log entries, newest first. Each expands to show the changed fields.
 import { Link } from '@tanstack/react-router'
 import type { AuditEntry } from '../../api/types'
 import { dateTime } from '../../components/format'

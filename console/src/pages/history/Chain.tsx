@@ -1,4 +1,4 @@
-// Whether the audit is as it was written, and all of it as a file.
+// Verifies the audit log's hash chain and exports the log.
 import { useState } from 'react'
 import { request } from '../../api/client'
 import type { Verification } from '../../api/types'

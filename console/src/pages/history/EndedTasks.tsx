@@ -1,4 +1,4 @@
-// Tasks that have ended, newest first, each with its error.
+// Finished tasks, newest first, with their errors.
 import type { Task } from '../../api/types'
 import { dateTime } from '../../components/format'
 import { taskMark, TaskTarget, took } from '../tasks/parts'

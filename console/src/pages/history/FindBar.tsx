@@ -1,4 +1,4 @@
-// The fields by which a history is searched. A text counts once it is entered.
+// The history search form. Text fields apply on submit.
 import type { Field, Search } from './find'
 
 const TEXTS: [Field, string, string][] = [

@@ -1,4 +1,4 @@
-// What was, also long after the lists have let go of it: who changed what, events, tasks that have ended.
+// Long-term history: the audit log, events and finished tasks.
 import { useParams } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
 import type { AuditEntry, ClusterEvent, Task } from '../../api/types'

@@ -1,4 +1,4 @@
-// A change as text. Pure.
+// Formats the changed fields of an audit entry.
 import type { AuditEntry } from '../../api/types'
 
 type Change = NonNullable<AuditEntry['changes']>[number]
@@ -9,7 +9,7 @@ export function changeText(change: Change): string {
   return change.after === undefined ? `no ${name}` : `${name} ${difference(change)}`
 }
 
-/** `2 → 4`; of what is new only that. */
+/** `2 → 4`, or only the new value for an added field. */
 export function difference({ before, after }: Change): string {
   if (before === undefined) return plain(after)
   return `${plain(before)} → ${after === undefined ? 'nothing' : plain(after)}`

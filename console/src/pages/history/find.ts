@@ -1,4 +1,4 @@
-// What a history is searched for, which lives in the URL, and the pages that are found.
+// History search parameters, which are kept in the URL, and the paginated query.
 import { useInfiniteQuery } from '@tanstack/react-query'
 import { useNavigate, useSearch } from '@tanstack/react-router'
 import { request } from '../../api/client'
@@ -17,7 +17,7 @@ export function useFind() {
   return { search, set }
 }
 
-/** The query of the API: days become moments, the last one whole. */
+/** Builds the API query. Dates become timestamps, and the end date is inclusive. */
 export function queryOf(search: Search, page: string): string {
   const query = new URLSearchParams({ limit: '100' })
   for (const field of FIELDS) {
@@ -42,7 +42,7 @@ export function useHistory<T>(stream: string, search: Search) {
     queryFn: ({ pageParam, signal }) => request<Page<T>>('GET', `/v1/history/${stream}?${queryOf(search, pageParam)}`, { signal }),
     initialPageParam: '',
     getNextPageParam: (last) => last.next_page_token,
-    // What was does not change; what is new comes with a new search.
+    // History is not watched, so refetch on every search.
     staleTime: 0,
   })
 }

@@ -1,4 +1,4 @@
-// Choosing a file of this machine, and how far it has been sent.
+// The file picker and progress bar for uploads.
 import { useId } from 'react'
 import type { Sending } from '../../api/upload'
 import { bytes, percent } from '../../components/format'

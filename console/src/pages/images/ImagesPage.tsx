@@ -38,7 +38,7 @@ function Checksum({ image }: { image: Image }) {
   )
 }
 
-/** Which nodes have it; on a shared pool all that reach that. */
+/** The nodes that hold the image; for a shared pool, all nodes that can access it. */
 function Nodes({ image }: { image: Image }) {
   const { location, copies = [] } = image.status
   if (!location) return <Dash />
@@ -102,7 +102,7 @@ function columns(users: (image: string) => Users): Column<Image>[] {
   ]
 }
 
-/** For an image of a whole VM. */
+/** Shown only for an exported VM. */
 function MakeVmButton({ image }: { image: Image }) {
   const [open, setOpen] = useState(false)
   if (image.status.state !== 'ready' || !image.status.content?.machine) return null

@@ -1,4 +1,4 @@
-// The form that lets a node fetch an image.
+// The form that imports an image from a URL.
 import { useState } from 'react'
 import { createImage } from '../../api/actions'
 import { TextField } from '../../components/Field'

@@ -1,4 +1,4 @@
-// The form that imports an image of the catalogue: a distribution's own, with its publisher's checksum.
+// The form that imports a distribution image from the catalogue, verified by its publisher's checksum.
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { createImage } from '../../api/actions'

@@ -1,4 +1,4 @@
-// Sends an image file from this machine.
+// Uploads a local image file.
 import { useEffect, useRef, useState } from 'react'
 import type { Sending } from '../../api/upload'
 import { TextField } from '../../components/Field'
@@ -15,7 +15,7 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
   const [sending, setSending] = useState<Sending>()
   const abort = useRef<AbortController>(undefined)
   const proposed = name || nameFromFile(file?.name ?? '')
-  // What has arrived stays for a day: the same file under the same name goes on from there.
+  // The server keeps a partial upload for a day, so uploading the same file again resumes it.
   useEffect(() => () => abort.current?.abort(), [])
 
   const submit = async () => {

@@ -1,9 +1,9 @@
-// Against what an image's content was checked. Pure.
+// Describes how an image's content was verified.
 import type { Image } from '../../api/types'
 
 /**
- * Nothing for content that nobody vouched for. A node takes an image of the catalogue only as its publisher's
- * checksum wants it, which may be of another kind than the SHA-256 that the image then shows.
+ * Returns `undefined` for unverified content. A catalogue image is always verified against its publisher's checksum,
+ * which may use an algorithm other than the SHA-256 shown.
  */
 export function checkedAgainst({ spec, status }: Image): string | undefined {
   if (status.state !== 'ready' || !status.content?.sha256) return undefined

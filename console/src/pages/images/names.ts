@@ -1,4 +1,4 @@
-// Proposes an image's name from a file name or URL. Pure.
+// Proposes an image's name from a file name or URL.
 
 const ENDINGS = /(\.(qcow2|raw|img|iso|vmdk|vhdx|tar|gz|xz|zst))+$/i
 

@@ -1,4 +1,4 @@
-// Makes an image of a file of this machine: begun anew, or gone on with where a former try stopped.
+// Creates an image from a local file, or resumes an earlier upload.
 import { createImage } from '../../api/actions'
 import { asProblem } from '../../api/client'
 import { FILE_ANNOTATION, fingerprint, formerUpload, uploadImage, type Sending } from '../../api/upload'
@@ -8,7 +8,7 @@ interface About {
   sha256?: string
 }
 
-/** Returns once all has arrived. An image of this name that waits for the same file is a former try's. */
+/** Returns when the upload is complete. Resumes if an image of this name is waiting for the same file. */
 export async function sendImage(
   project: string, name: string, file: File, { os = '', sha256 }: About, tell: (sending: Sending) => void, signal: AbortSignal,
 ): Promise<void> {

@@ -1,4 +1,4 @@
-// What was made from an image, and keeps it from being deleted. Pure.
+// Counts the VMs and volumes that use an image and so block its deletion.
 import type { Vm, Volume } from '../../api/types'
 import { count } from '../../components/format'
 
@@ -22,7 +22,7 @@ export function imageUsers(vms: readonly Vm[], volumes: readonly Volume[]): (ima
   return (image) => users.get(image) ?? NOBODY
 }
 
-/** `2 VMs, 1 volume`; empty for nobody. */
+/** `2 VMs, 1 volume`; empty if unused. */
 export function usersText({ vms, volumes }: Users): string {
   return [vms > 0 && count(vms, 'VM'), volumes > 0 && count(volumes, 'volume')].filter(Boolean).join(', ')
 }

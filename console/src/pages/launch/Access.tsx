@@ -1,11 +1,11 @@
-// How one will get into the new guest: key, password, or cloud-init of one's own.
+// Guest access for a new VM: SSH keys, a password or cloud-init user data.
 import { TextArea, TextField } from '../../components/Field'
 import { useStored } from '../../components/hooks'
 import type { PartProps } from './LaunchPage'
 import { useEffect, useRef } from 'react'
 
 export function Access({ form, set, wrong }: PartProps) {
-  // A public key is no secret: the next launch from this browser begins with it.
+  // A public key is not secret, so it is remembered for the next launch.
   const [kept, keep] = useStored('ssh-key', '')
   const begun = useRef(false)
   useEffect(() => {

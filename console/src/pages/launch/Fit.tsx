@@ -1,4 +1,4 @@
-// Which nodes have room for the VM that is being put together.
+// Shows which nodes have capacity for the new VM.
 import { useList } from '../../api/queries'
 import { parseBytes } from '../../components/format'
 import { StateMark } from '../../components/StateMark'

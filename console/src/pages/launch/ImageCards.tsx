@@ -1,4 +1,4 @@
-// The choice of what a VM starts from, as cards: own images, ISOs, the catalogue, or nothing.
+// The image picker: project images, ISOs, the catalogue, or no image.
 import { Disc3, Library, Package, SquareDashed, type LucideIcon } from 'lucide-react'
 import { useId, type ReactNode } from 'react'
 import type { CatalogueEntry, Image } from '../../api/types'
@@ -9,7 +9,7 @@ import { StateMark } from '../../components/StateMark'
 interface Props {
   images: Image[]
   published: CatalogueEntry[]
-  /** The catalogue has not answered yet. */
+  /** The catalogue is still loading. */
   pending: boolean
   chosen: string
   empty: boolean
@@ -77,7 +77,7 @@ function Group({ title, children }: { title: string; children: ReactNode }) {
 interface CardProps {
   icon: LucideIcon
   title: string
-  /** Nothing for no image: no image may be named so. */
+  /** Empty for "no image", which cannot be an image name. */
   value: string
   text: ReactNode
   checked: boolean

@@ -1,4 +1,4 @@
-// Launching a VM: one page from the image to the running guest, with the same command beside it.
+// The VM launch form, with the equivalent CLI command.
 import { useQuery } from '@tanstack/react-query'
 import { useNavigate } from '@tanstack/react-router'
 import { useRef, useState } from 'react'
@@ -40,7 +40,7 @@ export function LaunchPage() {
           const images = list.items.filter((image) => image.status.state === 'ready' || image.status.state === 'importing')
           const there = images.map((image) => image.meta.name)
           const published = catalogue.data?.items.filter((entry) => !there.includes(nameFromEntry(entry.name)))
-          // A catalogue that is slow or cannot be read keeps nobody from the images that are there.
+          // A slow or failed catalogue must not block the existing images.
           return <LaunchForm project={project} images={images} published={published ?? []} pending={catalogue.isPending} />
         }}
       </Loaded>
@@ -58,7 +58,7 @@ interface FormProps {
   project: string
   images: Image[]
   published: CatalogueEntry[]
-  /** The catalogue has not answered yet. */
+  /** The catalogue is still loading. */
   pending: boolean
 }
 
@@ -82,7 +82,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const filled = { ...form, name: form.name || proposeName(form.image, taken) }
   const image = images.find((each) => each.meta.name === form.image)
   const iso = image?.status.content?.kind === 'iso'
-  // What the catalogue publishes are disks.
+  // Catalogue entries are always disk images.
   const hasDisk = form.empty || iso || (bringsDisk(image) && !form.whole) || form.image.includes('/')
   const { draft, wrong } = readForm(filled, hasDisk, iso)
   const set = (part: Partial<LaunchForm>) => {
@@ -94,7 +94,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
     setShown(true)
     if (Object.keys(wrong).length > 0) return
     setBusy(true)
-    // The same key until something changes: a launch whose answer was lost is not done twice.
+    // Reuse the idempotency key until the form changes, so that a retry cannot launch twice.
     key.current ||= crypto.randomUUID()
     try {
       const vm = await createVm(project, draft, key.current)
@@ -154,12 +154,12 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   )
 }
 
-/** What was filled in, kept in this tab until it is sent; the password is not. */
+/** The form state. Everything except the password is kept in this tab until it is submitted. */
 function useForm(project: string, known: (image: string) => boolean, asked: string, fresh: () => LaunchForm) {
   const [kept, keep] = useDraft<LaunchForm>(`launch.${project}`)
   const [form, setForm] = useState<LaunchForm>(() => {
     if (!kept) return fresh()
-    // An image may have gone since; one that a link names comes before what was chosen.
+    // The saved image may have been deleted, and an image named in the URL takes precedence.
     const { image, empty } = asked || !(kept.empty || known(kept.image)) ? fresh() : kept
     return { ...EMPTY_FORM, ...kept, image, empty }
   })

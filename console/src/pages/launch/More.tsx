@@ -1,4 +1,4 @@
-// What is rarely changed of a new VM: pool, machine, boot order, restart policy, labels.
+// Advanced options of a new VM: pool, machine, boot order, restart policy, high availability, labels.
 import { useList } from '../../api/queries'
 import type { CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy } from '../../api/types'
 import { SelectField, TextField } from '../../components/Field'
@@ -18,7 +18,7 @@ export const HAS: { value: Ha; label: string }[] = [
   { value: 'restart', label: 'Start it on another node' },
 ]
 
-/** Said where a VM may move that ports of the host lead into. */
+/** Shown when a VM with forwarded ports enables high availability. */
 export const PORTS_STAY = 'Its ports do not follow it: they are open on whatever node it runs on.'
 
 const ORDERS: { value: LaunchForm['boot']; label: string }[] = [

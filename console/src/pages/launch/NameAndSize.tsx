@@ -3,7 +3,7 @@ import { TextField } from '../../components/Field'
 import { SIZES } from './draft'
 import type { PartProps } from './LaunchPage'
 
-/** `name` is what was typed; `form.name` holds the proposal while nothing is. */
+/** `name` is the typed value; `form.name` falls back to a generated name. */
 export function NameAndSize({ form, set, wrong, name, hasDisk }: PartProps & { name: string; hasDisk: boolean }) {
   return (
     <section className="space-y-4">

@@ -1,4 +1,4 @@
-// What will be launched, in a few lines.
+// A summary of the VM to launch.
 import type { Image } from '../../api/types'
 import { parseBytes, bytes, words } from '../../components/format'
 import { Facts } from '../../components/Page'

@@ -1,12 +1,11 @@
-// The launch form's contents, and what becomes of them: the API's draft and the same command line.
-// Pure; the page draws it.
+// The launch form's state, and its conversion to an API request and a CLI command.
 import type { CloudInit, CpuModel, Firmware, Ha, NumaPolicy, PortForward, Preset, RestartPolicy, VmDraft, VmSpec } from '../../api/types'
 import { bytesFlag, parseBytes } from '../../components/format'
 
 export interface LaunchForm {
   /** Its name, or an entry of the catalogue such as `debian/12`. */
   image: string
-  /** The image is of a whole VM: what is as usual has to be said, too. */
+  /** The image is an exported VM, so default values must be sent explicitly to override its settings. */
   whole: boolean
   /** No image: it starts with an empty disk, or with none. */
   empty: boolean
@@ -27,10 +26,10 @@ export interface LaunchForm {
   firmware: Firmware
   cpuModel: CpuModel
   tpm: boolean
-  /** Which drive is tried first; nothing for the usual order, disks before CD-ROMs. */
+  /** The first boot device; empty for the default order, disks before CD-ROMs. */
   boot: '' | 'cdrom'
   numa: NumaPolicy
-  /** Each of its CPUs has a physical one to itself. */
+  /** Pins each vCPU to a dedicated physical CPU. */
   pinned: boolean
   labels: string
 }
@@ -54,7 +53,7 @@ export const EMPTY_FORM: LaunchForm = {
   pinned: false, labels: '',
 }
 
-/** What is wrong, by the API's name of the field. */
+/** Validation errors by API field name. */
 export type Wrong = Partial<Record<string, string>>
 
 const NAME = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
@@ -101,7 +100,7 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   return { draft: { meta, spec }, wrong }
 }
 
-/** Only where there are two drives to order, and not in the usual order. */
+/** Empty unless there are two drives in a non-default order. */
 function bootOrder(form: LaunchForm, hasDisk: boolean, iso: boolean): string[] {
   return iso && hasDisk && form.disk.trim() && form.boot === 'cdrom' ? ['cd0', 'root'] : []
 }
@@ -114,7 +113,7 @@ function cloudInit(form: LaunchForm, keys: string[]): CloudInit {
   return cloud
 }
 
-/** `[ADDR:]HOST:GUEST[/udp]`, separated by spaces or commas; or a sentence about what is wrong. */
+/** Parses `[ADDR:]HOST:GUEST[/udp]`, separated by spaces or commas. Returns an error message for invalid input. */
 export function readPorts(text: string): PortForward[] | string {
   const ports: PortForward[] = []
   for (const word of text.split(/[\s,]+/).filter(Boolean)) {
@@ -140,7 +139,7 @@ function readLabelPairs(text: string): Record<string, string> | undefined {
   return Object.fromEntries(pairs.map((pair) => [pair[1] ?? '', pair[2] ?? '']))
 }
 
-/** The command that does the same. What would stand in a file or be secret is shown as such. */
+/** The equivalent CLI command, with placeholders for files and secrets. */
 export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string {
   const name = quoted(form.name || 'NAME')
   const bare = form.empty || iso
@@ -164,7 +163,7 @@ export function cliLine(form: LaunchForm, hasDisk: boolean, iso = false): string
   const order = bootOrder(form, hasDisk, iso)
   if (order.length > 0) flag('--boot', order.join(','))
   for (const label of form.labels.split(/[\s,]+/).filter(Boolean)) flag('--label', label)
-  // Without an image nobody reads a key, and `create` does not start.
+  // Without an image there is no cloud-init to read a key, and `create` does not start the VM.
   if (bare) return `${parts.join(' ')} && novacron start ${name}`
   if (form.sshKey.trim()) flag('--ssh-key', 'KEY.pub')
   parts.push('--no-ssh-key')

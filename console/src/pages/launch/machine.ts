@@ -1,9 +1,9 @@
-// An image of a whole VM: its machine fills the form, where it can still be changed. Pure.
+// Prefills the launch form from an exported VM.
 import type { Image } from '../../api/types'
 import { bytes, bytesFlag } from '../../components/format'
 import type { LaunchForm } from './draft'
 
-/** What choosing the image changes in the form; its disks have their sizes. */
+/** The form fields that the image sets. Its disks keep their sizes. */
 export function machineFields(image: Image | undefined): Partial<LaunchForm> {
   const machine = image?.status.content?.machine
   if (!machine) return { whole: false }

@@ -13,14 +13,14 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateNetwork } from './CreateNetwork'
 
-/** Every project has it, and keeps it. */
+/** Every project has this network; it cannot be deleted. */
 const FIRST = 'user'
 
 function nicsOn(network: Network, vms: Vm[]): number {
   return vms.flatMap((vm) => vm.spec.nics ?? []).filter((nic) => (nic.network ?? FIRST) === network.meta.name).length
 }
 
-/** How many of the nodes that have looked can use it, and what the first other one lacks. */
+/** How many reporting nodes can use the network, and why the first other one cannot. */
 function NodesReady({ network }: { network: Network }) {
   const { nodes, reason } = network.status
   if (network.spec.kind === 'user') return 'all'

@@ -1,4 +1,4 @@
-// Before a node is drained: where its VMs would go, who cannot leave, and what becomes of those.
+// The drain confirmation: where the VMs would migrate, and what to do with those that cannot.
 import { useState } from 'react'
 import { drainNode } from '../../api/actions'
 import type { Node } from '../../api/types'

@@ -1,4 +1,4 @@
-// Takes the word of whoever stands before the machine of a lost node that it is off.
+// Asks the operator to confirm that a lost node is powered off.
 import { useState } from 'react'
 import { fenceNode } from '../../api/actions'
 import type { Node } from '../../api/types'

@@ -1,4 +1,4 @@
-// The word that a node is in maintenance, and who is left on it.
+// The maintenance banner of a node, with the VMs still on it.
 import type { Node } from '../../api/types'
 import { dateTime } from '../../components/format'
 import { sentence } from '../../components/Problem'

@@ -1,4 +1,4 @@
-// What can be done with a node's VMs as a whole, and the word that its guests are kept down.
+// Node actions, and the banner shown while its guests are held stopped.
 import { LogIn, LogOut, Play, Power, PowerOff } from 'lucide-react'
 import { useState } from 'react'
 import type { Node } from '../../api/types'

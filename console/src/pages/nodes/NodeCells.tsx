@@ -1,4 +1,4 @@
-// The NUMA cells of a node: what each has, what VMs hold of it, and which VMs these are.
+// A node's NUMA cells: resources, allocation and VMs.
 import { Link } from '@tanstack/react-router'
 import { useAcross } from '../../api/across'
 import type { Node, Vm } from '../../api/types'
@@ -44,7 +44,7 @@ function CellPanel({ node, cell, vms }: { node: Node; cell: Cell; vms: Vm[] }) {
   )
 }
 
-/** `; memory of cell 1 is 2.1 times as far away`: where there are others. */
+/** The relative distance to the other cells, if there are any. */
 function distanceText(node: Node, cell: Cell): string {
   const cells = node.status.report?.cells ?? []
   const own = cell.distances[cells.indexOf(cell)]

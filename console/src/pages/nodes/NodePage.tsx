@@ -1,4 +1,4 @@
-// One node: what it is, what it has promised, what it cannot do, what its daemon logged.
+// The node page: allocation, metrics, hardware and logs.
 import { useParams } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
 import { useObject } from '../../api/queries'
@@ -21,7 +21,7 @@ const NodeSpec = lazy(() => import('./NodeSpec').then((module) => ({ default: mo
 const TABS: [string, string][] = [
   ['overview', 'Overview'], ['vms', 'VMs'], ['hardware', 'Hardware'], ['without', 'Without it'], ['logs', 'Logs'], ['spec', 'Spec'],
 ]
-/** Tabs whose content takes the height of the window. */
+/** Tabs that fill the window's height. */
 const FILLING = ['logs', 'spec']
 
 export function NodePage() {

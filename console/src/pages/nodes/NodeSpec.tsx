@@ -1,4 +1,4 @@
-// What a node may promise, and its labels, as YAML.
+// A node's spec and labels as YAML.
 import { patchNode } from '../../api/actions'
 import type { Node, NodePatch } from '../../api/types'
 import { SpecTab } from '../../components/spec/SpecTab'

@@ -1,4 +1,4 @@
-// The VMs of a node, of every project: a host is no project's own.
+// The VMs on a node, across all projects.
 import type { Node } from '../../api/types'
 import { useAcross } from '../../api/across'
 import { useProject } from '../../app/project'

@@ -1,4 +1,4 @@
-// A rehearsal: where this node's VMs would go if it were down.
+// A dry run that shows where the node's VMs would go if it failed.
 import type { Node } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { Loaded, Panel } from '../../components/Page'

@@ -1,14 +1,14 @@
-// Where a node's VMs would go, as the server rehearses it. Nothing is changed.
+// The server's placement dry run for a node's VMs.
 import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
 import { request } from '../../api/client'
 import { objectPath } from '../../api/kinds'
 import type { Node, Rehearsal } from '../../api/types'
 
-/** VMs come and go, which nobody tells this page of. */
+/** The watch stream does not cover this result, so the page polls. */
 const EVERY_MS = 5000
 
-/** `down`: without the node; `drained`: while it is there and gives them away. */
+/** `down` simulates a node failure; `drained` simulates a drain. */
 export function useRehearsal(node: Node, what: 'down' | 'drained') {
   const path = `${objectPath('node', '', node.meta.name)}/what-if-${what}`
   return useQuery({

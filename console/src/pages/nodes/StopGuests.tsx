@@ -1,4 +1,4 @@
-// Asks before all guests of a node go down, of every project.
+// Confirms stopping all guests of a node, across all projects.
 import { useState } from 'react'
 import { stopGuests } from '../../api/actions'
 import type { Node } from '../../api/types'
@@ -7,7 +7,7 @@ import { count } from '../../components/format'
 import { FormDialog } from '../../components/FormDialog'
 import { notify } from '../../components/notices'
 
-/** The server's own. */
+/** The server's default. */
 const TIMEOUT_S = 60
 
 export function StopGuests({ node, onClose }: { node: Node; onClose: () => void }) {

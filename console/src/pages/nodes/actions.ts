@@ -1,4 +1,4 @@
-// What can be asked of a node's guests as a whole.
+// Node actions that report their result as a notification.
 import { restoreNode, startGuests } from '../../api/actions'
 import type { Node } from '../../api/types'
 import { notify, notifyError } from '../../components/notices'

@@ -1,9 +1,9 @@
-// What a node may promise to guests. Pure; the same sums as the scheduler's.
+// A node's allocatable capacity, computed the same way as in the scheduler.
 import type { Node } from '../../api/types'
 import { bytes, cpus } from '../../components/format'
 
 export interface Capacity {
-  /** Thousandths. */
+  /** In millicores. */
   cpu: number
   memory: number
 }
@@ -43,7 +43,7 @@ export function allocationText({ allocated, allocatable, physical }: Allocation,
   return `${format(allocated)} allocated / ${format(allocatable)} allocatable / ${format(physical)} physical`
 }
 
-/** What the node lacks for another guest of this size; `undefined` when it has room. */
+/** Why the node cannot fit a guest of this size, or `undefined` if it can. */
 export function roomOn(node: Node, cpu: number, memory: number): string | undefined {
   if (node.status.state !== 'ready') return `is ${node.status.state}`
   const all = capacityOf(node)

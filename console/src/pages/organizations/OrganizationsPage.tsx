@@ -11,7 +11,7 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateOrganization } from './CreateOrganization'
 
-/** It is always there. */
+/** Built in; cannot be deleted. */
 const isFirst = (organization: Organization) => organization.meta.name === 'default'
 
 function columns(projects: string[]): Column<Organization>[] {

@@ -1,4 +1,4 @@
-// The first page: what needs a person, how full the cluster is, what happened last.
+// The overview: problems, capacity and recent activity.
 import { Link } from '@tanstack/react-router'
 import { Check } from 'lucide-react'
 import { useAcross } from '../../api/across'
@@ -135,10 +135,10 @@ function VmCounts({ vms, project }: { vms: Vm[]; project: string }) {
   )
 }
 
-/** What all nodes together use now. */
+/** Current usage across all nodes. */
 function InUse() {
   const items = useNodeFigures().data?.items.filter((item) => item.now) ?? []
-  // Of a node that has just started no rate is known yet: that is no zero.
+  // A node that has just started has no CPU rate yet; do not count it as zero.
   const rated = items.filter((item) => item.now?.cpu != null)
   const sum = (of: (item: (typeof items)[number]) => number | null | undefined, all = items) => all.reduce((total, item) => total + (of(item) ?? 0), 0)
   const [cpu, cpuMax] = [sum((item) => item.now?.cpu, rated), sum((item) => item.cpus, rated) * 1000]

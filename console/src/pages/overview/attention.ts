@@ -1,4 +1,4 @@
-// What needs a person: failed and waiting VMs, failed tasks, full pools, silent nodes. Pure.
+// Finds problems that need attention: failed or pending VMs, failed tasks, full pools, unresponsive nodes.
 import type { Node, Pool, Task, Vm } from '../../api/types'
 import { refHref } from '../tasks/href'
 
@@ -21,7 +21,7 @@ interface World {
 
 const DAY_MS = 86_400_000
 const NEARLY_FULL = 0.9
-/** A VM that has just been asked for is rightly pending. */
+/** A new VM is expected to be pending for this long. */
 const PENDING_MS = 10_000
 
 export function needsAttention(world: World): Matter[] {
@@ -32,7 +32,7 @@ function ofVms({ vms, project, now }: World): Matter[] {
   const wrong = vms.filter((vm) => {
     const { state, reason } = vm.status
     if (state === 'failed') return true
-    // A user's own pause has no reason; a full disk's has.
+    // A pause requested by a user has no reason; one caused by a full disk does.
     if (state === 'paused') return reason !== undefined && vm.spec.run !== 'paused'
     return state === 'pending' && now - Date.parse(vm.meta.created) > PENDING_MS
   })
@@ -69,7 +69,7 @@ function ofPools(pools: Pool[]): Matter[] {
   })
 }
 
-/** Empty for what is as somebody wants it. */
+/** Empty for states that need no attention. */
 const SILENT = {
   ready: '',
   maintenance: '',

@@ -1,4 +1,4 @@
-// VMs that go to other nodes for the sake of balance.
+// The migrations of a rebalancing plan.
 import { Link } from '@tanstack/react-router'
 import type { Balance } from '../../api/types'
 

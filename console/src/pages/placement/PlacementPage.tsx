@@ -1,4 +1,4 @@
-// How evenly nodes are filled, and the moves that would help. They are made only when somebody says so.
+// Cluster imbalance and the proposed migrations, which run only when the user applies them.
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { applyBalance } from '../../api/actions'
@@ -10,7 +10,7 @@ import { Loaded, Page, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
 import { Moves } from './Moves'
 
-/** VMs come and go, which nobody tells this page of. */
+/** The watch stream does not cover this result, so the page polls. */
 const EVERY_MS = 10_000
 
 export function PlacementPage() {

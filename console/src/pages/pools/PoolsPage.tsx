@@ -16,7 +16,7 @@ import { ListPage } from '../../components/table/ListPage'
 import { CreatePool } from './CreatePool'
 import { provisionedBytes } from './provisioned'
 
-/** It is always there. */
+/** Built in; cannot be deleted. */
 const FIRST = 'default'
 
 function Usage({ pool }: { pool: Pool }) {
@@ -35,7 +35,7 @@ function Usage({ pool }: { pool: Pool }) {
   )
 }
 
-/** How many of the nodes that have looked can use it, and what the others say. */
+/** How many reporting nodes can access the pool, with the errors of the others. */
 function Reached({ pool }: { pool: Pool }) {
   const nodes = pool.status.nodes
   const lost = nodes.filter((each) => each.usage.error)

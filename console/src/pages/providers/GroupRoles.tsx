@@ -1,4 +1,4 @@
-// The roles of a provider's groups: give one, take one back. Both write the whole list, unless somebody was faster.
+// Grants and revokes the roles of a provider's groups. Both replace the whole list and fail on a concurrent change.
 import { useState } from 'react'
 import { patchProvider } from '../../api/actions'
 import type { GroupRole, Provider } from '../../api/types'

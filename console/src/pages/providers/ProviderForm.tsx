@@ -1,4 +1,4 @@
-// The form for a new identity provider, and for what can be changed of one.
+// The form that creates or edits an identity provider.
 import { useState } from 'react'
 import { createProvider, patchProvider } from '../../api/actions'
 import type { Problem } from '../../api/client'
@@ -9,7 +9,7 @@ import { errorAt, FormDialog } from '../../components/FormDialog'
 const KINDS = [{ value: 'oidc', label: 'OpenID Connect' }, { value: 'github', label: 'GitHub' }]
 
 export function ProviderForm({ provider, onClose }: { provider?: Provider; onClose: () => void }) {
-  // As it was when the form was filled from it: what others change meanwhile is not written over.
+  // Keep the revision that the form started from, so that concurrent changes are not overwritten.
   const [old] = useState(provider)
   const [form, setForm] = useState({
     name: old?.meta.name ?? '', kind: old?.spec.kind ?? 'oidc', issuer: '', organization: '',

@@ -1,4 +1,4 @@
-// The list of quotas: what somebody has of what he may have.
+// The list of quotas, with usage and limits.
 import { useState } from 'react'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
@@ -15,7 +15,7 @@ import { SetQuota } from './SetQuota'
 
 const amount = (what: string, value: number) => (isBytes(what) ? bytes(value) : String(value))
 
-/** A bar for each limit; a soft one counts where there is no hard one. */
+/** One bar per limit: the hard limit if set, otherwise the soft one. */
 function Bars({ quota: { spec, status } }: { quota: Quota }) {
   const limits = Object.entries({ ...spec.soft, ...spec.hard })
   return (

@@ -1,4 +1,4 @@
-// The form for a quota: whom it is for, and a limit for each thing.
+// The form for a quota's subject and limits.
 import { useState } from 'react'
 import { setQuota } from '../../api/actions'
 import { useList } from '../../api/queries'
@@ -8,7 +8,7 @@ import { COUNTED, isBytes } from './counted'
 
 const GIB = 1024 ** 3
 
-/** Empty fields are no limits. */
+/** Empty fields are skipped. */
 function read(limits: Record<string, string>): Record<string, number> {
   const said = Object.entries(limits).filter(([, limit]) => limit.trim() !== '')
   return Object.fromEntries(said.map(([what, limit]) => [what, Math.round(Number(limit) * (isBytes(what) ? GIB : 1))]))

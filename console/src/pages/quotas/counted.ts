@@ -1,4 +1,4 @@
-// What quotas limit, in the order in which it is shown.
+// The resources that quotas limit, in display order.
 export const COUNTED = ['vms', 'cpus', 'memory', 'volumes', 'storage', 'snapshots', 'images', 'networks', 'groups', 'projects', 'tokens', 'users', 'grants']
 
 /** Shown and entered in GiB, sent in bytes. */

@@ -1,4 +1,4 @@
-// The form for a role of one's own.
+// The form for a custom role.
 import { useState } from 'react'
 import { createRole } from '../../api/actions'
 import { TextArea, TextField } from '../../components/Field'

@@ -1,4 +1,4 @@
-// The list of roles: the fixed ones, and those of one's own.
+// The list of built-in and custom RBAC roles.
 import { useState } from 'react'
 import { useList, useSystemRole } from '../../api/queries'
 import { refOf } from '../../api/refs'
@@ -11,7 +11,7 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateRole } from './CreateRole'
 
-/** Those that are always there list no permissions. */
+/** Built-in roles list no permissions. */
 const isOwn = (role: Role) => role.spec.permissions.length > 0
 const permits = (role: Role) => (isOwn(role) ? role.spec.permissions.join(' ') : 'fixed')
 

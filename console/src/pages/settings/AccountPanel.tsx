@@ -1,4 +1,4 @@
-// Who is signed in: the password and the second factor.
+// The signed-in user's password and two-factor authentication.
 import { useState } from 'react'
 import type { Account } from '../../api/types'
 import { dateTime } from '../../components/format'

@@ -1,4 +1,4 @@
-// The form for another password of one's own.
+// The form that changes the user's own password.
 import { useState } from 'react'
 import { changePassword } from '../../api/actions'
 import { TextField } from '../../components/Field'

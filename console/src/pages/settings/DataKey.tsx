@@ -1,4 +1,4 @@
-// The key that the cluster's secrets are sealed with, and its rotation.
+// The key that encrypts the cluster's secrets, and its rotation.
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { rotateDataKey } from '../../api/actions'
@@ -11,7 +11,7 @@ import { Facts, Loaded, Panel } from '../../components/Page'
 export function DataKey() {
   const [rotating, setRotating] = useState(false)
   const query = useQuery({ queryKey: ['data-key'], queryFn: ({ signal }) => request<KeyStatus>('GET', '/v1/cluster/key', { signal }), staleTime: 0 })
-  // Asking again finds the session ended, which leads to the sign-in.
+  // Rotation ends the session, so the refetch redirects to the sign-in page.
   const rotate = () => rotateDataKey().then(() => query.refetch())
   return (
     <Panel title="Data key">

@@ -1,4 +1,4 @@
-// Setting up a second factor: the secret as a picture and as text, a code as proof, then the recovery codes.
+// Two-factor authentication (TOTP) setup: the secret as a QR code and text, a confirmation code, then recovery codes.
 import { useQuery } from '@tanstack/react-query'
 import { useState } from 'react'
 import { chooseSecondFactor, offerSecondFactor } from '../../api/actions'

@@ -1,4 +1,4 @@
-// This browser's choices, and what the cluster is.
+// Browser preferences, account settings and cluster information.
 import { useQuery } from '@tanstack/react-query'
 import { sessionQuery, systemQuery } from '../../api/queries'
 import { setTheme, useTheme, type Theme } from '../../app/theme'

@@ -1,4 +1,4 @@
-// The whole state as one file, through the browser's downloads.
+// Downloads a backup of the cluster state.
 import { Download } from 'lucide-react'
 import { CommandLine } from '../../components/Copy'
 import { Panel } from '../../components/Page'

@@ -1,4 +1,4 @@
-// Begins the download of the whole state from wherever it is asked for.
+// Starts the download of a state backup.
 
 export const BACKUP_PATH = '/v1/system/backup'
 

@@ -1,4 +1,4 @@
-// The frame of the pages that are seen without a session.
+// The layout of the sign-in pages.
 import { useEffect, type ReactNode } from 'react'
 
 export function Door({ title, children }: { title: string; children: ReactNode }) {

@@ -1,4 +1,4 @@
-// Choosing a password by an invitation, which signs in at once.
+// Sets a password from an invitation and signs in.
 import { useState } from 'react'
 import type { SignIn } from '../../api/types'
 import { TextField } from '../../components/Field'

@@ -1,4 +1,4 @@
-// Name and password; the second factor is asked for once the server wants it.
+// The user name and password form. It asks for a two-factor code when the server requires one.
 import { useState } from 'react'
 import type { SignIn } from '../../api/types'
 import { TextField } from '../../components/Field'

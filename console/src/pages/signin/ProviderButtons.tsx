@@ -6,10 +6,10 @@ import { ProblemBox } from '../../components/Problem'
 import { begin, lastProvider } from './attempt'
 import { useSending } from './useSending'
 
-/** Those that are listed, and the last one used: an organization's is not listed. */
+/** Shows the public providers and the last one used, since an organization's provider is not listed. */
 export function ProviderButtons() {
   const [listed, setListed] = useState<string[]>([])
-  // Not in the cache, which signing out empties under this page. If the server is away, the form says so.
+  // Bypasses the query cache, which signing out clears. The password form reports an unreachable server.
   useEffect(() => {
     request<SignInProviders>('GET', '/v1/session/providers').then(({ providers }) => setListed(providers), () => undefined)
   }, [])

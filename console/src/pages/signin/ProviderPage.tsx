@@ -1,4 +1,4 @@
-// The page of one identity provider: its users may begin here, and it sends them back here.
+// An identity provider's sign-in page, which is also its redirect URI.
 import { Link, useNavigate, useParams } from '@tanstack/react-router'
 import { useEffect, useState } from 'react'
 import { ProblemBox } from '../../components/Problem'

@@ -1,5 +1,4 @@
-// Signing in: by name and password, by a provider, or by what a link has in its fragment: a code that is a session's worth, or an
-// invitation to choose a password.
+// The sign-in page: password, single sign-on, or a link whose fragment holds a one-time code or an invitation.
 import { useNavigate, useSearch } from '@tanstack/react-router'
 import { useCallback, useEffect, useState } from 'react'
 import { signIn } from '../../api/actions'

@@ -1,5 +1,5 @@
-// The way to an identity provider and back. Meanwhile the attempt is kept by this tab alone, so that nobody signs it in
-// by sending it an answer of his own.
+// The single sign-on redirect flow. Only this tab stores the attempt, so an attacker cannot sign it in with their own
+// response (login CSRF).
 import { signIn } from '../../api/actions'
 import { Problem, request } from '../../api/client'
 import type { SignInAttempt } from '../../api/types'
@@ -8,10 +8,10 @@ const ATTEMPT = 'novacron.attempt'
 const WANTED = 'novacron.wanted'
 const LAST = 'novacron.provider'
 
-/** The one that this browser was last let in by. */
+/** The provider last used in this browser. */
 export const lastProvider = () => localStorage.getItem(LAST)
 
-/** Keeps the page that has to be left for the sign-in. Two slashes would name another host. */
+/** Remembers the page to return to after sign-in. A path starting with two slashes would name another host. */
 export function noteWanted(): void {
   if (!/^\/(\/|signin)/.test(location.pathname)) sessionStorage.setItem(WANTED, location.pathname + location.search)
 }
@@ -22,15 +22,15 @@ export async function begin(provider: string): Promise<void> {
   location.assign(url)
 }
 
-/** Whether the address is one that a provider has sent the browser back to. */
+/** Whether the current URL is a provider's redirect response. */
 export const hasAnswer = () => /[?&](code|error)=/.test(location.search)
 
-/** Takes the answer out of the address bar and the history, and signs in with it; gives the page to go to. */
+/** Removes the response from the address bar and history, signs in with it, and returns the page to open. */
 export async function finish(name: string): Promise<string> {
   const { code, state, iss, error, error_description } = Object.fromEntries(new URLSearchParams(location.search))
   history.replaceState(history.state, '', location.pathname)
   const attempt = take(ATTEMPT)
-  // Before the error: anybody can write one into a link.
+  // Check this before showing the error, because anyone can put an error text in a link.
   if (!attempt) throw refused('this sign-in was not begun in this tab, or at another address', `sign in again here, at ${location.origin}`)
   if (error) throw refused(`the provider says ${error}`, error_description)
   await signIn({ provider: { name, attempt, code, state, iss } })

@@ -1,4 +1,4 @@
-// A form that is sent once at a time, with the problem of its last try.
+// Submit state for a form: whether it is busy, and its last error.
 import { useState } from 'react'
 import { asProblem, type Problem } from '../../api/client'
 

@@ -1,4 +1,4 @@
-// All that is known of one task: its step, how it ended, and what happened to its target meanwhile.
+// Task details: progress, outcome, log, and the events of its target.
 import { Link } from '@tanstack/react-router'
 import type { ReactNode } from 'react'
 import { Problem } from '../../api/client'
@@ -43,7 +43,7 @@ export function TaskDetails({ task }: { task: Task }) {
   )
 }
 
-/** How a migration goes, what it was expected to take, and what it took. */
+/** A migration's method, forecast and measured statistics. */
 function passages(task: Task): Fact[] {
   const { method, forecast, measured } = task.status.migration ?? {}
   const channels = method && method.channels > 1 ? ` on ${method.channels} channels` : ''

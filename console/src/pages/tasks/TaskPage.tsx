@@ -1,4 +1,4 @@
-// One task: what it was asked for, how far it is or how it ended, and its log.
+// The page of one task.
 import { useParams } from '@tanstack/react-router'
 import { called } from '../../api/kinds'
 import { useObject } from '../../api/queries'

@@ -1,4 +1,4 @@
-// The list of tasks, newest first: what was asked for, how far it is, how it ended.
+// The list of tasks, newest first.
 import { Link } from '@tanstack/react-router'
 import { useList } from '../../api/queries'
 import type { Task } from '../../api/types'

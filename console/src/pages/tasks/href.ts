@@ -1,4 +1,4 @@
-// The place of an object in the console. Pure.
+// Maps an object reference to its console URL.
 import { readKind } from '../../api/kinds'
 import type { ObjectRef } from '../../api/types'
 

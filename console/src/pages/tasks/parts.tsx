@@ -35,7 +35,7 @@ export function TaskTarget({ task }: { task: Task }) {
   return <RefLink target={task.spec.target} />
 }
 
-/** `whole`: what does not fit into one line goes on in the next. */
+/** `whole` wraps long text instead of truncating it. */
 export function TaskProgress({ task, whole }: { task: Task; whole?: boolean }) {
   const now = useNow()
   const live = task.status.live

@@ -1,8 +1,8 @@
-// What a task has done so far, what happened to its target meanwhile, and how long it may still take. Pure.
+// Derives a task's log, related events and estimated remaining time.
 import type { ClusterEvent, Live, LogLine, Passage, Task } from '../../api/types'
 import { bytes } from '../../components/format'
 
-/** Newest first, as given. The target is known by its uid: a name may be used again. */
+/** Keeps the input order. Matches the target by UID, because a name can be reused. */
 export function eventsDuring(task: Task, events: readonly ClusterEvent[]): ClusterEvent[] {
   const from = Date.parse(task.meta.created)
   const finished = task.status.outcome?.finished
@@ -18,7 +18,7 @@ export function taskLog(task: Task): LogLine[] {
   return task.status.log.length > 0 ? task.status.log : (task.status.live?.log ?? [])
 }
 
-/** `182 MiB in 2.1 s, standing still for 41 ms`, if there was a guest to stand still */
+/** `182 MiB in 2.1 s, downtime 41 ms`. The downtime is omitted for an offline migration. */
 export function passage({ bytes: sent, total_ms, downtime_ms }: Passage): string {
   const took = `${bytes(sent)} in ${(Math.ceil(total_ms / 100) / 10).toFixed(1)} s`
   return downtime_ms > 0 ? `${took}, standing still for ${downtime_ms} ms` : took
@@ -26,7 +26,7 @@ export function passage({ bytes: sent, total_ms, downtime_ms }: Passage): string
 
 const TRUSTED_AFTER = 3_000
 
-/** Milliseconds until the running step ends, if it goes on as until now; undefined while nobody can tell. */
+/** Estimated milliseconds left in the current step at its average rate, or `undefined` if it is too early to estimate. */
 export function timeLeft(live: Live, now: number): number | undefined {
   const begun = live.log.findLast((line) => line.text === live.step)
   if (!begun || live.done <= 0 || live.total <= live.done) return undefined

@@ -1,4 +1,4 @@
-// What a project has used, or all have, by hour, day or month. What is asked for lives in the URL.
+// Resource usage of one or all projects by hour, day or month. The parameters are kept in the URL.
 import { useQuery } from '@tanstack/react-query'
 import { useSearch } from '@tanstack/react-router'
 import { Download } from 'lucide-react'
@@ -11,7 +11,7 @@ import { Empty, Loaded, Page } from '../../components/Page'
 import { readListSearch, useListState } from '../../components/table/listState'
 import { reportPath } from './report'
 
-/** How much of `2028-02-29T23:00:00Z` names one. */
+/** The length of the timestamp prefix that identifies each period. */
 const PERIODS: Record<string, number> = { hour: 16, day: 10, month: 7 }
 const FIGURES: [keyof Consumption, string][] = [['vcpu_hours', 'vCPU hours'], ['memory_gib_hours', 'Memory GiB hours'], ['storage_gib_hours', 'Storage GiB hours']]
 const ROWS_MAX = 1000

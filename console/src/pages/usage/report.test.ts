@@ -1,4 +1,4 @@
-// What a report of usage is asked for with.
+// Tests for the usage report's query.
 import { expect, test } from 'vitest'
 import { reportPath } from './report'
 

@@ -1,4 +1,4 @@
-// The link with which a user chooses a password, shown once; and the question before it ends the present one.
+// The one-time link to set a password, and the password reset confirmation.
 import { useState } from 'react'
 import { resetPassword } from '../../api/actions'
 import type { User } from '../../api/types'

@@ -1,4 +1,4 @@
-// The list of users: create, keep out, delete.
+// The list of users: create, disable, delete.
 import { Ellipsis } from 'lucide-react'
 import { useState } from 'react'
 import { disableUser, unlockUser } from '../../api/actions'
@@ -19,7 +19,7 @@ import { ResetPassword } from './Invitation'
 
 type State = 'disabled' | 'locked' | 'invited' | 'enabled'
 
-/** What keeps a user out, if anything does. */
+/** The account state that determines whether the user can sign in. */
 function stateOf({ spec, status }: User): State {
   if (spec.disabled) return 'disabled'
   if (status.lock && Date.parse(status.lock.until) > Date.now()) return 'locked'

@@ -1,4 +1,4 @@
-// Changes that the running guest gets at its next start.
+// Changes that take effect at the VM's next start.
 import { RotateCcw, Undo2 } from 'lucide-react'
 import { revertVm } from '../../api/actions'
 import { noteObject } from '../../api/cache'

@@ -66,7 +66,7 @@ function ScreenView({ vm }: { vm: Vm }) {
   )
 }
 
-/** Connects, and connects again after a break; `rfb` is there while the connection stands. */
+/** Connects and reconnects; `rfb` is set while connected. */
 function useScreen(vm: Vm, box: React.RefObject<HTMLDivElement | null>) {
   const first = useRef(vm)
   const [rfb, setRfb] = useState<RFB>()
@@ -87,7 +87,7 @@ function useScreen(vm: Vm, box: React.RefObject<HTMLDivElement | null>) {
       try {
         const url = await streamUrl(first.current, 'screen')
         if (closed || !box.current) return
-        // noVNC does not tell with which words the server has closed.
+        // noVNC does not expose the server's close reason.
         const socket = new WebSocket(url)
         let words = ''
         socket.addEventListener('close', (event) => {

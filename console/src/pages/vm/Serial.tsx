@@ -13,7 +13,7 @@ import { runVerb } from '../vms/actions'
 import { isReachable } from './guestStream'
 import { SerialLine, type LineState } from './serialLine'
 
-// One look in both themes: guests choose their colours for a dark screen.
+// Dark in both themes, because guests choose their colours for a dark background.
 const THEME = { background: '#10141c', foreground: '#dfe4ee', cursor: '#8ba2ff', selectionBackground: '#3b4a75' }
 
 export function Serial({ vm }: { vm: Vm }) {

@@ -1,4 +1,4 @@
-// What can be done with the VM of a page: the verb that fits with its variants, ways in, and the rest.
+// The actions of the VM page: power, consoles and the menu.
 import { Link } from '@tanstack/react-router'
 import { ChevronDown, Monitor, Play, Square, SquareTerminal } from 'lucide-react'
 import { useState } from 'react'
@@ -26,7 +26,7 @@ export function VmActions({ vm, onDeleted }: { vm: Vm; onDeleted: () => void }) 
   )
 }
 
-/** The verb that fits now, and beside it the others. */
+/** The main power action for the current state, with the others in a menu. */
 function PowerButton({ vm }: { vm: Vm }) {
   const [asked, setAsked] = useState<Harsh>()
   const verbs = verbsFor(vm)

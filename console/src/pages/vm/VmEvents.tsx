@@ -1,4 +1,4 @@
-// What happened to one VM.
+// The events of one VM.
 import { useEvents } from '../../api/queries'
 import type { Vm } from '../../api/types'
 import { CommandLine } from '../../components/Copy'

@@ -1,4 +1,4 @@
-// A VM's logs: its serial line, what QEMU said, or what the node's agent did.
+// A VM's serial, QEMU and agent logs.
 import { objectPath } from '../../api/kinds'
 import type { Vm } from '../../api/types'
 import { LogView } from '../../components/log/LogView'

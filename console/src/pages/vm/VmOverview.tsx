@@ -1,4 +1,4 @@
-// A VM's facts: what it is, how to reach it, what was last asked of it.
+// The VM's overview tab: metrics, details, connection commands and recent tasks.
 import { Link } from '@tanstack/react-router'
 import { useList } from '../../api/queries'
 import type { Task, Vm } from '../../api/types'

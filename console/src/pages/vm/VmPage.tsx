@@ -1,4 +1,4 @@
-// One VM: its head with what can be done, and its tabs.
+// The VM page: header, actions and tabs.
 import { useNavigate, useParams } from '@tanstack/react-router'
 import { Link } from '@tanstack/react-router'
 import { lazy, Suspense } from 'react'
@@ -29,7 +29,7 @@ const TABS: [string, string][] = [
   ['overview', 'Overview'], ['serial', 'Serial'], ['screen', 'Screen'], ['hardware', 'Hardware'], ['snapshots', 'Snapshots'],
   ['placement', 'Placement'], ['logs', 'Logs'], ['events', 'Events'], ['spec', 'Spec'],
 ]
-/** Tabs whose content takes the height of the window. */
+/** Tabs that fill the window's height. */
 const FILLING = ['serial', 'screen', 'logs', 'spec']
 
 export function VmPage() {
@@ -37,7 +37,7 @@ export function VmPage() {
   const query = useObject('vm', project, name)
   const navigate = useNavigate()
   const missing = query.error !== null && asProblem(query.error).code === 'not_found'
-  // A server that is away for a while takes nothing from the page: what was typed into its forms stays.
+  // Keep the page and its form input while the server is temporarily unreachable.
   const vm = missing ? undefined : query.data
   return (
     <Page

@@ -1,4 +1,4 @@
-// Why a VM is where it is, or nowhere: each node with its points, or with what speaks against it.
+// Explains a VM's placement: each node's score, or why it was rejected.
 import { useQuery } from '@tanstack/react-query'
 import { Link } from '@tanstack/react-router'
 import { request } from '../../api/client'
@@ -8,7 +8,7 @@ import { Loaded, Panel } from '../../components/Page'
 import { sentence } from '../../components/Problem'
 import { VmGroups } from './VmGroups'
 
-/** Room comes and goes with other VMs, which nobody tells this page of. */
+/** The watch stream does not cover this result, so the page polls. */
 const EVERY_MS = 5000
 
 export function VmPlacement({ vm }: { vm: Vm }) {

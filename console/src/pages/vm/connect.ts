@@ -1,4 +1,4 @@
-// How one gets into a VM from outside: command lines and addresses. Pure.
+// Commands and addresses for connecting to a VM.
 import type { PortForward, Vm } from '../../api/types'
 
 export interface ConnectLine {
@@ -6,7 +6,7 @@ export interface ConnectLine {
   text: string
 }
 
-/** `here` is the host by which the page was reached: a port on all addresses is open there, too. */
+/** `here` is the console's host name, used for ports that listen on all addresses. */
 export function connectLines(vm: Vm, here: string): ConnectLine[] {
   const ports = (vm.spec.nics ?? []).flatMap((nic) => nic.ports)
   const lines: ConnectLine[] = []
@@ -17,7 +17,7 @@ export function connectLines(vm: Vm, here: string): ConnectLine[] {
       lines.push({ what: `Port ${port.host} of the host leads to ${port.guest}`, text: `http://${bracketed(hostOf(port, here))}:${port.host}` })
     else lines.push({ what: `Port ${port.host} of the host leads to ${port.guest}/${port.protocol}`, text: `${bracketed(hostOf(port, here))}:${port.host}` })
   }
-  // Which NIC an address is of is not known: only where all are on bridges can one be reached from outside.
+  // The agent does not report which NIC has an address, so offer SSH only if all NICs are bridged.
   const nics = vm.status.runtime?.nics ?? []
   const outside = nics.length > 0 && nics.every((nic) => nic.bridge)
   for (const address of bridgedAddresses(vm))
@@ -45,13 +45,13 @@ export function endpoints(vm: Vm, here: string): string[] {
 
 export const UNKNOWN_ADDRESS = 'unknown (no guest agent)'
 
-/** Without a guest agent nobody knows what DHCP gave to a guest on a bridge. */
+/** Without a guest agent, the DHCP address of a bridged guest is unknown. */
 export function addressUnknown(vm: Vm): boolean {
   const { runtime } = vm.status
   return !runtime?.agent && runtime?.nics.some((nic) => nic.bridge) === true
 }
 
-/** What the guest agent tells. */
+/** The addresses that the guest agent reports. */
 export function addressText(vm: Vm): string {
   return addressUnknown(vm) ? UNKNOWN_ADDRESS : vm.status.runtime?.agent?.addresses.join(', ') || '–'
 }

@@ -1,4 +1,4 @@
-// Opening a WebSocket into a guest: asks for a ticket, says where to connect, and when to try again.
+// Helpers for a guest console's WebSocket: the ticket URL and the reconnect backoff.
 import { openTicket } from '../../api/actions'
 import type { Vm } from '../../api/types'
 

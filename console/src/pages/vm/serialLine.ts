@@ -1,5 +1,4 @@
-// A serial line over a WebSocket that comes back after every break, for as long as it is wanted.
-// Owns the connection; the terminal that shows it is `Serial`'s.
+// A serial console WebSocket that reconnects until it is closed. `Serial` owns the terminal.
 import type { Vm } from '../../api/types'
 import { asProblem } from '../../api/client'
 import { retryDelay, streamUrl } from './guestStream'
@@ -7,7 +6,7 @@ import { retryDelay, streamUrl } from './guestStream'
 export type LineState = { state: 'connecting' } | { state: 'open' } | { state: 'broken'; reason: string }
 
 interface Hooks {
-  /** A new connection begins: what it replays replaces what is shown. */
+  /** A connection opened; its replay replaces the terminal's content. */
   opened: () => void
   data: (bytes: Uint8Array) => void
   state: (state: LineState) => void

@@ -1,4 +1,4 @@
-// Makes a VM like another one, from its disks as they are or as they were at a snapshot.
+// Clones a VM from its current disks or from a snapshot.
 import { useState } from 'react'
 import { cloneVm } from '../../api/actions'
 import { useList } from '../../api/queries'

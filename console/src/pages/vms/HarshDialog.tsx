@@ -1,4 +1,4 @@
-// Asks before a verb in which the guest has no say, as the command line asks before it.
+// Confirms a hard reset or forced power-off, as the CLI does.
 import { useState } from 'react'
 import type { Vm } from '../../api/types'
 import { CommandLine } from '../../components/Copy'

@@ -1,4 +1,4 @@
-// Makes a VM of what an export has saved: sends the file or lets a node fetch it, then makes the VM that is in it.
+// Imports an exported VM from a file or URL.
 import { useNavigate } from '@tanstack/react-router'
 import { useEffect, useRef, useState } from 'react'
 import { useList } from '../../api/queries'
@@ -19,12 +19,12 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
   const [start, setStart] = useState(false)
   const [sending, setSending] = useState<Sending>()
   const abort = useRef<AbortController>(undefined)
-  // What has arrived stays for a day: the same file goes on from there.
+  // The server keeps a partial upload for a day, so uploading the same file again resumes it.
   useEffect(() => () => abort.current?.abort(), [])
 
   const source = file?.name ?? url.trim()
   const image = name || nameFromFile(source)
-  // Told before the file is sent: it may be large.
+  // Check before the upload, which may be large.
   const clash = taken.includes(name) ? `VM ${name} is here already` : undefined
   const submit = async () => {
     abort.current = new AbortController()

@@ -1,4 +1,4 @@
-// Sets and takes away labels of one VM or of many.
+// Sets and removes labels on one or more VMs.
 import { useState } from 'react'
 import { setLabels } from '../../api/actions'
 import { forEachOf } from '../../api/batch'

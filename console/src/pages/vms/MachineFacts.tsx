@@ -1,4 +1,4 @@
-// What a VM will be like that is made of an image.
+// The hardware of an exported VM.
 import type { Image } from '../../api/types'
 import { bytes } from '../../components/format'
 import { Facts } from '../../components/Page'

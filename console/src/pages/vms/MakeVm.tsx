@@ -1,4 +1,4 @@
-// Makes a VM of an image that holds a whole one.
+// Creates a VM from the image of an exported VM.
 import { useNavigate } from '@tanstack/react-router'
 import { useRef, useState } from 'react'
 import { useList } from '../../api/queries'

@@ -1,4 +1,4 @@
-// Brings a VM to another node, while it runs if it does.
+// Migrates a VM to another node, live if it is running.
 import { useState } from 'react'
 import { migrateVm } from '../../api/actions'
 import { useList } from '../../api/queries'
@@ -6,7 +6,7 @@ import type { Vm } from '../../api/types'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
 
-/** For how long a guest stands still at most, unless said. */
+/** The default maximum downtime in milliseconds. */
 const DOWNTIME = 300
 const MODES = [
   { value: 'auto', label: 'Post-copy only if the goal needs it' },

@@ -1,4 +1,4 @@
-// What can be done with many VMs at once.
+// Bulk actions for VMs.
 import { Camera, Play, RotateCcw, Square, Tag, Trash2 } from 'lucide-react'
 import { useState } from 'react'
 import { refOf } from '../../api/refs'

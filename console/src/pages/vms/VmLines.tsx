@@ -1,10 +1,10 @@
-// VMs as plain lines, inside other pages.
+// A compact VM list for use inside other pages.
 import { Link } from '@tanstack/react-router'
 import type { Vm } from '../../api/types'
 import { bytes } from '../../components/format'
 import { StateMark } from '../../components/StateMark'
 
-/** `beside`: the project that needs no naming. */
+/** `beside` is the current project; VMs of other projects are labelled with theirs. */
 export function VmLines({ vms, beside }: { vms: Vm[]; beside: string }) {
   return (
     <ul className="panel divide-y divide-line">

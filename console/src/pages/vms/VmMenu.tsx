@@ -1,4 +1,4 @@
-// What can be done with one VM, as a menu.
+// The action menu of one VM.
 import { Camera, Copy, Download, Ellipsis, MoveRight, Shield, ShieldOff, Tag, Trash2 } from 'lucide-react'
 import { useState } from 'react'
 import { refOf } from '../../api/refs'
@@ -18,7 +18,7 @@ import { powerItems } from './powerItems'
 interface Props {
   vm: Vm
   className?: string
-  /** Without the verbs of power, which have a button of their own. */
+  /** Omits the power actions, which have their own button. */
   rest?: boolean
   onDeleted?: () => void
 }

@@ -1,4 +1,4 @@
-// Asks for a verb on one or many VMs, or for protection, and says what could not be asked for.
+// Runs power and protection actions on VMs and reports failures.
 import { patchVm, vmVerb, type VmVerb } from '../../api/actions'
 import { forEachOf } from '../../api/batch'
 import { noteObject } from '../../api/cache'
@@ -16,7 +16,7 @@ export async function runVerb(vms: readonly Vm[], verb: VmVerb, body?: StopReque
   if (vms.length > 1 && done > 0) notify({ tone: 'ok', title: `Asked ${done} VMs to ${verb}` })
 }
 
-/** Against deletion by mistake. */
+/** Turns deletion protection on or off. */
 export async function protect(vm: Vm, on: boolean): Promise<void> {
   try {
     noteObject('vm', await patchVm(vm, { spec: { protected: on } }))

@@ -1,4 +1,4 @@
-// The columns of the VM list, and what they say of a VM.
+// The columns of the VM list.
 import { Link } from '@tanstack/react-router'
 import { Play, Square, SquareTerminal } from 'lucide-react'
 import type { PortForward, Vm } from '../../api/types'
@@ -32,7 +32,7 @@ export function vmTexts(vm: Vm): string[] {
   ]
 }
 
-/** What a row shows of the moving world. */
+/** The row flashes when this text changes. */
 export function vmSignature(vm: Vm): string {
   return [vm.status.state, vm.status.reason, vm.status.placement?.node, ...vmAddresses(vm)].join('|')
 }

@@ -1,4 +1,4 @@
-// A whole VM from the file of an export: the file becomes an image, and the VM is made of what the image tells.
+// Imports an exported VM: the file becomes an image, and the VM is created from that image.
 import { createImage, createVm } from '../../api/actions'
 import { fetchList, fetchObject } from '../../api/cache'
 import { asProblem, Problem } from '../../api/client'
@@ -6,18 +6,18 @@ import type { Image, Vm } from '../../api/types'
 import { formerUpload, type Sending } from '../../api/upload'
 import { sendImage } from '../images/sendImage'
 
-/** What is left out of the draft the server takes from the image's machine. `key`: the same again makes no second VM. */
+/** The server fills omitted fields from the image. `key` is the idempotency key. */
 export function makeVm(project: string, image: string, name: string, start: boolean, key: string): Promise<Vm> {
   return createVm(project, { meta: { name }, spec: { image, run: start ? 'running' : 'stopped' } }, key)
 }
 
-/** An image that a node fetches and that holds a VM. */
+/** Imports a URL as an image and checks that it contains a VM. */
 export async function fetchVm(project: string, image: string, url: string, signal: AbortSignal): Promise<Image> {
   await createImage(project, { meta: { name: image }, spec: { source: { url } } })
   return holdingVm(await untilReady(project, image, signal), url)
 }
 
-/** The file as an image that is ready and holds a VM. One that a former try has made is taken. */
+/** Uploads a file as an image and checks that it contains a VM. Reuses the image of an earlier attempt. */
 export async function bringVm(project: string, image: string, file: File, tell: (sending: Sending) => void, signal: AbortSignal): Promise<Image> {
   try {
     await sendImage(project, image, file, {}, tell, signal)
@@ -43,14 +43,14 @@ async function untilReady(project: string, name: string, signal: AbortSignal): P
     })
     const state = image?.status.state
     if (image && state === 'ready') return image
-    // What failed goes at once, unless somebody waits for it.
+    // A failed image is deleted immediately unless something is waiting for it.
     if (state !== 'importing') throw await whyFailed(project, name, image, signal)
     await new Promise((resolve) => setTimeout(resolve, LOOK_MS))
     signal.throwIfAborted()
   }
 }
 
-/** The newest import of this name tells it also when the image is gone. */
+/** Reads the error from the newest import task, which outlives the image. */
 async function whyFailed(project: string, name: string, image: Image | undefined, signal: AbortSignal): Promise<Problem> {
   const { items } = await fetchList('task', project, signal)
   const task = items.find(({ spec }) => spec.action === 'import' && spec.target.name === name)

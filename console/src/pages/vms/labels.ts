@@ -1,8 +1,8 @@
-// Reads labels as people type them: `tier=web stage=test old-`. Pure.
+// Parses label input such as `tier=web stage=test old-`.
 
 const PART = /^[A-Za-z0-9\-_.]{0,63}$/
 
-/** Labels to set, `null` for those to take away; or a sentence about what is wrong. */
+/** Returns the labels to set, with `null` for those to remove, or an error message. */
 export function readLabels(text: string): Record<string, string | null> | string {
   const words = text.split(/[\s,]+/).filter(Boolean)
   if (words.length === 0) return 'Write at least one label, such as tier=web'

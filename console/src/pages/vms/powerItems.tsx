@@ -1,4 +1,4 @@
-// The verbs of a VM's power as entries of a menu.
+// A VM's power actions as menu items.
 import { Pause, Play, Power, RotateCcw, Square, Zap } from 'lucide-react'
 import type { Vm } from '../../api/types'
 import type { MenuItem } from '../../components/Menu'
@@ -8,7 +8,7 @@ import type { Harsh } from './HarshDialog'
 
 const ICON = 14
 
-/** `ask` opens the question that comes before a verb in which the guest has no say. */
+/** `ask` opens the confirmation for a hard reset or forced power-off. */
 export function powerItems(vm: Vm, ask: (verb: Harsh) => void): MenuItem[] {
   const verbs = verbsFor(vm)
   const run = (verb: Parameters<typeof runVerb>[1]) => () => void runVerb([vm], verb)

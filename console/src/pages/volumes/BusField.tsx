@@ -1,4 +1,4 @@
-// What a volume is to sit on as a disk of a VM.
+// The disk bus field for attaching a volume.
 import type { DiskBus, Vm } from '../../api/types'
 import { SelectField } from '../../components/Field'
 

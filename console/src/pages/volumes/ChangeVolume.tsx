@@ -1,4 +1,4 @@
-// Makes a volume larger and limits what a guest may ask of it, also while its VM runs.
+// Resizes a volume and sets its I/O limits, also while its VM is running.
 import { SlidersHorizontal } from 'lucide-react'
 import { useState } from 'react'
 import { patchVolume } from '../../api/actions'
@@ -56,7 +56,7 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
   )
 }
 
-/** `null` for an empty field, which takes a limit away. */
+/** Returns `null` for an empty field, which removes the limit. */
 function parse(field: string, text: string, read: (text: string) => number | undefined): number | null {
   if (!text.trim()) return null
   const value = read(text.trim())

@@ -1,4 +1,4 @@
-// Copies a volume, as it is or as it was at a snapshot of its VM.
+// Clones a volume from its current state or from a snapshot of its VM.
 import { Copy } from 'lucide-react'
 import { useState } from 'react'
 import { createVolume } from '../../api/actions'

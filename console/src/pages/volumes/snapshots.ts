@@ -1,4 +1,4 @@
-// How many snapshots cover each volume. Pure.
+// How many snapshots cover each volume.
 import type { Snapshot } from '../../api/types'
 
 /** By the volume's name; a snapshot that is not taken yet covers none. */

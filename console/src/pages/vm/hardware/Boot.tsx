@@ -1,4 +1,4 @@
-// The order in which a VM's drives are tried.
+// A VM's boot order.
 import { ArrowDown, ArrowUp } from 'lucide-react'
 import type { Vm } from '../../../api/types'
 import { Section, type FormProps } from './Section'
@@ -7,7 +7,7 @@ interface BootForm {
   order: string[]
 }
 
-/** Those that are named, then the other disks, then the other CD-ROM drives. */
+/** The configured drives first, then the remaining disks, then the remaining CD-ROM drives. */
 export function bootOrder(vm: Vm): string[] {
   const drives = [...vm.spec.disks, ...vm.spec.cdroms].map((drive) => drive.name)
   const named = vm.spec.boot.filter((name) => drives.includes(name))

@@ -1,4 +1,4 @@
-// Where a VM's memory and CPUs lie on its node.
+// A VM's NUMA policy and CPU pinning.
 import type { NumaPolicy, Vm } from '../../../api/types'
 import { SelectField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'

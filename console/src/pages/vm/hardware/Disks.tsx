@@ -1,4 +1,4 @@
-// A VM's disks: which volumes they are, attach another, detach one.
+// A VM's disks: list, attach, detach.
 import { Link } from '@tanstack/react-router'
 import { Link2, Unlink } from 'lucide-react'
 import { useState } from 'react'

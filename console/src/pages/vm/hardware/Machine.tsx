@@ -1,4 +1,4 @@
-// Which machine the guest finds: the devices' kind, the firmware, a TPM.
+// A VM's machine settings: OS preset, firmware, CPU model and TPM.
 import type { CpuModel, Firmware, Preset, Vm } from '../../../api/types'
 import { SelectField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
@@ -21,7 +21,7 @@ export const FIRMWARES: { value: Firmware; label: string }[] = [
   { value: 'uefi', label: 'UEFI' },
   { value: 'uefi_secure', label: 'UEFI with secure boot' },
 ]
-/** What a guest sees decides where it can go while it runs. */
+/** The CPU model determines which nodes the VM can live-migrate to. */
 export const CPU_MODELS: { value: CpuModel; label: string }[] = [
   { value: 'baseline', label: 'What all nodes have in common' },
   { value: 'host', label: 'All that its host has' },

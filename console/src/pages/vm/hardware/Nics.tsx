@@ -12,7 +12,7 @@ import { mistake, Section, type FormProps } from './Section'
 interface NicForm {
   network: string
   ports: string
-  /** As it came, with what this form does not show. */
+  /** The original NIC, which preserves fields that the form does not show. */
   was: Nic
 }
 

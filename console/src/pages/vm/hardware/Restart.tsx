@@ -1,4 +1,4 @@
-// What happens when a guest ends by itself, and when its node is lost.
+// A VM's restart policy and high availability setting.
 import type { Ha, RestartPolicy, Vm } from '../../../api/types'
 import { SelectField, TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
@@ -10,7 +10,7 @@ interface RestartForm {
   restart: RestartPolicy
   ha: Ha
   order: string
-  /** Ports of the host lead into it. */
+  /** Whether the VM has forwarded ports. */
   ports: boolean
 }
 

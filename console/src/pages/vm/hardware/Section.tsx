@@ -1,5 +1,5 @@
-// One part of a VM's hardware: shows it, and turns into a form in place. A change goes out as a patch of
-// what the user saw; what somebody else changed meanwhile is not written over.
+// A hardware section that is edited in place. It patches the revision that the user saw, so concurrent changes are not
+// overwritten.
 import { Pencil } from 'lucide-react'
 import { useEffect, useRef, useState, type ReactNode } from 'react'
 import { patchVm } from '../../../api/actions'
@@ -18,9 +18,9 @@ export interface FormProps<F> {
 interface Props<F> {
   title: string
   vm: Vm
-  /** The form's contents for the VM as it is. */
+  /** The form's initial values. */
   begin: (vm: Vm) => F
-  /** The patch, or what is wrong with the form. */
+  /** Returns the patch or a validation error. */
   read: (form: F) => VmPatch | Problem
   fields: (props: FormProps<F>) => ReactNode
   children: ReactNode
@@ -91,7 +91,7 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
   }
   const overtaken = problem?.code === 'precondition_failed'
   return (
-    // Esc, from wherever in the form the focus is, gives it up.
+    // Esc cancels from anywhere in the form.
     // eslint-disable-next-line jsx-a11y/no-noninteractive-element-interactions
     <form
       ref={box} className="space-y-4" noValidate aria-label={title}
@@ -130,7 +130,7 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
   )
 }
 
-/** A mistake that needs no server to see. */
+/** A client-side validation error. */
 export function mistake(field: string, message: string, hint?: string): Problem {
   return new Problem({ status: 0, code: 'invalid', message, field, hint })
 }

@@ -1,4 +1,4 @@
-// What a VM is made of, part by part, each to be changed in place.
+// The VM's hardware tab.
 import type { Vm } from '../../../api/types'
 import { Boot } from './Boot'
 import { Cdroms } from './Cdroms'

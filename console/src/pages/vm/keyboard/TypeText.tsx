@@ -1,5 +1,5 @@
-// Types a text into a guest, key by key: for what stands in the clipboard, and for phones, whose keyboards tell no
-// places of keys. The layout is the guest's, and remembered in this browser.
+// Types text into a guest as key presses, for pasting and for phone keyboards, which report no key codes. The guest's
+// layout is remembered in this browser.
 import type RFB from '@novnc/novnc'
 import { useEffect, useRef, useState } from 'react'
 import { SelectField, TextArea } from '../../../components/Field'

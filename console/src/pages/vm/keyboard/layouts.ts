@@ -1,7 +1,7 @@
-// Which key of which place gives which character, by the layouts that guests are set to. Pure tables.
+// Keyboard layout tables that map physical keys to characters.
 //
-// A row of text is a row of keys, left to right: as it is, with Shift, with AltGr, with both. A space is a key
-// that gives nothing, or nothing that Linux and Windows agree on.
+// Each string is a row of keys, left to right: plain, with Shift, with AltGr, or with both. A space marks a key that
+// produces nothing, or that differs between Linux and Windows.
 
 export interface Layout {
   name: string
@@ -9,14 +9,14 @@ export interface Layout {
   shift: Rows
   altgr?: Rows
   both?: Rows
-  /** Characters of the tables that wait for the next key: a space makes them the character itself. */
+  /** Dead keys. Followed by a space, each produces its own character. */
   dead?: string
 }
 
 /** The rows of digits, Q, A and Z; the last begins with the key between Shift and Z. */
 type Rows = [string, string, string, string]
 
-/** The places, named as a browser names them: by what a US keyboard has there. */
+/** Physical keys by `KeyboardEvent.code`, which is named after the US layout. */
 export const CODES = [
   'Backquote Digit1 Digit2 Digit3 Digit4 Digit5 Digit6 Digit7 Digit8 Digit9 Digit0 Minus Equal',
   'KeyQ KeyW KeyE KeyR KeyT KeyY KeyU KeyI KeyO KeyP BracketLeft BracketRight',
@@ -61,7 +61,7 @@ export const LAYOUTS = {
     name: 'Italian',
     plain: ["\\1234567890'ì", 'qwertyuiopè+', 'asdfghjklòàù', '<zxcvbnm,.-'],
     shift: ['|!"£$%&/()=?^', 'QWERTYUIOPé*', 'ASDFGHJKLç°§', '>ZXCVBNM;:_'],
-    // Linux alone has the first two.
+    // The first two exist only on Linux.
     altgr: ['           `~', '  €       []', '         @#', ''],
     both: ['', '          {}', '', ''],
   },

@@ -1,9 +1,9 @@
-// A text as presses of keys, for a guest that is set to a layout. Pure.
+// Converts text to key presses for a guest's keyboard layout.
 import { CODES, LAYOUTS, type Layout, type LayoutId } from './layouts'
 
-/** One key that goes down and up, with what is held meanwhile. */
+/** One key press and release, with its modifiers. */
 export interface Press {
-  /** What a server is told that knows no places of keys. */
+  /** Used by VNC servers that do not support key codes. */
   keysym: number
   code: string
   shift?: boolean
@@ -17,7 +17,7 @@ const CONTROL: Record<string, Press> = {
 }
 const SPACE = { keysym: 0x20, code: 'Space' }
 
-/** The mark that a dead key puts on the letter after it, and the key's own name in X11. */
+/** Each dead key's combining mark and X11 keysym. */
 const MARKS: Record<string, { mark: string; keysym: number }> = {
   '`': { mark: '\u0300', keysym: 0xfe50 },
   '´': { mark: '\u0301', keysym: 0xfe51 },
@@ -25,7 +25,7 @@ const MARKS: Record<string, { mark: string; keysym: number }> = {
   '¨': { mark: '\u0308', keysym: 0xfe57 },
 }
 
-/** The presses, or the characters that no key of the layout gives. */
+/** Returns the key presses and the characters that the layout cannot type. */
 export function pressesOf(text: string, id: LayoutId): { presses: Press[]; missing: string[] } {
   const keys = keysOf(LAYOUTS[id])
   const presses: Press[] = []
@@ -58,7 +58,7 @@ function keysOf(layout: Layout): Map<string, Press[]> {
   return keys
 }
 
-/** `é` where there is a key for `´` and one for `e`. */
+/** Composes `é` from the keys for `´` and `e`. */
 function composed(char: string, keys: Map<string, Press[]>): Press[] | undefined {
   const [letter = '', mark = '', ...rest] = char.normalize('NFD')
   const dead = keys.get(mark)
@@ -66,7 +66,7 @@ function composed(char: string, keys: Map<string, Press[]>): Press[] | undefined
   return dead && base && rest.length === 0 ? [...dead, ...base] : undefined
 }
 
-/** X11's name for a character: of Latin 1 its own number, of the rest with a mark before it. */
+/** The X11 keysym: the code point for Latin-1, otherwise the code point with the Unicode flag. */
 function keysym(char: string): number {
   const point = char.codePointAt(0) ?? 0
   return point < 0x100 ? point : 0x0100_0000 | point

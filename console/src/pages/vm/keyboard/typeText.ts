@@ -1,8 +1,8 @@
-// Presses keys one after the other, no faster than a guest takes them.
+// Sends key presses slowly enough for the guest to read them.
 import type RFB from '@novnc/novnc'
 import type { Press } from './presses'
 
-/** QEMU's keyboards keep 16 codes for a guest; what comes faster than it reads them is lost. */
+/** QEMU's keyboard buffers 16 scan codes and drops the rest. */
 const PAUSE_MS = 20
 const SHIFT = { keysym: 0xffe1, code: 'ShiftLeft' }
 const ALTGR = { keysym: 0xfe03, code: 'AltRight' }

@@ -1,4 +1,4 @@
-// Asks before a VM's disks go back to a snapshot: says what is lost, and that a VM which runs is stopped for it.
+// Confirms a snapshot restore. It warns about data loss and that a running VM will be stopped.
 import { useState } from 'react'
 import { restoreVm } from '../../../api/actions'
 import { asProblem, type Problem } from '../../../api/client'

@@ -1,4 +1,4 @@
-// What is taken by schedule: how many are kept, when the last was taken, when the next is due, what went wrong.
+// The snapshot schedule: retention, last and next run, and errors.
 import { CalendarClock } from 'lucide-react'
 import { useState } from 'react'
 import type { Vm } from '../../../api/types'

@@ -1,4 +1,4 @@
-// A VM's snapshots as a tree: take one, go back to one, delete one.
+// A VM's snapshot tree: create, restore, delete.
 import { Camera, CornerDownRight, History } from 'lucide-react'
 import { useState } from 'react'
 import { useList } from '../../../api/queries'
@@ -58,7 +58,7 @@ export function VmSnapshots({ vm }: { vm: Vm }) {
   )
 }
 
-/** Beyond this many a line is set in no further: a long row of them stays readable on a phone, too. */
+/** The maximum indentation, so that a long chain stays readable on a phone. */
 const DEPTH_SHOWN = 8
 
 function Line({ vm, branch, current }: { vm: Vm; branch: Branch; current: boolean }) {

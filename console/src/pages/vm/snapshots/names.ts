@@ -1,4 +1,4 @@
-// What snapshots are called, and which belong to a VM. Pure.
+// Snapshot naming and lookup by VM.
 import type { Snapshot, Vm } from '../../../api/types'
 
 /** In the API a snapshot is called `VM.SNAPSHOT`. */
@@ -16,7 +16,7 @@ export function snapshotsOf(vm: Vm, all: readonly Snapshot[]): Snapshot[] {
   return own.sort((a, b) => takenAt(b).localeCompare(takenAt(a)) || b.meta.name.localeCompare(a.meta.name))
 }
 
-/** Own names of those that can be gone back to or cloned, the newest first. */
+/** Short names of the snapshots that can be restored or cloned, newest first. */
 export function readyOf(vm: string | undefined, all: readonly Snapshot[]): string[] {
   const ready = all.filter((snapshot) => snapshot.spec.vm === vm && snapshot.status.state === 'ready')
   return ready.sort((a, b) => takenAt(b).localeCompare(takenAt(a))).map(ownName)
@@ -30,7 +30,7 @@ export function proposeSnapshotName(now: Date, taken: readonly string[]): string
   for (let n = 2; ; n++) if (!taken.includes(`${base}-${n}`)) return `${base}-${n}`
 }
 
-/** What a guest finds on its disks after a restore, in one sentence; nothing where it is not known. */
+/** Describes the snapshot's consistency, or returns `undefined` if it is unknown. */
 export function shows(snapshot: Snapshot): string | undefined {
   const data = snapshot.status.data
   if (data?.consistency === 'filesystem') return 'File systems are whole'

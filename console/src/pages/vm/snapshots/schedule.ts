@@ -1,10 +1,10 @@
-// A schedule of snapshots in words, in fields and as a command line. Pure.
+// Converts a snapshot schedule to form fields, a description and a CLI command.
 import type { Vm } from '../../../api/types'
 
 export const CADENCES = ['hourly', 'daily', 'weekly', 'monthly'] as const
 export type Cadence = (typeof CADENCES)[number]
 export type Schedule = NonNullable<Vm['spec']['snapshots']>
-/** As typed; an empty field takes none. */
+/** The form's values; an empty field means zero. */
 export type Fields = Record<Cadence, string> & { at: string }
 
 export function fieldsOf(schedule: Schedule | null | undefined): Fields {
@@ -12,14 +12,14 @@ export function fieldsOf(schedule: Schedule | null | undefined): Fields {
   return { hourly: kept('hourly'), daily: kept('daily'), weekly: kept('weekly'), monthly: kept('monthly'), at: schedule?.at ?? '00:00' }
 }
 
-/** Nothing where nothing is to be taken. */
+/** Returns `null` if all counts are zero. */
 export function scheduleOf(fields: Fields): Schedule | null {
   const kept = (cadence: Cadence) => Number(fields[cadence] || 0)
   const schedule = { hourly: kept('hourly'), daily: kept('daily'), weekly: kept('weekly'), monthly: kept('monthly'), at: fields.at }
   return CADENCES.some((cadence) => schedule[cadence] > 0) ? schedule : null
 }
 
-/** The first field that is no number of snapshots. */
+/** The first field that is not a valid count. */
 export function wrongField(fields: Fields): Cadence | undefined {
   return CADENCES.find((cadence) => !/^\d{0,4}$/.test(fields[cadence].trim()) || Number(fields[cadence]) > 1000)
 }
