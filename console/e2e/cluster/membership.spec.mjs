@@ -53,14 +53,14 @@ test('a node is added with the line that the page gives', async () => {
 test('one of three may be lost; the page names it, and sees it come back', async () => {
   const token = (await nodes.b.cli('cluster', 'token', 'create', '--loopback')).trim()
   nodes.c = await World.start({ hosts: 0, args: [...(await place('c')), '--join', token] })
-  await says('Any one of 3 voters may be lost.')
+  await says('Quorum is healthy: tolerates the failure of one of 3 voters.')
   await picture(page, 'cluster')
   await nodes.c.stopServer('SIGKILL')
   await says('Node "c" cannot be reached; losing another voter stops the cluster.')
   await state('c', 'lost')
   await picture(page, 'cluster-lost')
   await nodes.c.startServer()
-  await says('Any one of 3 voters may be lost.')
+  await says('Quorum is healthy: tolerates the failure of one of 3 voters.')
 })
 
 test('a member loses its vote, gets it back, and is removed', async () => {
@@ -73,7 +73,7 @@ test('a member loses its vote, gets it back, and is removed', async () => {
   await state('c', 'no')
   await choose('Promote to voter')
   await state('c', 'voter')
-  await says('Any one of 3 voters may be lost.')
+  await says('Quorum is healthy: tolerates the failure of one of 3 voters.')
   await choose('Remove …')
   await page.getByRole('dialog').getByRole('button', { name: 'Remove', exact: true }).click()
   await main().locator('tr[data-member=c]').waitFor({ state: 'detached' })

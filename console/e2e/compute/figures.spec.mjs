@@ -46,7 +46,7 @@ test('the page of a VM draws its last hour, and says it in words', async () => {
 test('what has not run has no line of zeros', async () => {
   await world.cli('vm', 'create', 'cold', '--cpus', '1', '--memory', '64MiB')
   await page.goto(`${world.base}/p/default/vms/cold`)
-  await page.getByText('Nothing was measured in the last hour.').waitFor()
+  await page.getByText('No metrics for the last hour.').waitFor()
 })
 
 test('nodes and the overview show what is in use', async () => {

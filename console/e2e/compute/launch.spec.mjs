@@ -35,9 +35,9 @@ test('a VM is launched from the catalogue, by keyboard, and its image comes with
   // What was chosen outlives a reload.
   await page.reload()
   assert.ok(await page.getByRole('radio', { name: /^tiny\/1/ }).isChecked())
-  await page.getByText(/^More: pool/).click()
+  await page.getByText(/^Advanced: pool/).click()
   await page.getByLabel('Firmware').selectOption('uefi')
-  await page.getByLabel('Made for').selectOption('windows')
+  await page.getByLabel('OS preset').selectOption('windows')
   await page.getByLabel('TPM 2.0').check()
   const line = (await page.getByLabel('Summary').locator('code').innerText()).replace(/\s+/g, ' ')
   await page.getByRole('button', { name: 'Launch web' }).focus()
@@ -95,5 +95,5 @@ test('an image is imported from the catalogue', async () => {
   await page.getByRole('dialog').getByLabel('Image').selectOption('tiny/1')
   await page.getByRole('dialog').getByRole('button', { name: 'Import' }).click()
   await page.locator('tr[data-name="tiny-1"] [data-state=ready]').waitFor()
-  await page.locator('tr[data-name="tiny-1"]').getByRole('img', { name: 'As its publisher’s checksum wants it' }).waitFor()
+  await page.locator('tr[data-name="tiny-1"]').getByRole('img', { name: 'Matches the publisher’s checksum' }).waitFor()
 })

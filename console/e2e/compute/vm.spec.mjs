@@ -44,7 +44,7 @@ test('an image is uploaded from this machine', async () => {
   await page.goto(`${world.base}/p/default/images`)
   await page.getByRole('button', { name: 'Upload' }).click()
   await page.getByLabel('File').setInputFiles({ name: 'Tiny_Disk.raw', mimeType: 'application/octet-stream', buffer: diskContent() })
-  // The first connection breaks; it goes on by itself.
+  // The first connection breaks; retrying automatically.
   world.expected = [/ERR_CONNECTION_RESET/]
   let broken = 0
   await page.route('**/images/tiny-disk/content', (route) => {
@@ -144,7 +144,7 @@ test('a verb in which the guest has no say is asked about first', async () => {
   const ask = async (name) => {
     await page.getByRole('button', { name: 'More for web' }).click()
     await page.getByRole('menuitem', { name }).click()
-    await page.getByRole('dialog').getByText('What it has not written yet is lost.').waitFor()
+    await page.getByRole('dialog').getByText('Unsaved data is lost.').waitFor()
     assert.equal(await page.evaluate(() => document.activeElement?.textContent), 'Cancel')
   }
   await page.goto(`${world.base}/p/default/vms`)
@@ -156,10 +156,10 @@ test('a verb in which the guest has no say is asked about first', async () => {
   await page.getByRole('dialog').getByRole('button', { name: 'Reset' }).click()
   await until('it was reset', async () => (await resets())[0]?.status.state === 'succeeded')
   await page.goto(`${world.base}/p/default/vms/web`)
-  await page.getByRole('button', { name: 'Power of web' }).click()
-  await page.getByRole('menuitem', { name: 'Cut the power' }).click()
+  await page.getByRole('button', { name: 'Power actions for web' }).click()
+  await page.getByRole('menuitem', { name: 'Force off' }).click()
   assert.equal(await page.getByRole('main').locator('[data-state=running]').count() > 0, true)
-  await page.getByRole('dialog').getByRole('button', { name: 'Cut the power' }).click()
+  await page.getByRole('dialog').getByRole('button', { name: 'Force off' }).click()
   await page.getByRole('main').locator('[data-state=stopped]').first().waitFor()
   await world.cli('start', 'web')
 })
@@ -170,7 +170,7 @@ test('tasks and events tell the story', async () => {
   await picture(page, 'tasks')
   await page.getByRole('row').filter({ hasText: 'create' }).first().getByRole('link', { name: 'create' }).click()
   await page.getByRole('heading', { name: /^create / }).waitFor()
-  await page.getByRole('heading', { name: /What happened to/ }).waitFor()
+  await page.getByRole('heading', { name: /Events for/ }).waitFor()
   await page.goto(`${world.base}/p/default/vms/web/events`)
   await page.locator('[data-event]').first().waitFor()
   await page.goto(`${world.base}/p/default/events`)
@@ -214,7 +214,7 @@ test('a volume is created, given to a running VM and taken from it, changed and 
   await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click()
   await page.getByRole('dialog').getByText('cannot shrink').first().waitFor()
   await page.getByRole('textbox', { name: 'Size' }).fill('3GiB')
-  await page.getByLabel('Operations per second').fill('500')
+  await page.getByLabel('IOPS limit').fill('500')
   await page.getByRole('dialog').getByRole('button', { name: 'Save' }).click()
   await page.locator('tr[data-name="data"]').getByText('3 GiB').waitFor()
   assert.match(await world.cli('volume', 'show', 'data'), /500 IO\/s/)

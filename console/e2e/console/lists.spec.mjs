@@ -158,7 +158,7 @@ test('deleting many lists them all, and what goes with each', async () => {
   const dialog = page.getByRole('dialog')
   const total = Number(/\d+/.exec(await dialog.getByRole('heading', { level: 2 }).innerText())?.[0])
   assert.ok(total > 50, `only ${total}`)
-  await dialog.getByRole('heading', { name: `Goes for good ${total + 1}` }).waitFor()
+  await dialog.getByRole('heading', { name: `Will be deleted ${total + 1}` }).waitFor()
   await dialog.getByText('vm-299').waitFor()
   await dialog.getByText('z-disk-root').waitFor()
   await dialog.getByRole('button', { name: 'Cancel' }).click()

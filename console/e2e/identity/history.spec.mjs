@@ -34,7 +34,7 @@ test('the audit is searched by object, and opens to what was before and after', 
 test('the chain is checked, and its head is a command for another day', async () => {
   await main().getByRole('button', { name: 'Verify' }).click()
   const dialog = page.getByRole('dialog')
-  await dialog.getByText(/are as they were written/).waitFor()
+  await dialog.getByText(/Verified \d+ entries/).waitFor()
   await dialog.getByText(/novacron audit verify --head/).first().waitFor()
 })
 

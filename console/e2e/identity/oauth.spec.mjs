@@ -35,7 +35,7 @@ function refused(answer, why, status = 401) {
 
 test('an answer with another state, or none, is refused', async () => {
   const answer = await answerFor('ana')
-  for (const state of ['other', undefined]) refused(await finish(world, { ...answer, state }), /answer is for another sign-in/)
+  for (const state of ['other', undefined]) refused(await finish(world, { ...answer, state }), /response belongs to another sign-in/)
   assert.equal((await finish(world, answer)).user, 'ana')
 })
 
@@ -43,46 +43,46 @@ test('an ID token with another nonce, or none, is refused', async () => {
   for (const tamper of [(query) => query.set('nonce', 'other'), (query) => query.delete('nonce')]) {
     const begun = await begin(world, 'staff')
     tamper(begun.url.searchParams)
-    refused(await finish(world, await consent(begun, 'ana')), /its nonce is that of another sign-in/)
+    refused(await finish(world, await consent(begun, 'ana')), /its nonce belongs to another sign-in/)
   }
 })
 
 test('a stolen code is worth nothing in the attempt of the thief', async () => {
   const { code } = await answerFor('ana')
-  refused(await finish(world, { ...(await answerFor('thief')), code }), /the provider says invalid_grant/)
+  refused(await finish(world, { ...(await answerFor('thief')), code }), /the provider reported invalid_grant/)
 })
 
 test('a code for a swapped challenge serves neither the victim nor the thief', async () => {
   const [victim, thief] = [await begin(world, 'staff'), await begin(world, 'staff')]
   victim.url.searchParams.set('code_challenge', thief.url.searchParams.get('code_challenge'))
-  refused(await finish(world, await consent(victim, 'ana')), /the provider says invalid_grant/)
+  refused(await finish(world, await consent(victim, 'ana')), /the provider reported invalid_grant/)
   const { code } = await consent(victim, 'ana')
-  refused(await finish(world, { ...(await consent(thief, 'thief')), code }), /its nonce is that of another sign-in/)
+  refused(await finish(world, { ...(await consent(thief, 'thief')), code }), /its nonce belongs to another sign-in/)
 })
 
 test('a code counts once', async () => {
   const answer = await answerFor('ana')
   assert.equal((await finish(world, answer)).user, 'ana')
-  refused(await finish(world, answer), /the provider says invalid_grant/)
+  refused(await finish(world, answer), /the provider reported invalid_grant/)
 })
 
 test('no provider passes for another', async () => {
   const answer = await answerFor('ana')
   const mixed = { ...(await answerFor('ana', 'other')), attempt: answer.attempt, state: answer.state }
-  refused(await finish(world, mixed), /was begun with another provider/)
-  for (const iss of [other.issuer, undefined]) refused(await finish(world, { ...answer, iss }), /not from the provider that was asked/)
+  refused(await finish(world, mixed), /was started with another provider/)
+  for (const iss of [other.issuer, undefined]) refused(await finish(world, { ...answer, iss }), /not from the expected provider/)
 })
 
 test('an attempt cannot be made up or altered', async () => {
   const answer = await answerFor('ana')
   const altered = [...answer.attempt].with(60, answer.attempt[60] === 'a' ? 'b' : 'a').join('')
-  for (const attempt of ['', btoa('{"flow":{"Device":"x"}}'), altered]) refused(await finish(world, { ...answer, attempt }), /was not begun here/)
+  for (const attempt of ['', btoa('{"flow":{"Device":"x"}}'), altered]) refused(await finish(world, { ...answer, attempt }), /was not started on this cluster/)
 })
 
 test('whose groups have no role is refused, and no user is made', async () => {
   staff.groups.guest = ['visitors']
   const before = await world.list('user')
-  refused(await signIn(world, 'staff', 'guest'), /none of your groups has a role here/, 403)
+  refused(await signIn(world, 'staff', 'guest'), /none of your groups is mapped to a role/, 403)
   assert.deepEqual(await world.list('user'), before)
 })
 
@@ -90,7 +90,7 @@ test('who has lost the group loses grants and sessions at the next sign-in', asy
   const session = await signIn(world, 'staff', 'bo')
   assert.deepEqual([await rolesOf('bo'), await statusOf(session, '/v1/session')], [['member'], 200])
   staff.groups.bo = []
-  refused(await signIn(world, 'staff', 'bo'), /none of your groups has a role here/, 403)
+  refused(await signIn(world, 'staff', 'bo'), /none of your groups is mapped to a role/, 403)
   assert.deepEqual([await rolesOf('bo'), await statusOf(session, '/v1/session')], [[], 401])
 })
 
@@ -150,7 +150,7 @@ test('on GitHub organizations and teams are the groups, and a user is known by n
   const answer = await answerFor('Mona', 'github')
   assert.equal((await finish(world, answer)).user, 'mona')
   assert.deepEqual(await rolesOf('mona'), ['member', 'viewer'])
-  refused(await finish(world, answer), /the provider says bad_verification_code/)
+  refused(await finish(world, answer), /the provider reported bad_verification_code/)
   github.user.login = 'Renamed'
   assert.equal((await signIn(world, 'github')).user, 'mona')
 })

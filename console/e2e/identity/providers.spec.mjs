@@ -30,15 +30,15 @@ async function submit(name) {
 
 test('a new provider says what to register, and its groups are given roles', async () => {
   await navigate(page, 'Users and access', 'Identity providers')
-  await fill('Create a provider', { Name: 'staff', Issuer: staff.issuer, 'Client ID': CLIENT, 'Client secret': 'wrong', 'Groups claim': 'teams' })
+  await fill('Create an identity provider', { Name: 'staff', Issuer: staff.issuer, 'Client ID': CLIENT, 'Client secret': 'wrong', 'Groups claim': 'teams' })
   assert.deepEqual(await auditLooks(page, 'provider-form'), [])
   await submit('Create')
   await button(`Copy ${world.base}/signin/staff`).click()
   await button('Copied').waitFor()
   assert.equal(await page.evaluate(() => navigator.clipboard.readText()), `${world.base}/signin/staff`)
-  await fill('Give a role', { Group: 'dev' })
-  await submit('Give')
-  await page.getByText('dev: member of project default').waitFor()
+  await fill('Grant a role', { Group: 'dev' })
+  await submit('Grant')
+  await page.getByText('dev: member in project default').waitFor()
   assert.deepEqual(await auditLooks(page, 'providers'), [])
 })
 
@@ -47,7 +47,7 @@ test('secret, claim and scopes are changed; a secret that is not typed stays', a
   await fill('Change', { 'Client secret': SECRET })
   await submit('Save')
   assert.match((await signIn(world, 'staff', 'ana')).detail, /none of your groups/)
-  await fill('Change', { 'Groups claim': '', 'More scopes': 'groups' })
+  await fill('Change', { 'Groups claim': '', 'Additional scopes': 'groups' })
   await submit('Save')
   assert.equal((await signIn(world, 'staff', 'ana')).user, 'ana')
 })
@@ -56,7 +56,7 @@ test('what another changes meanwhile shows, and is not written over', async () =
   world.expected = [/status of 412/]
   await fill('Change', { 'Client ID': 'mine' })
   await world.cli('role', 'grant', 'admin', '--group', 'ops', '--provider', 'staff', '--system')
-  await page.getByText('ops: admin of the whole system').waitFor()
+  await page.getByText('ops: admin in the whole system').waitFor()
   await button('Save').click()
   await dialog.getByText('precondition_failed').waitFor()
   await submit('Cancel')
@@ -75,7 +75,7 @@ test('its users are not invited, and have no password to reset', async () => {
 })
 
 test('a role is taken from one group alone', async () => {
-  await button('Revoke dev: member of project default').click()
+  await button('Revoke dev: member in project default').click()
   await submit('Revoke')
   assert.deepEqual((await world.list('provider'))[0].spec.roles, [{ group: 'ops', role: 'admin' }])
   assert.deepEqual(await world.list('grant'), [])
@@ -85,7 +85,7 @@ test('it goes with its users only when that is ticked', async () => {
   await button('Delete staff').click()
   await dialog.getByText('user ana').waitFor()
   assert.ok(await button('Delete', dialog).isDisabled())
-  await dialog.getByLabel('Delete its users, too').check()
+  await dialog.getByLabel('Also delete its users').check()
   await submit('Delete')
   await page.getByText('No identity providers').waitFor()
   assert.deepEqual(await world.list('user'), [])

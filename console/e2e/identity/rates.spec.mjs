@@ -18,9 +18,9 @@ test('requests, users and grants are limited by the form', async () => {
   await page.getByRole('button', { name: 'Set a quota' }).first().click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('For').selectOption('system')
-  for (const label of ['users', 'grants', 'requests a second']) await dialog.getByLabel(label).fill('50')
+  for (const label of ['users', 'grants', 'requests per second']) await dialog.getByLabel(label).fill('50')
   await dialog.getByRole('button', { name: 'Set', exact: true }).click()
-  for (const text of ['users 1 of 50', 'grants 0 of 50', '50 requests a second']) await page.getByText(text).waitFor()
+  for (const text of ['users 1 of 50', 'grants 0 of 50', '50 requests per second']) await page.getByText(text).waitFor()
   assert.deepEqual(await auditLooks(page, 'quotas'), [])
 })
 

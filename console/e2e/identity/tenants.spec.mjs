@@ -21,7 +21,7 @@ test('who is invited chooses a password, works in her project and learns of no o
   await page.goto(invitation)
   await page.getByRole('heading', { name: 'Welcome, ana' }).waitFor()
   await page.getByLabel('New password').fill(PASSWORD)
-  await page.getByRole('button', { name: 'Choose and sign in' }).click()
+  await page.getByRole('button', { name: 'Set password and sign in' }).click()
   await page.waitForURL('**/p/team')
   await page.getByRole('button', { name: 'Project team' }).click()
   await page.getByRole('menuitem', { name: 'Create a project' }).waitFor()

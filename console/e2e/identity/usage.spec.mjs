@@ -23,8 +23,8 @@ test('a project is shown alone or among all, and the address keeps the choice', 
   await row(/^\d{4}-\d\d-\d\d default/).waitFor()
   assert.equal(await row(/team/).count(), 0)
   assert.ok(Number(await row(/^Total/).getByRole('cell').last().textContent()) > 0)
-  await page.getByLabel('Of', { exact: true }).selectOption('all')
-  await page.getByLabel('By', { exact: true }).selectOption('hour')
+  await page.getByLabel('Scope', { exact: true }).selectOption('all')
+  await page.getByLabel('Interval', { exact: true }).selectOption('hour')
   await page.getByLabel('From').fill('2020-01-01')
   await page.waitForURL(/of=all&by=hour&since=2020-01-01$/)
   await page.reload()
@@ -40,5 +40,5 @@ test('the file has what the page shows', async () => {
 
 test('a time without use says so', async () => {
   await page.getByLabel('To', { exact: true }).fill('2020-01-01')
-  await page.getByText('Nothing was used').waitFor()
+  await page.getByText('No usage in this period').waitFor()
 })

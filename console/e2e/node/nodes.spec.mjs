@@ -37,7 +37,7 @@ test('the log of a node is its own, is searched and downloaded', async () => {
   const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('link', { name: 'Download' }).click()])
   assert.equal(download.suggestedFilename(), 'n1.log')
   assert.match(await readFile(await download.path(), 'utf8'), STARTED)
-  await page.getByLabel('Search in the log').fill('READY')
+  await page.getByLabel('Search the log').fill('READY')
   await until('the others are gone', async () => !(await log().innerText()).includes('started'))
   await page.waitForURL(/q=READY/)
   await page.reload()
@@ -51,14 +51,14 @@ test('a log that is followed goes on after its daemon was started anew', async (
   const before = await log().innerText()
   world.expected = [/./] // what the browser says of a server that is away
   await world.stopServer()
-  await page.getByText('NovaCron does not answer').first().waitFor()
+  await page.getByText('Cannot reach NovaCron').first().waitFor()
   assert.ok((await log().innerText()).includes(before.trim()), 'what was read is in sight')
   await world.startServer()
   await until('the log is the new one', async () => {
     const now = await log().innerText()
     return now.includes('INFO ready url=') && !now.includes(before.split('\n')[0])
   })
-  assert.equal(await page.getByText('NovaCron does not answer').count(), 0)
+  assert.equal(await page.getByText('Cannot reach NovaCron').count(), 0)
 })
 
 test('what a node may promise is changed as YAML, with the difference before it is saved', async () => {
@@ -68,7 +68,7 @@ test('what a node may promise is changed as YAML, with the difference before it 
   const read = () => world.api(page, 'GET', '/v1/nodes/n1')
   await text.fill((await text.inputValue()).replace('cpu_overcommit: 4', 'cpu_overcommit: -1').replace('labels: {}', 'labels:\n    room: east'))
   await page.getByRole('button', { name: 'Review and save' }).click()
-  await page.getByRole('list', { name: 'Difference' }).getByText('room: east').waitFor()
+  await page.getByRole('list', { name: 'Diff' }).getByText('room: east').waitFor()
   world.expected = [/422/]
   await page.getByRole('button', { name: 'Save', exact: true }).click()
   await page.getByRole('alert').filter({ hasText: /overcommit/ }).waitFor()

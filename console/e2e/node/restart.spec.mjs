@@ -17,9 +17,9 @@ const vm = () => world.api(page, 'GET', '/v1/projects/default/vms/web')
 async function restart() {
   world.expected = [/Failed to load resource|ERR_|status of/]
   await world.stopServer('SIGKILL')
-  await page.getByText(/Not current since/).waitFor()
+  await page.getByText(/Disconnected since/).waitFor()
   await world.startServer()
-  await until('the banner is gone', async () => (await page.getByText('Not current').count()) === 0)
+  await until('the banner is gone', async () => (await page.getByText('Disconnected').count()) === 0)
 }
 
 test('a section of Hardware', async () => {
@@ -52,7 +52,7 @@ test('the text of Spec', async () => {
   await restart()
   assert.match(await text.inputValue(), /cpus: 5/)
   // What its node found on coming back is a change of the VM, on top of which the own one goes.
-  const rebase = page.getByRole('button', { name: 'Put my changes on top' })
+  const rebase = page.getByRole('button', { name: 'Reapply my changes' })
   const review = page.getByRole('button', { name: 'Review and save' })
   await rebase.or(review.and(page.locator(':enabled'))).first().waitFor()
   if (await rebase.isVisible()) await rebase.click()

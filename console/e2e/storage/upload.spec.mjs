@@ -64,7 +64,7 @@ test('over a server that is killed and started again', async () => {
   await send('over-restart')
   await someArrived('over-restart')
   await world.stopServer('SIGKILL')
-  await page.getByRole('dialog').getByText(/it goes on by itself/).waitFor()
+  await page.getByRole('dialog').getByText(/retrying automatically/).waitFor()
   await world.startServer()
   await throttle(-1)
   await whole('over-restart')

@@ -101,8 +101,8 @@ async function reach(path: string, init: RequestInit): Promise<Response> {
     throw new Problem({
       status: 0,
       code: 'unreachable',
-      message: 'NovaCron does not answer',
-      hint: 'check that the daemon runs and that your tunnel is open',
+      message: 'Cannot reach NovaCron',
+      hint: 'check that the daemon is running and that your tunnel is open',
     })
   }
 }
@@ -119,7 +119,7 @@ export function readProblemText(status: number, body: string): Problem {
   return new Problem({
     status,
     code: text('code') ?? `http_${status}`,
-    message: text('detail') ?? text('title') ?? `The server answered ${status}`,
+    message: text('detail') ?? text('title') ?? `The server returned HTTP ${status}`,
     field: text('field'),
     hint: text('hint'),
   })

@@ -71,7 +71,7 @@ export function passes(problem: Problem): boolean {
 function put(path: string, file: Blob, offset: number, progress: (sent: number) => void, signal: AbortSignal): Promise<boolean> {
   return new Promise((resolve, reject: (problem: Problem) => void) => {
     const upload = new XMLHttpRequest()
-    const broken = () => reject(new Problem({ status: 0, code: 'unreachable', message: 'The connection broke' }))
+    const broken = () => reject(new Problem({ status: 0, code: 'unreachable', message: 'The connection was lost' }))
     upload.open('PUT', path)
     upload.setRequestHeader('content-type', 'application/octet-stream')
     upload.setRequestHeader('upload-offset', String(offset))

@@ -10,9 +10,9 @@ import { OpenSearch } from './openSearch'
 export function NotFound() {
   const search = useContext(OpenSearch)
   return (
-    <Page title="There is no such page">
+    <Page title="Page not found">
       <p className="mb-4 text-dim">
-        Nothing is at <code className="font-mono text-[13px] wrap-anywhere">{useLocation().pathname}</code>. Press / to search for what you were after.
+        There is no page at <code className="font-mono text-[13px] wrap-anywhere">{useLocation().pathname}</code>. Press / to search.
       </p>
       <div className="flex gap-2">
         <button type="button" className="btn btn-primary" onClick={search}>

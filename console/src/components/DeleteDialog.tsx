@@ -78,32 +78,32 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
         <ProblemBox error={preview.error} compact />
       ) : preview.data ? (
         <div className="space-y-3">
-          <Refs title="Goes for good" refs={[...(targets.length > 1 ? targets : []), ...preview.data.flatMap((each) => each.goes)]} />
-          <Refs title="Stays" refs={preview.data.flatMap((each) => each.stays)} />
+          <Refs title="Will be deleted" refs={[...(targets.length > 1 ? targets : []), ...preview.data.flatMap((each) => each.goes)]} />
+          <Refs title="Will be kept" refs={preview.data.flatMap((each) => each.stays)} />
           {unseen > 0 && (
             <p className="text-warn">
-              What belongs to the last {count(unseen, 'object')} goes, too; it is not listed here.
+              Resources owned by the last {count(unseen, 'object')} will also be deleted, but are not listed.
             </p>
           )}
         </div>
       ) : (
         <Skeleton rows={2} />
       )}
-      {kept.length > 0 && <p className="mt-4">Protected, and kept: {kept.join(', ')}.</p>}
+      {kept.length > 0 && <p className="mt-4">Skipped because protected: {kept.join(', ')}.</p>}
       {unprotect && <p className="mt-4 text-warn">{what} is protected against deletion.</p>}
       {needsForce && (
         <label className="mt-4 flex items-start gap-2">
           <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
           <span>
             {hasUsers
-              ? 'Delete its users, too; what they made stays'
-              : `${running.length === 1 ? `${running[0]} is` : `${running.length} are`} running: cut the power and delete anyway`}
+              ? 'Also delete its users; their resources are kept'
+              : `${running.length === 1 ? `${running[0]} is` : `${running.length} are`} running: force off and delete`}
           </span>
         </label>
       )}
       {phrase && (
         <div className="mt-4">
-          <TextField label={`Type “${phrase}” to go on`} value={typed} onChange={(event) => setTyped(event.target.value)} />
+          <TextField label={`Type “${phrase}” to confirm`} value={typed} onChange={(event) => setTyped(event.target.value)} />
         </div>
       )}
     </Dialog>

@@ -12,10 +12,10 @@ export function Banner() {
   const nodes = useList('node', '').data?.items ?? []
   const lost = useLost()
   const lines = [
-    lost && `Not current since ${clock(lost)}, reconnecting`,
-    system?.store_full && 'The disk of the store is full: only deletes are taken. Free space on it',
-    system?.simulated && 'Simulated hosts: no guest really runs',
-    !system?.simulated && withoutKvm(nodes) && 'No KVM: guests are slow',
+    lost && `Disconnected since ${clock(lost)}, reconnecting`,
+    system?.store_full && 'The state store’s disk is full: only deletions are accepted until you free space',
+    system?.simulated && 'Simulated hosts: no real guests are running',
+    !system?.simulated && withoutKvm(nodes) && 'KVM is unavailable: guests use slow software emulation',
   ].filter(Boolean)
   return (
     <div aria-live="polite">

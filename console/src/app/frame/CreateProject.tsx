@@ -18,7 +18,7 @@ export function CreateProject({ onClose }: { onClose: () => void }) {
       {(problem) => (
         <>
           <TextField
-            label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} hint="Names of VMs, volumes and images count within it. ORGANIZATION:NAME for one of an organization"
+            label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} hint="Use ORGANIZATION:NAME to create it in an organization"
             onChange={(event) => setName(event.target.value)}
           />
           <TextField

@@ -66,7 +66,7 @@ function Open({ tasks, failed, onDismiss }: { tasks: Task[]; failed: Task[]; onD
   const shown = lists[tab]
   return (
     <>
-      <div role="tablist" aria-label="Which tasks" className="flex gap-1 border-b border-line px-3">
+      <div role="tablist" aria-label="Task filter" className="flex gap-1 border-b border-line px-3">
         {(['Running', 'Failed', 'Recent'] as const).map((name) => (
           <button
             key={name} type="button" role="tab" aria-selected={tab === name} onClick={() => setTab(name)}

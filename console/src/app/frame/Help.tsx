@@ -21,14 +21,14 @@ const IN_LISTS = [
   ['j  k', 'Next and previous row'],
   ['x', 'Select the row'],
   ['Enter', 'Open the row'],
-  ['s', 'Start the VM of the row'],
+  ['s', 'Start the current VM'],
   ['Esc', 'Close, or back to the list'],
 ]
 
 export function Help({ onClose }: { onClose: () => void }) {
   const shortcuts = pagesOf(useNavigation()).flatMap(({ key, label }) => (key ? [[`g ${key}`, `Go to ${inSentence(label)}`]] : []))
   return (
-    <Dialog title="Keys" onClose={onClose}>
+    <Dialog title="Keyboard shortcuts" onClose={onClose}>
       <dl className="grid grid-cols-[5rem_1fr] gap-y-1.5">
         {[...EVERYWHERE, ...shortcuts, ...IN_LISTS].map(([key = '', text]) => (
           <div key={key} className="contents">
@@ -39,7 +39,7 @@ export function Help({ onClose }: { onClose: () => void }) {
           </div>
         ))}
       </dl>
-      <p className="mt-4 text-dim">No key works while a guest’s serial console or screen has the focus.</p>
+      <p className="mt-4 text-dim">Shortcuts are disabled while a guest’s serial console or screen has the focus.</p>
     </Dialog>
   )
 }

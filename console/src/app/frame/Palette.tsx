@@ -49,7 +49,7 @@ export function Palette({ project, onClose, onHelp, onDialog }: Props) {
   return (
     <Dialog title="Search" onClose={onClose}>
       <input
-        data-autofocus="" className="input h-10" placeholder="A page, an object, or what to do" value={text} role="combobox"
+        data-autofocus="" className="input h-10" placeholder="Search pages, resources and actions" value={text} role="combobox"
         aria-label="Search" aria-expanded="true" aria-controls={listId} aria-activedescendant={chosen && `${listId}-${chosen.id}`}
         onKeyDown={onKeyDown}
         onChange={(event) => {
@@ -75,7 +75,7 @@ export function Palette({ project, onClose, onHelp, onDialog }: Props) {
           </div>
         ))}
       </div>
-      {hits.length === 0 && <p className="py-4 text-center text-dim">Nothing is named like that.</p>}
+      {hits.length === 0 && <p className="py-4 text-center text-dim">No results.</p>}
     </Dialog>
   )
 }

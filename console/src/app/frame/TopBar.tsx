@@ -55,7 +55,7 @@ function RunningTasks({ project, onClick }: { project: string; onClick: () => vo
 }
 
 const THEMES: { theme: Theme; label: string; Icon: typeof Sun }[] = [
-  { theme: 'system', label: 'As the system', Icon: SunMoon },
+  { theme: 'system', label: 'System', Icon: SunMoon },
   { theme: 'light', label: 'Light', Icon: Sun },
   { theme: 'dark', label: 'Dark', Icon: Moon },
 ]
@@ -79,7 +79,7 @@ function UserMenu({ onHelp }: { onHelp: () => void }) {
     <Menu
       label={`User ${session?.user ?? ''}`} className="btn btn-quiet btn-icon" button={<UserRound size={16} aria-hidden="true" />}
       items={[
-        { label: 'Keys and help', icon: <CircleHelp size={14} />, onSelect: onHelp },
+        { label: 'Keyboard shortcuts', icon: <CircleHelp size={14} />, onSelect: onHelp },
         { label: 'Settings', icon: <SunMoon size={14} />, onSelect: () => void navigate({ to: '/settings' }) },
         { label: 'Sign out', icon: <LogOut size={14} />, onSelect: leave },
       ]}

@@ -89,11 +89,11 @@ function actions(project: string, system: boolean, doings: Doings): Hit[] {
     dialog('Import an image from the catalogue', (close) => <ImportPublished project={project} onClose={close} />),
     dialog('Upload an image', (close) => <UploadImage project={project} onClose={close} />),
     dialog('Create a network', (close) => <CreateNetwork project={project} onClose={close} />),
-    dialog('Create a group', (close) => <CreateGroup project={project} onClose={close} />),
+    dialog('Create a placement group', (close) => <CreateGroup project={project} onClose={close} />),
     dialog('Create a token', (close) => <CreateToken onClose={close} />),
     dialog('Create a project', (close) => <CreateProject onClose={close} />),
     dialog('Create a user', (close) => <CreateUser onClose={close} />),
-    dialog('Give a role', (close) => <GiveRole project={project} onClose={close} />),
+    dialog('Grant a role', (close) => <GiveRole project={project} onClose={close} />),
     ...(system
       ? [
           dialog('Create a pool', (close) => <CreatePool onClose={close} />),
@@ -101,14 +101,14 @@ function actions(project: string, system: boolean, doings: Doings): Hit[] {
           dialog('Create a role', (close) => <CreateRole onClose={close} />),
           dialog('Create an organization', (close) => <CreateOrganization onClose={close} />),
           dialog('Set a quota', (close) => <SetQuota onClose={close} />),
-          dialog('Create a provider', (close) => <ProviderForm onClose={close} />),
-          run('Back the state up', backUpState),
+          dialog('Create an identity provider', (close) => <ProviderForm onClose={close} />),
+          run('Back up cluster state', backUpState),
         ]
       : []),
-    run('Keys and help', doings.help),
+    run('Keyboard shortcuts', doings.help),
     run('Light theme', () => setTheme('light')),
     run('Dark theme', () => setTheme('dark')),
-    run('Theme as the system', () => setTheme('system')),
+    run('System theme', () => setTheme('system')),
     run('Sign out', doings.signOut),
   ]
 }

@@ -25,13 +25,13 @@ function maintenance(node: Node): Hit {
   const { name, uid } = node.meta
   const id = `maintenance ${uid}`
   const { maintenance } = node.status
-  if (maintenance && !maintenance.returning) return { id, what: 'action', name: `End the maintenance of ${name}`, run: () => void endMaintenance(node) }
+  if (maintenance && !maintenance.returning) return { id, what: 'action', name: `End maintenance on ${name}`, run: () => void endMaintenance(node) }
   return { id, what: 'action', name: `Drain ${name}`, dialog: (close) => <DrainNode node={node} onClose={close} /> }
 }
 
 function guests(node: Node): Hit {
   const { name, uid } = node.meta
   const id = `guests ${uid}`
-  if (holdOf(node)) return { id, what: 'action', name: `Start the guests of ${name} again`, run: () => void letStart(node) }
-  return { id, what: 'action', name: `Shut the guests of ${name} down`, dialog: (close) => <StopGuests node={node} onClose={close} /> }
+  if (holdOf(node)) return { id, what: 'action', name: `Start all guests on ${name}`, run: () => void letStart(node) }
+  return { id, what: 'action', name: `Stop all guests on ${name}`, dialog: (close) => <StopGuests node={node} onClose={close} /> }
 }

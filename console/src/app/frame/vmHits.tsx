@@ -30,7 +30,7 @@ function verbs(vm: Vm): Hit[] {
   const possible = (Object.keys(VERBS) as (keyof typeof VERBS)[]).filter((verb) => can[verb])
   return [
     ...possible.map((verb) => hit(VERBS[verb], () => void runVerb([vm], verb))),
-    vm.spec.protected ? hit('Lift the protection of', () => void protect(vm, false)) : hit('Protect', () => void protect(vm, true)),
+    vm.spec.protected ? hit('Unprotect', () => void protect(vm, false)) : hit('Protect', () => void protect(vm, true)),
   ]
 }
 
@@ -40,7 +40,7 @@ function dialogs(vm: Vm): Hit[] {
   const hit = (label: string, dialog: (close: () => void) => ReactNode): Hit => ({ id: `${label} ${uid}`, what: 'action', name: `${label} ${name}`, dialog })
   return [
     ...(can.restart ? [hit('Reset', (close) => <HarshDialog vm={vm} verb="reset" onClose={close} />)] : []),
-    ...(can.stop ? [hit('Cut the power of', (close) => <HarshDialog vm={vm} verb="cut" onClose={close} />)] : []),
+    ...(can.stop ? [hit('Force off', (close) => <HarshDialog vm={vm} verb="cut" onClose={close} />)] : []),
     hit('Take a snapshot of', (close) => <TakeSnapshot vms={[vm]} onClose={close} />),
     hit('Clone', (close) => <CloneVm vm={vm} onClose={close} />),
     hit('Migrate', (close) => <MigrateVm vm={vm} onClose={close} />),

@@ -42,11 +42,11 @@ export function HourCharts({ path, unknown }: { path: string; unknown?: Partial<
       <Loaded query={query} rows={4}>
         {(hour) =>
           hour.points.length === 0 && !hour.now ? (
-            <p className="text-dim">Nothing was measured in the last hour.</p>
+            <p className="text-dim">No metrics for the last hour.</p>
           ) : (
             <div className="grid gap-x-6 gap-y-4 md:grid-cols-2">
               {graphs(hour).map((graph) => (
-                <GraphFigure key={graph.title} graph={graph} hour={hour} unknown={hour.points.length > 1 ? unknown?.[graph.title] : 'Being measured.'} />
+                <GraphFigure key={graph.title} graph={graph} hour={hour} unknown={hour.points.length > 1 ? unknown?.[graph.title] : 'Collecting metrics.'} />
               ))}
             </div>
           )
@@ -61,7 +61,7 @@ function GraphFigure({ graph, hour, unknown }: { graph: Graph; hour: Figures; un
     const found = extent(hour, line.quantity)
     return found ? [{ ...line, ...found }] : []
   })
-  const sentence = known.map(({ name, now, most }) => `${name} ${now === undefined ? 'nothing now' : `${graph.say(now)} now`}, at most ${graph.say(most)}`)
+  const sentence = known.map(({ name, now, most }) => `${name} ${now === undefined ? 'no current value' : `${graph.say(now)} now`}, at most ${graph.say(most)}`)
   return (
     <figure className="min-w-0">
       <figcaption className="mb-1 flex flex-wrap items-baseline gap-x-3">
@@ -74,7 +74,7 @@ function GraphFigure({ graph, hour, unknown }: { graph: Graph; hour: Figures; un
         ))}
       </figcaption>
       {known.length === 0 ? (
-        <p className="text-dim">{unknown ?? 'Not known.'}</p>
+        <p className="text-dim">{unknown ?? 'No data.'}</p>
       ) : (
         <div className="h-36" role="img" aria-label={`${graph.title} in the last hour: ${words(sentence.join('; '))}`}>
           <Suspense>

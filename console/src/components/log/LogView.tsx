@@ -35,7 +35,7 @@ export function LogView({ object, name, source, command, children }: Props) {
       <div className="mb-2 flex flex-wrap items-center gap-2">
         {children}
         <input
-          type="search" className="input w-56" placeholder="Search" aria-label="Search in the log" data-filter="" value={q}
+          type="search" className="input w-56" placeholder="Search" aria-label="Search the log" data-filter="" value={q}
           onChange={(event) => set({ q: event.target.value })}
         />
         <label className="flex items-center gap-2">
@@ -73,7 +73,7 @@ function Lines({ lines, follow, search, name }: { lines: string[]; follow: boole
       tabIndex={0}
       className="panel min-h-40 flex-1 overflow-auto p-3 font-mono text-[13px] leading-5 whitespace-pre-wrap"
     >
-      {lines.length === 0 ? `Nothing contains “${search}”.` : lines.join('\n')}
+      {lines.length === 0 ? `No lines contain “${search}”.` : lines.join('\n')}
     </pre>
   )
 }

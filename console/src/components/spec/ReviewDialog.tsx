@@ -25,11 +25,11 @@ export function ReviewDialog({ name, before, after, onSave, onClose }: Props) {
   }
   return (
     <Dialog
-      title={`Save these changes of ${name}?`} wide onClose={onClose}
+      title={`Save these changes to ${name}?`} wide onClose={onClose}
       footer={
         <>
           <button type="button" className="btn" onClick={onClose}>
-            Go on editing
+            Keep editing
           </button>
           <button type="button" className="btn btn-primary" data-autofocus="" disabled={busy} onClick={save}>
             Save
@@ -40,7 +40,7 @@ export function ReviewDialog({ name, before, after, onSave, onClose }: Props) {
       <p className="mb-2 text-dim">
         {count(sum('+'), 'line')} added, {count(sum('-'), 'line')} removed
       </p>
-      <ol className="overflow-x-auto rounded-md border border-line font-mono text-[13px] leading-5" aria-label="Difference">
+      <ol className="overflow-x-auto rounded-md border border-line font-mono text-[13px] leading-5" aria-label="Diff">
         {shownLines(lines).map((line, index) => (
           <li key={index} className={`min-w-max px-2 whitespace-pre ${line ? LOOKS[line.mark] : 'text-dim'}`}>
             {line ? (

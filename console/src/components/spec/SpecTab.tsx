@@ -64,7 +64,7 @@ export function SpecTab<K extends KindName>({ kind, object, command, save: send 
       )}
       <div className="flex flex-wrap items-center gap-2">
         <p id="spec-hint" className={`min-w-0 flex-1 basis-60 ${unreadable ? 'text-bad' : 'text-dim'}`} role="status">
-          {unreadable ?? (edit ? 'Changed, not saved yet' : 'Labels, annotations and spec; what is left out is taken away')}
+          {unreadable ?? (edit ? 'Unsaved changes' : 'Labels, annotations and spec. Omitted fields are removed or reset')}
         </p>
         <button type="button" className="btn" disabled={!edit} onClick={again(drop)}>
           Discard
@@ -103,13 +103,13 @@ function Stale({ unreadable, onRebase, onDrop }: { unreadable: boolean; onRebase
   return (
     <div role="alert" className="flex flex-wrap items-center gap-2 rounded-md bg-warn-soft px-3 py-2">
       <p className="min-w-0 flex-1 basis-60">
-        <span className="font-medium">It was changed elsewhere since you began.</span> Saving now would undo that.
+        <span className="font-medium">This object changed while you were editing.</span> Saving now would overwrite that change.
       </p>
       <button type="button" className="btn" onClick={onDrop}>
-        Discard mine
+        Discard my edits
       </button>
       <button type="button" className="btn" disabled={unreadable} onClick={onRebase}>
-        Put my changes on top
+        Reapply my changes
       </button>
     </div>
   )

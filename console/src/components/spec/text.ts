@@ -48,9 +48,9 @@ export type Read = { ok: true; value: Json } | { ok: false; message: string }
 export function readText(text: string): Read {
   try {
     const value = parse(text)
-    if (!isRecord(value)) return { ok: false, message: 'Write two parts: meta and spec' }
+    if (!isRecord(value)) return { ok: false, message: 'The document must be a map with the keys meta and spec' }
     const strange = Object.keys(value).find((key) => key !== 'meta' && key !== 'spec')
-    if (strange !== undefined) return { ok: false, message: `“${strange}” is neither meta nor spec` }
+    if (strange !== undefined) return { ok: false, message: `Unknown key “${strange}”; only meta and spec are allowed` }
     for (const part of ['meta', 'spec']) if (!isRecord(value[part])) return { ok: false, message: `${part} is missing, or not a map` }
     return { ok: true, value: value as Json }
   } catch (error) {

@@ -14,13 +14,13 @@ import { GiveRole } from './GiveRole'
 import { placeOf } from './place'
 
 const userOf = (grant: Grant) => grant.spec.user.name
-const called = (grant: Grant) => `${grant.spec.role} of ${placeOf(grant)} from ${userOf(grant)}`
+const called = (grant: Grant) => `${grant.spec.role} in ${placeOf(grant)} from ${userOf(grant)}`
 
 const COLUMNS: Column<Grant>[] = [
   { id: 'user', title: 'User', narrow: true, sort: userOf, cell: userOf },
   { id: 'role', title: 'Role', width: '10rem', narrow: true, sort: (grant) => grant.spec.role, cell: (grant) => grant.spec.role },
-  { id: 'place', title: 'Of', width: '20rem', narrow: true, narrowWidth: '9rem', sort: placeOf, cell: placeOf },
-  { id: 'owner', title: 'Given by', width: '9rem', choice: 'shown', sort: (grant) => grant.meta.owner, cell: (grant) => grant.meta.owner },
+  { id: 'place', title: 'Scope', width: '20rem', narrow: true, narrowWidth: '9rem', sort: placeOf, cell: placeOf },
+  { id: 'owner', title: 'Granted by', width: '9rem', choice: 'shown', sort: (grant) => grant.meta.owner, cell: (grant) => grant.meta.owner },
   ageColumn(),
   { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (grant) => <RowDelete target={refOf('grant', grant)} verb="Revoke" called={called(grant)} /> },
 ]
@@ -30,7 +30,7 @@ export function AccessPage() {
   const [giving, setGiving] = useState(false)
   const give = (
     <button type="button" className="btn btn-primary" onClick={() => setGiving(true)}>
-      Give a role
+      Grant a role
     </button>
   )
   return (
@@ -40,7 +40,7 @@ export function AccessPage() {
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('grant', row))} verb="Revoke" onDone={clear} />}
         empty={
           <Empty
-            text="Nobody has a role yet. Whoever is let in by a machine of the cluster does without." action={give}
+            text="No role grants yet. Users authenticated by a cluster host need none." action={give}
             command={<CommandLine text={`novacron role grant member --user ana --project ${project}`} />}
           />
         }

@@ -11,7 +11,7 @@ export function GiveRole({ project, onClose }: { project: string; onClose: () =>
   const [choice, setChoice] = useState({ role: 'member', place: `project ${project}` })
   const submit = () => createGrant({ role: choice.role, user: { name: user }, ...readPlace(choice.place) })
   return (
-    <FormDialog title="Give a role" submit="Give" onSubmit={submit} onClose={onClose} disabled={!user}>
+    <FormDialog title="Grant a role" submit="Grant" onSubmit={submit} onClose={onClose} disabled={!user}>
       {(problem) => (
         <>
           <TextField label="User" data-autofocus="" value={user} placeholder="ana" error={errorAt(problem, 'spec.user')} onChange={(event) => setUser(event.target.value)} />

@@ -24,7 +24,7 @@ export function RoleFields({ value: { role, place }, onChange, problem }: { valu
         options={roles.map(({ meta: { name } }) => ({ value: name, label: name }))}
       />
       <SelectField
-        label="Of" value={place} error={errorAt(problem, 'spec.project')} onChange={(event) => onChange({ role, place: event.target.value })}
+        label="Scope" value={place} error={errorAt(problem, 'spec.project')} onChange={(event) => onChange({ role, place: event.target.value })}
         options={places.map((value) => ({ value, label: value === 'system' ? 'the whole system' : value }))}
       />
     </>

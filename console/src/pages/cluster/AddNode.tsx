@@ -10,10 +10,10 @@ import { errorAt, FormDialog } from '../../components/FormDialog'
 import { joinTokenSpec, MAX_NODES, parseNodeCount } from './joinToken'
 
 const ROLES: { value: MemberRole; label: string }[] = [
-  { value: 'auto', label: 'votes when its vote is needed' },
-  { value: 'voter', label: 'always votes' },
-  { value: 'worker', label: 'never votes' },
-  { value: 'witness', label: 'votes, and runs no VMs' },
+  { value: 'auto', label: 'Automatic: votes when quorum needs it' },
+  { value: 'voter', label: 'Voter: always votes' },
+  { value: 'worker', label: 'Worker: never votes' },
+  { value: 'witness', label: 'Witness: votes but runs no VMs' },
 ]
 
 export function AddNode({ onClose }: { onClose: () => void }) {
@@ -29,7 +29,7 @@ export function AddNode({ onClose }: { onClose: () => void }) {
       {(problem) => (
         <>
           <SelectField
-            label="The new node" data-autofocus="" value={role} options={ROLES} hint="It can be changed later"
+            label="Role" data-autofocus="" value={role} options={ROLES} hint="You can change the role later"
             onChange={(event) => setRole(event.target.value as MemberRole)}
           />
           <TextField

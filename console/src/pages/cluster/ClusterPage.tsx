@@ -43,16 +43,16 @@ function Members({ view }: { view: ClusterView }) {
   const nodes = new Set((useList('node', '').data?.items ?? []).map((node) => node.meta.name))
   return (
     <Panel title={sentence(view.summary)}>
-      <p className="mb-3 text-dim">Nothing can be changed without more than half of the voters. Guests run on without them.</p>
+      <p className="mb-3 text-dim">Changes require a quorum: more than half of the voters. Without quorum, guests keep running.</p>
       <table className="mb-4 w-full text-left" aria-label="Members">
         <thead className="text-dim">
           <tr>
             <th className="py-1 pr-4 font-medium">Name</th>
             <th className="py-1 pr-4 font-medium">State</th>
-            <th className="py-1 pr-4 font-medium">Votes</th>
+            <th className="py-1 pr-4 font-medium">Voter</th>
             <th className="py-1 pr-4 font-medium max-md:hidden">Role</th>
-            <th className="py-1 pr-4 text-right font-medium" title="What it has yet to receive, in entries of the log">
-              Behind
+            <th className="py-1 pr-4 text-right font-medium" title="Replication lag in Raft log entries">
+              Lag
             </th>
             <th className="w-full py-1 font-medium max-md:hidden">Address</th>
             <th>
@@ -101,7 +101,7 @@ function Line({ member, hasNode }: { member: MemberView; hasNode: boolean }) {
 
 function State({ member: { leader, reachable, awaited } }: { member: MemberView }) {
   if (leader) return <StateMark state="ready" word="leader" />
-  if (awaited) return <StateMark state="pending" word="not back yet" />
+  if (awaited) return <StateMark state="pending" word="restarting" />
   if (reachable == null) return <Dash />
   return reachable ? <StateMark state="ready" word="reachable" /> : <StateMark state="lost" />
 }

@@ -12,7 +12,7 @@ export function MemberMenu({ member: { name, role } }: { member: MemberView }) {
   const [removing, setRemoving] = useState(false)
   const vote = (verb: 'promote' | 'demote') => () => {
     changeVote(name, verb).then(
-      () => notify({ tone: 'ok', title: `${name} is ${verb}d` }),
+      () => notify({ tone: 'ok', title: `${name} was ${verb}d` }),
       (error: unknown) => notifyError(`Cannot ${verb} ${name}`, error),
     )
   }
@@ -35,16 +35,16 @@ function RemoveMember({ name, onClose }: { name: string; onClose: () => void }) 
   const [force, setForce] = useState(false)
   const submit = async () => {
     await removeMember(name, force)
-    notify({ tone: 'ok', title: `${name} is removed` })
+    notify({ tone: 'ok', title: `${name} was removed` })
   }
   return (
     <FormDialog title={`Remove ${name}?`} submit="Remove" danger onSubmit={submit} onClose={onClose}>
       {() => (
         <>
-          <p>Drain its node first. Its daemon stops, and can only join anew with an empty data directory.</p>
+          <p>Drain its node first. Its daemon stops and can rejoin only with an empty data directory.</p>
           <label className="flex items-start gap-2">
             <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
-            <span>The machine is off for good: remove it although VMs or files lie on it.</span>
+            <span>The machine is permanently offline: remove it even if it holds VMs or files.</span>
           </label>
           <CommandLine text={`novacron cluster remove ${name}${force ? ' --force' : ''}`} stacked />
         </>

@@ -25,7 +25,7 @@ export function Version({ version: { active, newest, behind, summary } }: { vers
         <FormDialog title={`Activate version ${newest}?`} submit="Activate" onSubmit={submit} onClose={() => setAsked(false)}>
           {() => (
             <>
-              <p>From then on no node can go back to an older program.</p>
+              <p>After activation, nodes cannot be downgraded to an older release.</p>
               <CommandLine text="novacron cluster activate" stacked />
             </>
           )}

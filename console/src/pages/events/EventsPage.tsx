@@ -26,7 +26,7 @@ export function EventsPage() {
       <Loaded query={query} rows={10}>
         {(events) =>
           events.length === 0 ? (
-            <Empty text="Nothing has happened yet." command={<CommandLine text="novacron events --follow" />} />
+            <Empty text="No events yet." command={<CommandLine text="novacron events --follow" />} />
           ) : (
             <FilteredEvents events={held ?? events} />
           )

@@ -42,11 +42,11 @@ export function ExportDialog({ title, moments, holder, path, command, onClose, c
             options={moments.map(({ label }) => ({ value: label, label }))}
           />
           {children}
-          <p className="text-dim">The node puts the file together first; the download begins once that is done.</p>
+          <p className="text-dim">The download starts after the node has prepared the file.</p>
           <CommandLine text={command(moment.snapshot)} stacked />
         </div>
       ) : (
-        <p>VM {holder} is running. Stop it, or take a snapshot: that can be exported while it runs.</p>
+        <p>VM {holder} is running. Stop it, or take a snapshot and export that.</p>
       )}
     </Dialog>
   )

@@ -17,7 +17,7 @@ export function ExportVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
       path={(snapshot) => exportPath(objectPath('vm', project, name), { snapshot })}
       command={(snapshot) => `novacron export ${name} ${name}.tar${snapshot ? ` --snapshot ${snapshot}` : ''}`}
     >
-      <p className="text-dim">The file holds all disks and what the VM is like, without passwords. Upload it as an image to make VMs of it.</p>
+      <p className="text-dim">The file contains all disks and the VM’s configuration, without passwords. Upload it as an image to create VMs from it.</p>
     </ExportDialog>
   )
 }

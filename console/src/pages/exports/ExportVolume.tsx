@@ -37,7 +37,7 @@ function ExportVolume({ volume, onClose }: { volume: Volume; onClose: () => void
     >
       <SelectField
         label="Format" value={format} onChange={(event) => setFormat(event.target.value)}
-        options={[{ value: 'qcow2', label: 'qcow2 (small)' }, { value: 'raw', label: 'raw (as long as the disk)' }]}
+        options={[{ value: 'qcow2', label: 'qcow2 (small)' }, { value: 'raw', label: 'raw (full disk size)' }]}
       />
     </ExportDialog>
   )

@@ -15,10 +15,10 @@ import { ruleOf } from './rule'
 
 const COLUMNS: Column<Group>[] = [
   nameColumn(),
-  { id: 'rule', title: 'Rule', width: '18rem', sort: ruleOf, cell: ruleOf },
+  { id: 'rule', title: 'Policy', width: '18rem', sort: ruleOf, cell: ruleOf },
   { id: 'vms', title: 'VMs', width: '5rem', right: true, narrow: true, sort: (group) => group.status.vms, cell: (group) => group.status.vms },
   {
-    id: 'broken', title: 'Broken', width: '20rem', sort: (group) => group.status.reason ?? '',
+    id: 'broken', title: 'Violation', width: '20rem', sort: (group) => group.status.reason ?? '',
     cell: (group) => (group.status.reason ? <span className="text-warn" title={group.status.reason}>{group.status.reason}</span> : <Dash />),
   },
   ageColumn(),
@@ -30,7 +30,7 @@ export function GroupsPage() {
   const [creating, setCreating] = useState(false)
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
-      Create a group
+      Create a placement group
     </button>
   )
   return (
@@ -41,7 +41,7 @@ export function GroupsPage() {
         signature={(group) => group.status.reason ?? ''}
         empty={
           <Empty
-            text="No groups. VMs of one run apart from each other, or together." action={create}
+            text="No placement groups. A group keeps its VMs apart (anti-affinity) or together (affinity)." action={create}
             command={<CommandLine text="novacron group create db --policy anti-affinity" />}
           />
         }

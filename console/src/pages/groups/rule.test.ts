@@ -2,6 +2,6 @@ import { expect, test } from 'vitest'
 import { ruleOf } from './rule'
 
 test('a rule reads as a sentence would', () => {
-  expect(ruleOf({ spec: { policy: 'anti_affinity', over: 'node', preferred: false } })).toBe('no two on one node')
-  expect(ruleOf({ spec: { policy: 'affinity', over: 'zone', preferred: true } })).toBe('all in one zone, if it can be')
+  expect(ruleOf({ spec: { policy: 'anti_affinity', over: 'node', preferred: false } })).toBe('anti-affinity by node')
+  expect(ruleOf({ spec: { policy: 'affinity', over: 'zone', preferred: true } })).toBe('affinity by zone (soft)')
 })

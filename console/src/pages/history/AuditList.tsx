@@ -40,12 +40,12 @@ function Details({ entry }: { entry: AuditEntry }) {
       facts={[
         ...(object ? [['Object', <RefLink key="object" target={object} />] as [string, React.ReactNode]] : []),
         ...changes.map((change) => [change.field, difference(change)] as [string, React.ReactNode]),
-        ...(also.length > 0 ? [['Also', also.join(', ')] as [string, React.ReactNode]] : []),
+        ...(also.length > 0 ? [['Also affected', also.join(', ')] as [string, React.ReactNode]] : []),
         ...(task && object?.project
           ? [['Task', <Link key="task" to="/p/$project/tasks/$name" params={{ project: object.project, name: task }} className="link">{task}</Link>] as [string, React.ReactNode]]
           : []),
-        ['From', entry.address ?? 'the machine itself'],
-        ['Through', entry.node],
+        ['Source address', entry.address ?? 'local'],
+        ['Node', entry.node],
         ['Request', entry.trace ?? 'unknown'],
         ['Entry', String(entry.sequence)],
       ]}

@@ -16,7 +16,7 @@ export function Chain() {
     setBusy(true)
     request<Verification>('GET', `${AUDIT}/verification`)
       .then(setSeen)
-      .catch((error: unknown) => notifyError('Cannot check the audit', error))
+      .catch((error: unknown) => notifyError('Cannot verify the audit log', error))
       .finally(() => setBusy(false))
   }
   return (
@@ -28,7 +28,7 @@ export function Chain() {
         Verify
       </button>
       {seen && (
-        <Dialog title="The audit's chain" onClose={() => setSeen(undefined)}>
+        <Dialog title="Audit log verification" onClose={() => setSeen(undefined)}>
           <Told seen={seen} />
         </Dialog>
       )}
@@ -42,7 +42,7 @@ function Told({ seen }: { seen: Verification }) {
     <>
       {faults.length === 0 ? (
         <p>
-          <StateMark state="succeeded" word={first ? `${entries} entries, from ${first} on, are as they were written.` : 'There are no entries.'} />
+          <StateMark state="succeeded" word={first ? `Verified ${entries} entries, starting at entry ${first}.` : 'There are no entries.'} />
         </p>
       ) : (
         <ul role="alert">
@@ -55,7 +55,7 @@ function Told({ seen }: { seen: Verification }) {
       )}
       {head && (
         <>
-          <p className="my-3 text-dim">The newest entry stands for all. Keep this line elsewhere, and run it some other day:</p>
+          <p className="my-3 text-dim">The newest entry’s hash covers the whole log. Store this command elsewhere and run it later to detect tampering:</p>
           <CommandLine text={`novacron audit verify --head ${head.sequence}:${head.hash}`} />
         </>
       )}

@@ -2,7 +2,7 @@
 import type { Field, Search } from './find'
 
 const TEXTS: [Field, string, string][] = [
-  ['object', 'Object', 'vm/web'], ['actor', 'By', 'ana'], ['action', 'Action', 'vm.delete'],
+  ['object', 'Object', 'vm/web'], ['actor', 'Actor', 'ana'], ['action', 'Action', 'vm.delete'],
 ]
 const DAYS: [Field, string][] = [['since', 'From'], ['until', 'To']]
 

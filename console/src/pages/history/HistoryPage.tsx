@@ -33,7 +33,7 @@ function Found<T>({ stream, search, list }: { stream: string; search: Search; li
     <Loaded query={query} rows={10}>
       {({ pages }) => {
         const items = pages.flatMap((page) => page.items)
-        if (items.length === 0) return <Empty text="Nothing was found." command={<CommandLine text={command} />} />
+        if (items.length === 0) return <Empty text="No results." command={<CommandLine text={command} />} />
         return (
           <>
             <div className="panel overflow-hidden">{list(items)}</div>

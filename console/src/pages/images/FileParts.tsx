@@ -37,7 +37,7 @@ export function UploadProgress({ sending, total }: { sending: Sending; total: nu
       </div>
       <p role="status" className="text-dim">
         {bytes(sending.sent)} of {bytes(total)} sent ({share} %)
-        {sending.broken && ` – ${sending.broken}; it goes on by itself`}
+        {sending.broken && ` – ${sending.broken}; retrying automatically`}
       </p>
     </div>
   )

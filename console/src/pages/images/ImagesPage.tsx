@@ -44,11 +44,11 @@ function Nodes({ image }: { image: Image }) {
   if (!location) return <Dash />
   const there = copies.filter((copy) => copy.ready).map((copy) => copy.node)
   const coming = copies.filter((copy) => !copy.ready)
-  const why = coming.map((copy) => `${copy.node}: ${copy.error ?? 'on its way'}`).join('\n')
+  const why = coming.map((copy) => `${copy.node}: ${copy.error ?? 'copying'}`).join('\n')
   return (
     <span title={why || undefined}>
       {[location.node, ...there].join(', ')}
-      {coming.length > 0 && <span className="text-dim"> · {coming.length} on its way</span>}
+      {coming.length > 0 && <span className="text-dim"> · {coming.length} copying</span>}
     </span>
   )
 }
@@ -106,7 +106,7 @@ function columns(users: (image: string) => Users): Column<Image>[] {
 function MakeVmButton({ image }: { image: Image }) {
   const [open, setOpen] = useState(false)
   if (image.status.state !== 'ready' || !image.status.content?.machine) return null
-  const label = `Make a VM of ${image.meta.name}`
+  const label = `Create a VM from ${image.meta.name}`
   return (
     <>
       <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title={label} onClick={() => setOpen(true)}>
@@ -128,7 +128,7 @@ export function ImagesPage() {
         title="Images" id="images" query={useList('image', project)} columns={columns(imageUsers(vms, volumes))}
         texts={(image) => [image.status.state, image.spec.os, image.status.content?.kind ?? '', image.status.content?.format ?? '']}
         signature={(image) => [image.status.state, image.status.content?.size, image.status.copies?.length].join('|')}
-        empty={<Empty text="No images yet. A VM starts from one." command={<CommandLine text="novacron image import disk.qcow2 --name debian-12" />} />}
+        empty={<Empty text="No images yet. Import or upload one to launch VMs from it." command={<CommandLine text="novacron image import disk.qcow2 --name debian-12" />} />}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('image', row))} onDone={clear} />}
         actions={
           <>

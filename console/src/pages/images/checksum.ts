@@ -7,7 +7,7 @@ import type { Image } from '../../api/types'
  */
 export function checkedAgainst({ spec, status }: Image): string | undefined {
   if (status.state !== 'ready' || !status.content?.sha256) return undefined
-  if (spec.sha256 === status.content.sha256) return 'As demanded'
-  if ('catalogue' in spec.source) return 'As its publisher’s checksum wants it'
+  if (spec.sha256 === status.content.sha256) return 'Matches the given checksum'
+  if ('catalogue' in spec.source) return 'Matches the publisher’s checksum'
   return undefined
 }

@@ -18,7 +18,7 @@ export function Access({ form, set, wrong }: PartProps) {
       <h2 className="text-base font-semibold">Access</h2>
       <TextArea
         label="SSH public keys" rows={2} value={form.sshKey} error={wrong['spec.cloud_init.ssh_keys']} placeholder="ssh-ed25519 AAAA… you@host"
-        hint="One a line, for the image’s default user; kept in this browser"
+        hint="One per line, for the image’s default user. Remembered in this browser"
         onChange={(event) => {
           set({ sshKey: event.target.value })
           keep(event.target.value)
@@ -27,7 +27,7 @@ export function Access({ form, set, wrong }: PartProps) {
       <div className="max-w-sm">
         <TextField
           label="Password" type="password" autoComplete="new-password" value={form.password} error={wrong['spec.cloud_init.password']}
-          hint="For the serial console; stored sealed, never shown again" onChange={(event) => set({ password: event.target.value })}
+          hint="For the serial console. Stored encrypted and never shown again" onChange={(event) => set({ password: event.target.value })}
         />
       </div>
       <details>
@@ -35,7 +35,7 @@ export function Access({ form, set, wrong }: PartProps) {
         <div className="mt-2">
           <TextArea
             label="User data" rows={8} value={form.userData} error={wrong['spec.cloud_init.user_data']} placeholder={'#cloud-config\npackages:\n  - nginx'}
-            hint="Wins over key and password where both speak of the same thing" onChange={(event) => set({ userData: event.target.value })}
+            hint="Overrides the key and password above where they conflict" onChange={(event) => set({ userData: event.target.value })}
           />
         </div>
       </details>

@@ -25,7 +25,7 @@ export function Fit({ form }: { form: LaunchForm }) {
   }
   return (
     <div role="status">
-      <StateMark state="warning" word="No node has room; it would wait" />
+      <StateMark state="warning" word="No node has capacity; the VM would stay pending" />
       <ul className="mt-1 text-dim">
         {answers.slice(0, NODES_NAMED).map((each) => (
           <li key={each.name}>

@@ -17,7 +17,7 @@ interface Props {
   onEmpty: () => void
 }
 
-const WHAT = { bundle: 'direct boot', disk: 'disk', iso: 'ISO, beside an empty disk' }
+const WHAT = { bundle: 'direct boot', disk: 'disk', iso: 'ISO with an empty disk' }
 
 export function ImageCards({ images, published, pending, chosen, empty, onChoose, onEmpty }: Props) {
   const isos = images.filter((image) => image.status.content?.kind === 'iso')
@@ -31,7 +31,7 @@ export function ImageCards({ images, published, pending, chosen, empty, onChoose
   return (
     <fieldset className="space-y-3">
       <legend className="text-base font-semibold">Image</legend>
-      {mine.length > 0 && <Group title="Mine">{mine.map(own)}</Group>}
+      {mine.length > 0 && <Group title="Project images">{mine.map(own)}</Group>}
       {isos.length > 0 && <Group title="ISO">{isos.map(own)}</Group>}
       {published.length > 0 && (
         <Group title="Catalogue">
@@ -59,7 +59,7 @@ export function ImageCards({ images, published, pending, chosen, empty, onChoose
 function described(image: Image): ReactNode {
   const content = image.status.content
   if (image.status.state !== 'ready') return <StateMark state={image.status.state} />
-  return [image.spec.os, content?.machine ? 'whole VM' : WHAT[content?.kind ?? 'disk'], content && bytes(content.virtual_size || content.size)].filter(Boolean).join(', ')
+  return [image.spec.os, content?.machine ? 'exported VM' : WHAT[content?.kind ?? 'disk'], content && bytes(content.virtual_size || content.size)].filter(Boolean).join(', ')
 }
 
 function Group({ title, children }: { title: string; children: ReactNode }) {

@@ -146,7 +146,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
           </button>
         )}
         <div>
-          <h2 className="mb-1 text-dim">The same from the command line</h2>
+          <h2 className="mb-1 text-dim">Equivalent CLI command</h2>
           <CommandLine text={cliLine(filled, hasDisk, iso)} stacked />
         </div>
       </aside>

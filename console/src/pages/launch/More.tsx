@@ -8,18 +8,18 @@ import type { LaunchForm } from './draft'
 import type { PartProps } from './LaunchPage'
 
 export const RESTARTS: { value: RestartPolicy; label: string }[] = [
-  { value: 'on_failure', label: 'After a crash' },
-  { value: 'always', label: 'Always, also after it shut itself down' },
+  { value: 'on_failure', label: 'On failure' },
+  { value: 'always', label: 'Always, even after a guest shutdown' },
   { value: 'never', label: 'Never' },
 ]
 
 export const HAS: { value: Ha; label: string }[] = [
-  { value: 'none', label: 'Leave it there' },
-  { value: 'restart', label: 'Start it on another node' },
+  { value: 'none', label: 'Off' },
+  { value: 'restart', label: 'Restart on another node' },
 ]
 
 /** Shown when a VM with forwarded ports enables high availability. */
-export const PORTS_STAY = 'Its ports do not follow it: they are open on whatever node it runs on.'
+export const PORTS_STAY = 'After a failover, forwarded ports are at the new node’s address.'
 
 const ORDERS: { value: LaunchForm['boot']; label: string }[] = [
   { value: '', label: 'Disk, then CD-ROM' },
@@ -31,20 +31,20 @@ export function More({ form, set, wrong, iso }: PartProps & { iso: boolean }) {
   const pools = useList('pool', '').data?.items ?? []
   return (
     <details>
-      <summary className="text-base font-semibold">More: pool, machine, restart, labels</summary>
+      <summary className="text-base font-semibold">Advanced: pool, machine, high availability, labels</summary>
       <div className="mt-3 grid max-w-2xl gap-3 sm:grid-cols-2">
         <SelectField
-          label="Pool of the disk" value={form.pool} onChange={(event) => set({ pool: event.target.value })}
+          label="Storage pool" value={form.pool} onChange={(event) => set({ pool: event.target.value })}
           options={[{ value: '', label: 'default' }, ...pools.filter((each) => each.meta.name !== 'default').map((each) => ({ value: each.meta.name, label: each.meta.name }))]}
         />
-        <SelectField label="Start again" value={form.restart} options={RESTARTS} onChange={(event) => set({ restart: event.target.value as RestartPolicy })} />
+        <SelectField label="Restart policy" value={form.restart} options={RESTARTS} onChange={(event) => set({ restart: event.target.value as RestartPolicy })} />
         <SelectField
-          label="If its node is lost" value={form.ha} options={HAS} error={wrong['spec.ha']}
+          label="High availability" value={form.ha} options={HAS} error={wrong['spec.ha']}
           hint={form.ha === 'restart' && form.ports.trim() ? PORTS_STAY : undefined}
           onChange={(event) => set({ ha: event.target.value as Ha })}
         />
         <SelectField
-          label="Made for" value={form.preset} options={PRESETS} error={wrong['spec.preset']}
+          label="OS preset" value={form.preset} options={PRESETS} error={wrong['spec.preset']}
           onChange={(event) => set({ preset: event.target.value as Preset })}
         />
         <SelectField
@@ -62,7 +62,7 @@ export function More({ form, set, wrong, iso }: PartProps & { iso: boolean }) {
           />
         )}
         <SelectField
-          label="NUMA cells" value={form.numa} options={NUMAS} error={wrong['spec.numa']}
+          label="NUMA policy" value={form.numa} options={NUMAS} error={wrong['spec.numa']}
           onChange={(event) => set({ numa: event.target.value as NumaPolicy })}
         />
         <TextField

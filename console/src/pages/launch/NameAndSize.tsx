@@ -22,7 +22,7 @@ export function NameAndSize({ form, set, wrong, name, hasDisk }: PartProps & { n
               onChoose={() => set({ size: size.id, cpus: String(size.cpus), memory: size.memory, disk: size.disk })}
             />
           ))}
-          <SizeCard id="custom" checked={form.size === 'custom'} title="Custom" lines={['as you say']} onChoose={() => set({ size: 'custom' })} />
+          <SizeCard id="custom" checked={form.size === 'custom'} title="Custom" lines={['set your own']} onChoose={() => set({ size: 'custom' })} />
         </div>
       </fieldset>
       {form.size === 'custom' && (

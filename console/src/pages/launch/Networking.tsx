@@ -13,13 +13,13 @@ export function Networking({ form, set, wrong, project }: PartProps & { project:
       <h2 className="text-base font-semibold">Network</h2>
       <div className="grid max-w-2xl gap-3 sm:grid-cols-2">
         <SelectField
-          label="Network" value={form.network} hint={bridge && `On bridge ${bridge}: an address of the LAN, by DHCP`}
+          label="Network" value={form.network} hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
           onChange={(event) => set(onBridge(networks, event.target.value) ? { network: event.target.value, ports: '' } : { network: event.target.value })}
-          options={[{ value: '', label: 'user (outbound and ports)' }, ...networks.filter((each) => each.meta.name !== 'user').map((each) => ({ value: each.meta.name, label: networkLabel(each) }))]}
+          options={[{ value: '', label: 'user (NAT with port forwarding)' }, ...networks.filter((each) => each.meta.name !== 'user').map((each) => ({ value: each.meta.name, label: networkLabel(each) }))]}
         />
         <TextField
           label="Ports" value={form.ports} placeholder="8080:80 2222:22" error={nic} disabled={bridge !== undefined}
-          hint={bridge ? 'A bridge forwards none: the guest has an address of its own' : '[ADDRESS:]HOST:GUEST[/udp]; on 127.0.0.1 unless said'}
+          hint={bridge ? 'A bridged guest has its own address and needs no port forwarding' : '[ADDRESS:]HOST:GUEST[/udp]; the default address is 127.0.0.1'}
           onChange={(event) => set({ ports: event.target.value })}
         />
       </div>

@@ -12,7 +12,7 @@ export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Ima
     return count ? bytes(count) : '–'
   }
   const iso = image?.status.content?.kind === 'iso'
-  const disk = form.whole ? machineDisks(image) : form.empty || iso ? (form.disk.trim() ? `${size(form.disk)}, empty` : 'none') : hasDisk ? size(form.disk) : 'none, it boots from memory'
+  const disk = form.whole ? machineDisks(image) : form.empty || iso ? (form.disk.trim() ? `${size(form.disk)}, empty` : 'none') : hasDisk ? size(form.disk) : 'none (boots from memory)'
   const access = [form.sshKey.trim() && 'ssh key', form.password && 'password', form.userData.trim() && 'cloud-init'].filter(Boolean).join(', ')
   const machine = [words(form.preset), FIRMWARES.find((each) => each.value === form.firmware)?.label, form.tpm && 'TPM'].filter(Boolean).join(', ')
   return (
@@ -24,7 +24,7 @@ export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Ima
           ['CPUs', form.cpus],
           ['Memory', size(form.memory)],
           ['Disk', disk],
-          ['Access', form.empty || iso ? 'serial console and screen' : access || 'as the image has it'],
+          ['Access', form.empty || iso ? 'serial console and screen' : access || 'image default'],
           ['Network', [form.network || 'user', form.ports.trim()].filter(Boolean).join(', ')],
           ['Machine', machine],
           ['Restart', words(form.restart)],

@@ -67,15 +67,15 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (!form.image && !form.empty) wrong['spec.image'] = 'Choose an image'
   if (!NAME.test(form.name)) wrong['meta.name'] = 'Use 1 to 63 of a-z, 0-9 and -, starting and ending with a letter or digit'
   const cpus = Number(form.cpus)
-  if (!Number.isInteger(cpus) || cpus < 1 || cpus > 1024) wrong['spec.cpus'] = 'A whole number from 1 to 1024'
+  if (!Number.isInteger(cpus) || cpus < 1 || cpus > 1024) wrong['spec.cpus'] = 'Enter a whole number from 1 to 1024'
   const memory = parseBytes(form.memory, 'GiB')
-  if (!memory) wrong['spec.memory'] = 'Write a size, such as 512MiB or 4GiB'
+  if (!memory) wrong['spec.memory'] = 'Enter a size, such as 512MiB or 4GiB'
   const size = hasDisk && form.disk.trim() ? parseBytes(form.disk, 'GiB') : undefined
-  if (hasDisk && form.disk.trim() && !size) wrong['spec.disks'] = 'Write a size, such as 20GiB'
+  if (hasDisk && form.disk.trim() && !size) wrong['spec.disks'] = 'Enter a size, such as 20GiB'
   const ports = readPorts(form.ports)
   if (typeof ports === 'string') wrong['spec.nics'] = ports
   const labels = readLabelPairs(form.labels)
-  if (!labels) wrong['meta.labels'] = 'Write key=value, separated by spaces'
+  if (!labels) wrong['meta.labels'] = 'Enter key=value, separated by spaces'
   const keys = form.sshKey.split('\n').map((line) => line.trim()).filter(Boolean)
   if (!form.empty && !iso && !keys.every((key) => /^(ssh-|ecdsa-|sk-)\S+ \S+/.test(key))) wrong['spec.cloud_init.ssh_keys'] = 'A public key begins with ssh-ed25519, ssh-rsa or ecdsa-…'
 

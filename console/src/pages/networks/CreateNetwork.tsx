@@ -5,8 +5,8 @@ import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
 
 const KINDS = [
-  { value: 'user', label: 'user: outbound, and ports forwarded to the host' },
-  { value: 'bridge', label: 'bridge: neighbours of the LAN, needs root' },
+  { value: 'user', label: 'user: NAT with port forwarding' },
+  { value: 'bridge', label: 'bridge: attached to the LAN, requires root' },
 ]
 
 export function CreateNetwork({ project, onClose }: { project: string; onClose: () => void }) {
@@ -24,7 +24,7 @@ export function CreateNetwork({ project, onClose }: { project: string; onClose: 
           {bridged && (
             <TextField
               label="Bridge" value={bridge} placeholder="br0" error={errorAt(problem, 'spec.bridge')}
-              hint="An existing Linux bridge of the nodes; addresses come from the LAN’s DHCP" onChange={(event) => setBridge(event.target.value)}
+              hint="An existing Linux bridge on the nodes. Guests get addresses from the LAN’s DHCP server" onChange={(event) => setBridge(event.target.value)}
             />
           )}
         </>

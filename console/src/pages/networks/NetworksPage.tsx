@@ -66,7 +66,7 @@ export function NetworksPage() {
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('network', row))} onDone={clear} />}
         selectable={(network) => network.meta.name !== FIRST}
         signature={(network) => `${network.status.state} ${network.status.reason ?? ''}`}
-        empty={<Empty text="No networks. Every project begins with one named user." action={create} command={<CommandLine text="novacron network create lan --bridge br0" />} />}
+        empty={<Empty text="No networks. Every project starts with a network named user." action={create} command={<CommandLine text="novacron network create lan --bridge br0" />} />}
       />
       {creating && <CreateNetwork project={project} onClose={() => setCreating(false)} />}
     </>

@@ -17,7 +17,7 @@ export function DrainNode({ node, onClose }: { node: Node; onClose: () => void }
     <FormDialog title={`Drain ${name}?`} submit="Drain" danger onSubmit={() => drainNode(node, { stop })} onClose={onClose}>
       {() => (
         <>
-          <p>Its VMs leave for other nodes, those that run without a stop, and none comes until you end the maintenance. Then they come back.</p>
+          <p>VMs migrate to other nodes, live if they are running. The node accepts no VMs until you end maintenance; then they migrate back.</p>
           <Loaded query={rehearsal}>
             {({ summary, vms }) => (
               <div>
@@ -29,7 +29,7 @@ export function DrainNode({ node, onClose }: { node: Node; onClose: () => void }
           {stuck && (
             <label className="flex items-start gap-2">
               <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={stop} onChange={(event) => setStop(event.target.checked)} />
-              <span>Shut down those that cannot leave; they start again afterwards. Otherwise they run on, and the task waits for them.</span>
+              <span>Stop VMs that cannot migrate, and restart them after maintenance. Otherwise they keep running and the task waits for them.</span>
             </label>
           )}
           <CommandLine text={`novacron node drain ${name}${stop ? ' --stop' : ''}`} stacked />

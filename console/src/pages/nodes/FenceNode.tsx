@@ -11,18 +11,18 @@ export function FenceNode({ node, onClose }: { node: Node; onClose: () => void }
   const { name } = node.meta
   const submit = async () => {
     await fenceNode(node)
-    notify({ tone: 'ok', title: `${name} is fenced`, text: 'Its VMs need not wait for it.' })
+    notify({ tone: 'ok', title: `${name} is fenced`, text: 'Its VMs can now restart on other nodes.' })
   }
   return (
     <FormDialog title={`Fence ${name}?`} submit="Fence" danger disabled={!off} onSubmit={submit} onClose={onClose}>
       {() => (
         <>
           <p>
-            Its VMs start on other nodes, whatever they say about failover, if their disks are on shared pools. <strong>If the machine runs still, they run twice, and that destroys their disks.</strong>
+            VMs with disks on shared pools restart on other nodes, regardless of their high availability setting. <strong>If the machine is still running, they will run twice and corrupt their disks.</strong>
           </p>
           <label className="flex items-start gap-2">
             <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={off} onChange={(event) => setOff(event.target.checked)} />
-            <span>The machine is off: I have seen it, or cut its power.</span>
+            <span>I have confirmed that the machine is powered off.</span>
           </label>
           <CommandLine text={`novacron node fence ${name}`} stacked />
         </>

@@ -10,10 +10,10 @@ export function Maintenance({ node }: { node: Node }) {
   return (
     <div role="status" className="mb-3 rounded-md bg-warn-soft px-3 py-2">
       {maintenance.returning ? (
-        <p>Its maintenance is over, and its VMs come back.</p>
+        <p>Maintenance has ended. VMs are migrating back.</p>
       ) : (
         <>
-          <p>In maintenance since {dateTime(maintenance.since)}: its VMs leave, and none comes.</p>
+          <p>In maintenance since {dateTime(maintenance.since)}. VMs migrate away, and no new ones are placed here.</p>
           <Left node={node} />
         </>
       )}
@@ -27,7 +27,7 @@ function Left({ node }: { node: Node }) {
   return (
     <div className="mt-2">
       <p className="font-medium">{sentence(data.summary)}</p>
-      <RehearsedVms vms={data.vms} label="VMs that are left" />
+      <RehearsedVms vms={data.vms} label="Remaining VMs" />
     </div>
   )
 }

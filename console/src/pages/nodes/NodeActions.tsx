@@ -29,11 +29,11 @@ export function NodeActions({ node }: { node: Node }) {
       </button>
       {holdOf(node) ? (
         <button type="button" className="btn btn-primary" onClick={() => void letStart(node)}>
-          <Play size={14} aria-hidden="true" /> Start guests again
+          <Play size={14} aria-hidden="true" /> Start all guests
         </button>
       ) : (
         <button type="button" className="btn" disabled={!node.status.report} onClick={() => setAsked('stop')}>
-          <Power size={14} aria-hidden="true" /> Shut guests down …
+          <Power size={14} aria-hidden="true" /> Stop all guests …
         </button>
       )}
       {asked === 'drain' && <DrainNode node={node} onClose={close} />}
@@ -48,7 +48,7 @@ export function Held({ node }: { node: Node }) {
   if (!hold) return null
   return (
     <p role="status" className="mb-3 rounded-md bg-warn-soft px-3 py-2 text-warn">
-      Its guests are kept down since {dateTime(hold.since)}, until the host’s next boot or until you start them again.
+      Guests are held stopped since {dateTime(hold.since)}, until the host reboots or you start them.
     </p>
   )
 }

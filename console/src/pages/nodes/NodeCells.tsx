@@ -26,7 +26,7 @@ function CellPanel({ node, cell, vms }: { node: Node; cell: Cell; vms: Vm[] }) {
         </p>
         {used && <Meter label="CPUs" used={used.cpu} total={used.cpu_max} text={`${cpus(used.cpu)} of ${cpus(used.cpu_max)}`} />}
         {used && <Meter label="Memory" used={used.memory} total={used.memory_max} text={`${bytes(used.memory)} of ${bytes(used.memory_max)}`} />}
-        {used?.pinned && <p>CPUs {used.pinned} belong to one VM each.</p>}
+        {used?.pinned && <p>CPUs {used.pinned} are pinned to VMs.</p>}
         {lines.length > 0 && (
           <ul className="divide-y divide-line" aria-label={`VMs in cell ${cell.cell}`}>
             {lines.map(({ vm, share }) => (

@@ -19,7 +19,7 @@ const NodeWithout = lazy(() => import('./NodeWithout').then((module) => ({ defau
 const NodeSpec = lazy(() => import('./NodeSpec').then((module) => ({ default: module.NodeSpec })))
 
 const TABS: [string, string][] = [
-  ['overview', 'Overview'], ['vms', 'VMs'], ['hardware', 'Hardware'], ['without', 'Without it'], ['logs', 'Logs'], ['spec', 'Spec'],
+  ['overview', 'Overview'], ['vms', 'VMs'], ['hardware', 'Hardware'], ['without', 'Failure impact'], ['logs', 'Logs'], ['spec', 'Spec'],
 ]
 /** Tabs that fill the window's height. */
 const FILLING = ['logs', 'spec']
@@ -74,23 +74,23 @@ function Overview({ node }: { node: Node }) {
         <div className="space-y-4">
           <AllocationMeters nodes={[node]} />
           <p className="text-dim">
-            {count(allocated.vms, 'VM')}. CPU overcommit {node.spec.cpu_overcommit}, memory overcommit {node.spec.memory_overcommit}, {bytes(node.spec.memory_reserved)} kept for the host.
+            {count(allocated.vms, 'VM')}. CPU overcommit {node.spec.cpu_overcommit}, memory overcommit {node.spec.memory_overcommit}, {bytes(node.spec.memory_reserved)} reserved for the host.
           </p>
         </div>
       </Panel>
-      <Panel title="Facts">
+      <Panel title="Details">
         <Facts
           facts={[
             ['Host name', report?.hostname ?? '–'],
             ['Version', report?.version ?? '–'],
-            ['Agent since', report ? dateTime(report.started) : '–'],
+            ['Agent started', report ? dateTime(report.started) : '–'],
             ...(health ? [[`${words(health.state)} since`, dateTime(health.since)] as [string, string]] : []),
             ['Created', dateTime(node.meta.created)],
           ]}
         />
       </Panel>
       {report && report.remarks.length > 0 && (
-        <Panel title="Worth knowing" className="lg:col-span-2">
+        <Panel title="Notices" className="lg:col-span-2">
           <ul className="list-disc space-y-1 pl-5">
             {report.remarks.map((remark) => (
               <li key={remark}>{remark}</li>
@@ -108,11 +108,11 @@ function Hardware({ node }: { node: Node }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <Panel title="Machine">
-        <Facts facts={[['CPU', report.cpu_model], ['Physical CPUs', report.cpus], ['Physical memory', bytes(report.memory)], ['Boot', <code key="boot" className="font-mono text-[13px]">{report.boot_id}</code>]]} />
+        <Facts facts={[['CPU', report.cpu_model], ['Physical CPUs', report.cpus], ['Physical memory', bytes(report.memory)], ['Boot ID', <code key="boot" className="font-mono text-[13px]">{report.boot_id}</code>]]} />
       </Panel>
       {report.hypervisors.map((driver) => (
         <Panel key={driver.driver} title={`${driver.driver} ${driver.version}`}>
-          <Facts facts={[['Accelerator', driver.accelerator], ['Because', driver.reason], ["Guests' CPU", driver.cpu ? [`x86-64-v${driver.cpu.level}`, ...driver.cpu.features].join(' ') : 'its own'], ['Powers', driver.powers.join(', ').replaceAll('_', ' ')]]} />
+          <Facts facts={[['Accelerator', driver.accelerator], ['Reason', driver.reason], ['Guest CPU', driver.cpu ? [`x86-64-v${driver.cpu.level}`, ...driver.cpu.features].join(' ') : 'host'], ['Capabilities', driver.powers.join(', ').replaceAll('_', ' ')]]} />
         </Panel>
       ))}
       <NodeCells node={node} />

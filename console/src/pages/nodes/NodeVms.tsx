@@ -12,7 +12,7 @@ export function NodeVms({ node }: { node: Node }) {
     <Loaded query={useAcross('vm', project)}>
       {(vms) => {
         const here = vms.filter((vm) => vm.status.placement?.node === name)
-        return here.length > 0 ? <VmLines vms={here} beside={project} /> : <p className="text-dim">No VM is placed here.</p>
+        return here.length > 0 ? <VmLines vms={here} beside={project} /> : <p className="text-dim">No VMs on this node.</p>
       }}
     </Loaded>
   )

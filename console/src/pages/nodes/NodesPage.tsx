@@ -15,7 +15,7 @@ import { AllocationCell } from './Allocation'
 import { acceleratorOf } from './capacity'
 import { holdOf } from './hold'
 
-const HELD = 'guests kept down'
+const HELD = 'guests held stopped'
 
 const COLUMNS: Column<Node>[] = [
   { id: 'state', title: 'State', width: '7.5rem', narrow: true, sort: (node) => node.status.state, cell: (node) => <StateMark state={node.status.state} /> },
@@ -65,7 +65,7 @@ export function NodesPage() {
       title="Nodes" id="nodes" query={useList('node', '')} columns={COLUMNS} href={(node) => `/nodes/${node.meta.name}`}
       texts={(node) => [node.status.state, acceleratorOf(node), node.status.report?.hostname ?? '', holdOf(node) ? HELD : '']}
       signature={(node) => [node.status.state, node.status.allocated.vms, holdOf(node)?.number].join('|')}
-      empty={<Empty text="No node has reported yet. The daemon reports its own as it starts." command={<CommandLine text="novacron doctor" />} />}
+      empty={<Empty text="No node has reported yet. A daemon registers its node when it starts." command={<CommandLine text="novacron doctor" />} />}
     />
   )
 }

@@ -26,7 +26,7 @@ export function RehearsedVms({ vms, label }: { vms: Rehearsal['vms']; label: str
           <Link to="/p/$project/vms/$name" params={{ project: vm.project ?? 'default', name: vm.name }} className="link w-48 truncate">
             {vm.name}
           </Link>
-          {next ? <span>goes to {next}</span> : <span className="text-warn">{reason}</span>}
+          {next ? <span>moves to {next}</span> : <span className="text-warn">{reason}</span>}
         </li>
       ))}
     </ul>

@@ -15,18 +15,18 @@ export function StopGuests({ node, onClose }: { node: Node; onClose: () => void 
   const { name } = node.meta
   const submit = async () => {
     await stopGuests(node, { force, timeout: TIMEOUT_S })
-    notify({ tone: 'ok', title: `${name} shuts its guests down` })
+    notify({ tone: 'ok', title: `Stopping all guests on ${name}` })
   }
   return (
-    <FormDialog title={`Shut the guests of ${name} down?`} submit="Shut down" danger onSubmit={submit} onClose={onClose}>
+    <FormDialog title={`Stop all guests on ${name}?`} submit="Shut down" danger onSubmit={submit} onClose={onClose}>
       {() => (
         <>
           <p>
-            All guests here are shut down, of every project ({count(node.status.allocated.vms, 'VM')} placed here). None starts on {name} until its host’s next boot, or until you let them start again. What their VMs should do stays.
+            This stops the guests of all projects ({count(node.status.allocated.vms, 'VM')} placed here). No guest starts on {name} until the host reboots or you start them. The VMs’ desired state does not change.
           </p>
           <label className="flex items-start gap-2">
             <input type="checkbox" className="mt-0.5 size-4 accent-accent" checked={force} onChange={(event) => setForce(event.target.checked)} />
-            <span>Cut the power of guests that are not down after {TIMEOUT_S} s; what they have not written yet is lost. Otherwise they run on.</span>
+            <span>Force off guests that have not shut down after {TIMEOUT_S} s; unsaved data is lost. Otherwise they keep running.</span>
           </label>
           <CommandLine text={`novacron node stop-guests ${name}${force ? ' --force' : ''}`} stacked />
         </>

@@ -7,9 +7,9 @@ export async function letStart(node: Node): Promise<void> {
   const { name } = node.meta
   try {
     await startGuests(node)
-    notify({ tone: 'ok', title: `${name} starts its guests` })
+    notify({ tone: 'ok', title: `Starting all guests on ${name}` })
   } catch (error) {
-    notifyError(`Cannot start the guests of ${name}`, error)
+    notifyError(`Cannot start the guests on ${name}`, error)
   }
 }
 
@@ -17,6 +17,6 @@ export async function endMaintenance(node: Node): Promise<void> {
   try {
     await restoreNode(node)
   } catch (error) {
-    notifyError(`Cannot end the maintenance of ${node.meta.name}`, error)
+    notifyError(`Cannot end maintenance on ${node.meta.name}`, error)
   }
 }

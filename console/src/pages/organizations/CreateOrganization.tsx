@@ -12,7 +12,7 @@ export function CreateOrganization({ onClose }: { onClose: () => void }) {
       {(problem) => (
         <>
           <TextField
-            label="Name" data-autofocus="" value={name} placeholder="acme" hint={`Its projects are called ${name || 'acme'}:NAME`}
+            label="Name" data-autofocus="" value={name} placeholder="acme" hint={`Its projects are named ${name || 'acme'}:NAME`}
             error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)}
           />
           <TextField label="Description (optional)" value={description} error={errorAt(problem, 'spec.description')} onChange={(event) => setDescription(event.target.value)} />

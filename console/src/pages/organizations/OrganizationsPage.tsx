@@ -39,7 +39,7 @@ export function OrganizationsPage() {
       <ListPage
         title="Organizations" id="organizations" query={useList('organization', '')} columns={columns(projects)} actions={create}
         selectable={(each) => !isFirst(each)} bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('organization', row))} onDone={clear} />}
-        empty={<Empty text="You belong to projects alone, not to a whole organization." command={<CommandLine text="novacron organization create acme" />} />}
+        empty={<Empty text="You have roles in projects only, not in an organization." command={<CommandLine text="novacron organization create acme" />} />}
       />
       {creating && <CreateOrganization onClose={() => setCreating(false)} />}
     </>

@@ -63,10 +63,10 @@ export function OverviewPage() {
             </Loaded>
           </Panel>
         )}
-        <Panel title="Last tasks" actions={<Link to="/p/$project/tasks" params={{ project }} className="link">All tasks</Link>}>
+        <Panel title="Recent tasks" actions={<Link to="/p/$project/tasks" params={{ project }} className="link">All tasks</Link>}>
           <LastTasks project={project} />
         </Panel>
-        <Panel title="Last events" className="lg:col-span-2" actions={<Link to="/p/$project/events" params={{ project }} className="link">All events</Link>}>
+        <Panel title="Recent events" className="lg:col-span-2" actions={<Link to="/p/$project/events" params={{ project }} className="link">All events</Link>}>
           <LastEvents project={project} />
         </Panel>
       </div>
@@ -80,7 +80,7 @@ function Matters({ matters }: { matters: Matter[] }) {
   if (matters.length === 0)
     return (
       <p className="flex items-center gap-2 text-ok">
-        <Check size={16} aria-hidden="true" /> Nothing does.
+        <Check size={16} aria-hidden="true" /> No problems.
       </p>
     )
   return (
@@ -199,7 +199,7 @@ function LastEvents({ project }: { project: string }) {
   const query = useEvents(project)
   return (
     <Loaded query={query} rows={3}>
-      {(events) => (events.length === 0 ? <p className="text-dim">Nothing has happened yet.</p> : <div className="-mx-3"><EventList events={events.slice(0, 8)} brief /></div>)}
+      {(events) => (events.length === 0 ? <p className="text-dim">No events yet.</p> : <div className="-mx-3"><EventList events={events.slice(0, 8)} brief /></div>)}
     </Loaded>
   )
 }

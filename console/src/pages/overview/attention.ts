@@ -40,7 +40,7 @@ function ofVms({ vms, project, now }: World): Matter[] {
     id: vm.meta.uid,
     state: vm.status.state,
     what: `VM ${vm.meta.name}`,
-    text: vm.status.reason ?? 'no reason is known; its events and logs may tell',
+    text: vm.status.reason ?? 'reason unknown; check its events and logs',
     to: `/p/${project}/vms/${vm.meta.name}`,
   }))
 }
@@ -73,10 +73,10 @@ function ofPools(pools: Pool[]): Matter[] {
 const SILENT = {
   ready: '',
   maintenance: '',
-  unknown: 'has not reported, or is no member of the cluster',
-  suspect: 'does not answer',
-  lost: 'has not answered for longer than its lease',
-  fenced: 'is off, as somebody has said',
+  unknown: 'has not reported or is not a cluster member',
+  suspect: 'is not responding',
+  lost: 'is not responding and its lease has expired',
+  fenced: 'was confirmed as powered off',
 }
 
 function ofNodes(nodes: Node[]): Matter[] {

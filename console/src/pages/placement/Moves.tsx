@@ -13,7 +13,7 @@ export function Moves({ moves, label }: { moves: Balance['moves']; label: string
           <span>
             {from} → {to}
           </span>
-          {refused ? <span className="text-warn">{refused.message}</span> : <span className="text-dim">then {(predicted / 10).toFixed(1)} %</span>}
+          {refused ? <span className="text-warn">{refused.message}</span> : <span className="text-dim">imbalance after: {(predicted / 10).toFixed(1)} %</span>}
         </li>
       ))}
     </ul>

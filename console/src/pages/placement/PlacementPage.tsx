@@ -36,10 +36,10 @@ function Proposal({ balance }: { balance: Balance }) {
   }
   return (
     <Panel title={sentence(balance.summary)}>
-      <p className="mb-3 text-dim">The imbalance is by how much nodes differ, on average, in the share of CPUs or memory that is promised.</p>
+      <p className="mb-3 text-dim">Imbalance is the average difference between nodes in the share of CPUs or memory that is allocated.</p>
       {balance.moves.length > 0 && (
         <>
-          <Moves moves={balance.moves} label="Proposed moves" />
+          <Moves moves={balance.moves} label="Proposed migrations" />
           <button type="button" className="btn btn-primary mb-4" disabled={busy} onClick={apply}>
             Apply
           </button>

@@ -16,7 +16,7 @@ export function CreatePool({ onClose }: { onClose: () => void }) {
           <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
           <TextField
             label={shared ? 'Directory' : 'Directory (optional)'} value={path} placeholder={shared ? '/srv/nfs' : '/srv/novacron'} error={errorAt(problem, 'spec.path')}
-            hint={shared ? 'Absolute, and mounted on each node' : 'Absolute, on each node; in the node’s data directory unless said'}
+            hint={shared ? 'An absolute path that is mounted on every node' : 'An absolute path on each node. The default is in the node’s data directory'}
             onChange={(event) => setPath(event.target.value)}
           />
           <label className="flex items-center gap-2">

@@ -86,7 +86,7 @@ export function PoolsPage() {
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('pool', row))} onDone={clear} />}
         selectable={(pool) => pool.meta.name !== FIRST}
         signature={(pool) => `${pool.status.state} ${pool.status.reason ?? ''}`}
-        empty={<Empty text="No pools. Every cluster begins with one named default." action={create} command={<CommandLine text="novacron pool create fast --path /srv/novacron" />} />}
+        empty={<Empty text="No pools. Every cluster starts with a pool named default." action={create} command={<CommandLine text="novacron pool create fast --path /srv/novacron" />} />}
       />
       {creating && <CreatePool onClose={() => setCreating(false)} />}
     </>

@@ -13,8 +13,8 @@ interface Props {
   onClose: () => void
 }
 
-/** `ops: admin of project team` */
-export const called = (spec: GroupRole) => `${spec.group}: ${spec.role} of ${placeOf({ spec })}`
+/** `ops: admin in project team` */
+export const called = (spec: GroupRole) => `${spec.group}: ${spec.role} in ${placeOf({ spec })}`
 
 const without = ({ spec }: Provider, given: GroupRole) => spec.roles.filter((other) => called(other) !== called(given))
 
@@ -26,11 +26,11 @@ export function GiveGroupRole({ provider, onClose }: Props) {
   const given = { group, role: choice.role, ...readPlace(choice.place) }
   const submit = () => patchProvider(provider, { roles: [...without(provider, given), given] })
   return (
-    <FormDialog title="Give a role to a group" submit="Give" onSubmit={submit} onClose={onClose} disabled={!group}>
+    <FormDialog title="Grant a role to a group" submit="Grant" onSubmit={submit} onClose={onClose} disabled={!group}>
       {() => (
         <>
           <TextField
-            label="Group" data-autofocus="" value={group} hint="As the provider writes it; * is everybody whom it knows. Counts from the next sign-in on"
+            label="Group" data-autofocus="" value={group} hint="The provider’s group name, or * for all its users. Applies from their next sign-in"
             onChange={(event) => setGroup(event.target.value)}
           />
           <RoleFields value={choice} onChange={setChoice} />
@@ -43,7 +43,7 @@ export function GiveGroupRole({ provider, onClose }: Props) {
 export function RevokeGroupRole({ provider, given, onClose }: Props & { given: GroupRole }) {
   return (
     <FormDialog title={`Revoke ${called(given)}?`} submit="Revoke" danger onSubmit={() => patchProvider(provider, { roles: without(provider, given) })} onClose={onClose}>
-      {() => <p>Its users lose it at once. Whose groups give no other role loses sessions and tokens, too.</p>}
+      {() => <p>The group’s users lose this role immediately. Users left without a role also lose their sessions and tokens.</p>}
     </FormDialog>
   )
 }

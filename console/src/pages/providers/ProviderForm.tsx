@@ -24,7 +24,7 @@ export function ProviderForm({ provider, onClose }: { provider?: Provider; onClo
   const spec = { client: { id, secret: secret || undefined }, groups_claim: claim || null, scopes: scopes.match(/\S+/g) ?? [] }
   const submit = () => (old ? patchProvider(old, spec) : createProvider(name, { ...spec, kind, issuer, organization: organization || null }))
   return (
-    <FormDialog title={old ? `Change ${name}` : 'Create a provider'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!name || !id}>
+    <FormDialog title={old ? `Edit ${name}` : 'Create an identity provider'} submit={old ? 'Save' : 'Create'} onSubmit={submit} onClose={onClose} disabled={!name || !id}>
       {(problem) => (
         <>
           {!old && (
@@ -39,10 +39,10 @@ export function ProviderForm({ provider, onClose }: { provider?: Provider; onClo
           )}
           <div className="grid grid-cols-2 gap-3">
             <TextField label="Client ID" data-autofocus="" {...field('id', problem, 'spec.client.id')} />
-            <TextField label="Client secret" type="password" autoComplete="new-password" placeholder={old ? 'stays as it is' : 'none'} {...field('secret', problem, 'spec.client.secret')} />
+            <TextField label="Client secret" type="password" autoComplete="new-password" placeholder={old ? 'unchanged' : 'none'} {...field('secret', problem, 'spec.client.secret')} />
           </div>
           {kind === 'oidc' && <TextField label="Groups claim (optional)" placeholder="groups" {...field('claim', problem, 'spec.groups_claim')} />}
-          <TextField label="More scopes (optional)" hint="With spaces between them" {...field('scopes', problem, 'spec.scopes')} />
+          <TextField label="Additional scopes (optional)" hint="Separated by spaces" {...field('scopes', problem, 'spec.scopes')} />
         </>
       )}
     </FormDialog>

@@ -14,7 +14,7 @@ export function ProvidersPage() {
   const [creating, setCreating] = useState(false)
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
-      Create a provider
+      Create an identity provider
     </button>
   )
   const command = <CommandLine text="novacron provider create staff --issuer https://sso.example.org --client-id novacron --client-secret" />
@@ -23,7 +23,7 @@ export function ProvidersPage() {
       <Loaded query={useList('provider', '')}>
         {({ items }) =>
           items.length === 0 ? (
-            <Empty text="No identity providers: users sign in with a password." action={create} command={command} />
+            <Empty text="No identity providers. Add one to enable single sign-on (SSO)." action={create} command={command} />
           ) : (
             <div className="grid gap-4 lg:grid-cols-2">
               {items.map((provider) => (
@@ -55,8 +55,8 @@ function ProviderPanel({ provider }: { provider: Provider }) {
           ['Users', users ?? status.users],
         ]}
       />
-      <h3 className="mt-4 font-medium">Roles of its groups</h3>
-      {spec.roles.length === 0 && <p className="text-warn">None: nobody is let in yet.</p>}
+      <h3 className="mt-4 font-medium">Group role mappings</h3>
+      {spec.roles.length === 0 && <p className="text-warn">No mappings: no user can sign in yet.</p>}
       <ul className="divide-y divide-line">
         {spec.roles.map((given) => (
           <li key={called(given)} className="flex min-h-9 items-center justify-between gap-2 wrap-anywhere">
@@ -69,7 +69,7 @@ function ProviderPanel({ provider }: { provider: Provider }) {
       </ul>
       <div className="mt-4 flex flex-wrap gap-2">
         <button type="button" className="btn" onClick={() => setOpen('give')}>
-          Give a role
+          Grant a role
         </button>
         <button type="button" className="btn" onClick={() => setOpen('change')}>
           Change

@@ -33,7 +33,7 @@ function Bars({ quota: { spec, status } }: { quota: Quota }) {
           </span>
         )
       })}
-      {spec.requests && <span>{count(spec.requests, 'request')} a second</span>}
+      {spec.requests && <span>{count(spec.requests, 'request')} per second</span>}
     </span>
   )
 }
@@ -58,7 +58,7 @@ export function QuotasPage() {
         title="Quotas" id="quotas" query={useList('quota', '')} columns={COLUMNS} actions={set}
         signature={(quota) => JSON.stringify(quota.status)}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('quota', row))} onDone={clear} />}
-        empty={<Empty text="No quotas: everybody may have as much as there is." action={set} command={<CommandLine text="novacron quota set --project default --hard vms=10" />} />}
+        empty={<Empty text="No quotas. Resource use is unlimited." action={set} command={<CommandLine text="novacron quota set --project default --hard vms=10" />} />}
       />
       {setting && <SetQuota onClose={() => setSetting(false)} />}
     </>

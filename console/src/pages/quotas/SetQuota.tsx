@@ -35,11 +35,11 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
         <>
           <SelectField label="For" data-autofocus="" value={holder} options={holders} error={errorAt(problem, 'meta.name')} onChange={(event) => setHolder(event.target.value)} />
           <fieldset className="grid grid-cols-2 gap-3">
-            <legend className="mb-1 text-dim">No more than; what is left empty stays as it is</legend>
+            <legend className="mb-1 text-dim">Hard limits. Empty fields are left unchanged</legend>
             {[...COUNTED, 'requests'].map((what) => (
               <TextField
-                key={what} label={isBytes(what) ? `${what} (GiB)` : what === 'requests' ? 'requests a second' : what} inputMode="numeric" value={limits[what] ?? ''}
-                error={what === wrong ? 'This is a number' : errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
+                key={what} label={isBytes(what) ? `${what} (GiB)` : what === 'requests' ? 'requests per second' : what} inputMode="numeric" value={limits[what] ?? ''}
+                error={what === wrong ? 'Enter a number' : errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
                 onChange={(event) => setLimits((before) => ({ ...before, [what]: event.target.value }))}
               />
             ))}

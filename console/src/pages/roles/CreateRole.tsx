@@ -16,7 +16,7 @@ export function CreateRole({ onClose }: { onClose: () => void }) {
           <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
           <TextField label="Description (optional)" value={description} error={errorAt(problem, 'spec.description')} onChange={(event) => setDescription(event.target.value)} />
           <TextArea
-            label="Permits" value={text} placeholder={'vm:start\nvm:stop\n*:read'} hint="KIND:VERB, KIND:* or *:VERB, one on each line"
+            label="Permissions" value={text} placeholder={'vm:start\nvm:stop\n*:read'} hint="KIND:VERB, KIND:* or *:VERB, one per line"
             error={problem?.field?.startsWith('spec.permissions') ? problem.message : undefined} onChange={(event) => setText(event.target.value)}
           />
         </>

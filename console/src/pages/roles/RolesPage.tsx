@@ -13,12 +13,12 @@ import { CreateRole } from './CreateRole'
 
 /** Built-in roles list no permissions. */
 const isOwn = (role: Role) => role.spec.permissions.length > 0
-const permits = (role: Role) => (isOwn(role) ? role.spec.permissions.join(' ') : 'fixed')
+const permits = (role: Role) => (isOwn(role) ? role.spec.permissions.join(' ') : 'built-in')
 
 const COLUMNS: Column<Role>[] = [
   nameColumn(),
   { id: 'description', title: 'Description', width: '24rem', choice: 'shown', cell: (role) => role.spec.description },
-  { id: 'permissions', title: 'Permits', width: '20rem', cell: (role) => <span title={permits(role)}>{permits(role)}</span> },
+  { id: 'permissions', title: 'Permissions', width: '20rem', cell: (role) => <span title={permits(role)}>{permits(role)}</span> },
   ageColumn(),
   { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (role) => isOwn(role) && <RowDelete target={refOf('role', role)} /> },
 ]

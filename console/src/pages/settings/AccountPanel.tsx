@@ -15,7 +15,7 @@ export function AccountPanel({ account }: { account: Account }) {
     return (
       <Panel title="Your account">
         <Facts facts={[['Name', name], ['Provider', account.provider]]} />
-        <p className="mt-4 text-dim">Your password and second factor are the provider’s.</p>
+        <p className="mt-4 text-dim">Your identity provider manages your password and two-factor authentication.</p>
       </Panel>
     )
   return (
@@ -23,15 +23,15 @@ export function AccountPanel({ account }: { account: Account }) {
       <Facts
         facts={[
           ['Name', name],
-          ['Second factor', since ? `since ${dateTime(since)}, ${account.recovery_codes} recovery codes left` : 'none'],
+          ['Two-factor authentication', since ? `enabled since ${dateTime(since)}, ${account.recovery_codes} recovery codes left` : 'disabled'],
         ]}
       />
       <div className="mt-4 flex flex-wrap gap-2">
         <button type="button" className="btn" onClick={() => setOpen('password')}>
-          Change the password
+          Change password
         </button>
         <button type="button" className="btn" onClick={() => setOpen('factor')}>
-          {since ? 'Remove the second factor' : 'Add a second factor'}
+          {since ? 'Disable two-factor authentication' : 'Enable two-factor authentication'}
         </button>
       </div>
       {open === 'password' && <ChangePassword onClose={close} />}

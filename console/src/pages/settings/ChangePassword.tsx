@@ -10,14 +10,14 @@ export function ChangePassword({ onClose }: { onClose: () => void }) {
   const [next, setNext] = useState('')
   const submit = async () => {
     await changePassword(present, next)
-    notify({ tone: 'ok', title: 'The new password holds', text: 'Your other sessions have ended.' })
+    notify({ tone: 'ok', title: 'Password changed', text: 'Your other sessions have ended.' })
   }
   return (
-    <FormDialog title="Change the password" submit="Change" onSubmit={submit} onClose={onClose} disabled={!present || !next}>
+    <FormDialog title="Change password" submit="Change" onSubmit={submit} onClose={onClose} disabled={!present || !next}>
       {(problem) => (
         <>
           <TextField
-            label="Present password" type="password" autoComplete="current-password" data-autofocus="" value={present}
+            label="Current password" type="password" autoComplete="current-password" data-autofocus="" value={present}
             error={errorAt(problem, 'password')} onChange={(event) => setPresent(event.target.value)}
           />
           <TextField

@@ -14,12 +14,12 @@ export function DataKey() {
   // Rotation ends the session, so the refetch redirects to the sign-in page.
   const rotate = () => rotateDataKey().then(() => query.refetch())
   return (
-    <Panel title="Data key">
+    <Panel title="Data encryption key">
       <Loaded query={query} rows={3}>
         {({ id, since, secrets, stale }) => (
           <>
-            <Facts facts={[['ID', id], ['Since', since ? dateTime(since) : 'the cluster began'], ['Secrets', secrets]]} />
-            {stale > 0 && <p className="mt-4 text-warn">A former key still seals {count(stale, 'secret')}: rotate again.</p>}
+            <Facts facts={[['ID', id], ['Since', since ? dateTime(since) : 'cluster creation'], ['Secrets', secrets]]} />
+            {stale > 0 && <p className="mt-4 text-warn">An old key still encrypts {count(stale, 'secret')}. Rotate again.</p>}
           </>
         )}
       </Loaded>
@@ -28,7 +28,7 @@ export function DataKey() {
       </button>
       {rotating && (
         <FormDialog title="Rotate the data key?" submit="Rotate" danger onSubmit={rotate} onClose={() => setRotating(false)}>
-          {() => <p>All secrets are sealed with a new key. Everybody is signed out, you too.</p>}
+          {() => <p>All secrets are re-encrypted with a new key. All users are signed out, including you.</p>}
         </FormDialog>
       )}
     </Panel>

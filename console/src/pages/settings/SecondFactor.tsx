@@ -24,7 +24,7 @@ export function AddSecondFactor({ onClose }: { onClose: () => void }) {
   if (codes) return <RecoveryCodes codes={codes} onClose={close} />
   const submit = async () => setCodes(await chooseSecondFactor({ password, secret: offer.data?.secret, code }))
   return (
-    <FormDialog title="Add a second factor" submit="Add" onSubmit={submit} onClose={onClose} stays disabled={!offer.data || !code || !password}>
+    <FormDialog title="Enable two-factor authentication" submit="Enable" onSubmit={submit} onClose={onClose} stays disabled={!offer.data || !code || !password}>
       {(problem) => (
         <>
           <p>Scan this with an authenticator app, and type the code that it shows.</p>
@@ -33,7 +33,7 @@ export function AddSecondFactor({ onClose }: { onClose: () => void }) {
               <div className="flex flex-wrap items-center gap-4">
                 <QrCode rows={qr} />
                 <p className="min-w-0 flex-1 text-dim">
-                  Or type the secret there: <code className="font-mono text-ink wrap-anywhere">{secret}</code>
+                  Or enter the secret manually: <code className="font-mono text-ink wrap-anywhere">{secret}</code>
                 </p>
               </div>
             )}
@@ -54,12 +54,12 @@ export function RemoveSecondFactor({ onClose }: { onClose: () => void }) {
     await refreshAccount()
   }
   return (
-    <FormDialog title="Remove the second factor" submit="Remove" danger onSubmit={submit} onClose={onClose} disabled={!password || !code}>
+    <FormDialog title="Disable two-factor authentication" submit="Disable" danger onSubmit={submit} onClose={onClose} disabled={!password || !code}>
       {(problem) => (
         <>
-          <p>Your password alone will let you in.</p>
+          <p>You will sign in with only your password.</p>
           <TextField
-            label="Code that it shows" hint="Or one of your recovery codes" autoComplete="one-time-code" value={code}
+            label="Authentication code" hint="Or one of your recovery codes" autoComplete="one-time-code" value={code}
             error={errorAt(problem, 'second_factor')} onChange={(event) => setCode(event.target.value)}
           />
           <PasswordField value={password} error={errorAt(problem, 'password')} onChange={setPassword} />
@@ -86,7 +86,7 @@ function QrCode({ rows }: { rows: string[] }) {
 function RecoveryCodes({ codes, onClose }: { codes: string[]; onClose: () => void }) {
   return (
     <Dialog title="Recovery codes" onClose={onClose}>
-      <p className="mb-3">Keep them where you find them without your phone: each signs you in once in place of the app. They are shown this once.</p>
+      <p className="mb-3">Store these codes somewhere other than your phone. Each replaces the authenticator app for one sign-in. They are shown only once.</p>
       <pre className="mb-3 rounded-md bg-hover p-3 font-mono text-[13px]">{codes.join('\n')}</pre>
       <CopyButton text={codes.join('\n')} />
     </Dialog>

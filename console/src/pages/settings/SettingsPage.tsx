@@ -20,7 +20,7 @@ export function SettingsPage() {
           <div className="max-w-60">
             <SelectField
               label="Theme" value={theme} onChange={(event) => setTheme(event.target.value as Theme)}
-              options={[{ value: 'system', label: 'As the system' }, { value: 'light', label: 'Light' }, { value: 'dark', label: 'Dark' }]}
+              options={[{ value: 'system', label: 'System' }, { value: 'light', label: 'Light' }, { value: 'dark', label: 'Dark' }]}
             />
           </div>
           <p className="mt-4 text-dim">
@@ -36,7 +36,7 @@ export function SettingsPage() {
                   ['Version', facts.version],
                   ['This node', facts.node],
                   ['Hosts', facts.simulated ? 'simulated' : 'real'],
-                  ['Store disk', `${bytes(facts.store_free)} free`],
+                  ['State store disk', `${bytes(facts.store_free)} free`],
                   ['API', <a key="api" className="link" href="/v1/openapi.json">OpenAPI document</a>],
                 ]}
               />

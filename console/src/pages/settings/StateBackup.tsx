@@ -6,13 +6,13 @@ import { BACKUP_PATH } from './backUpState'
 
 export function StateBackup() {
   return (
-    <Panel title="Backup of the state" className="lg:col-span-2">
+    <Panel title="Cluster state backup" className="lg:col-span-2">
       <div className="space-y-3">
         <p className="text-dim">
-          All that NovaCron knows, as one file, with the key that opens its secrets: keep it safe. What is on the disks of VMs is not in it. The way back is <code className="font-mono text-[13px]">novacron state restore FILE</code>, while the daemon does not run.
+          The backup contains the cluster state and the key that decrypts its secrets, so store it securely. It does not contain VM disks. To restore it, run <code className="font-mono text-[13px]">novacron state restore FILE</code> while the daemon is stopped.
         </p>
         <a className="btn" href={BACKUP_PATH} download="">
-          <Download size={14} aria-hidden="true" /> Back the state up
+          <Download size={14} aria-hidden="true" /> Back up cluster state
         </a>
         <CommandLine text="novacron state backup novacron-state.backup" />
       </div>

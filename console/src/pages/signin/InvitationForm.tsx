@@ -14,7 +14,7 @@ export function InvitationForm({ user, code, enter }: { user: string; code: stri
   const wrong = errorAt(problem, 'password')
   return (
     <form className="space-y-4" onSubmit={submit}>
-      <p className="text-dim">Choose a password of at least 12 characters. A few words that do not belong together do well.</p>
+      <p className="text-dim">Choose a password of at least 12 characters. Several unrelated words make a good one.</p>
       {problem && !wrong && <ProblemBox error={problem} compact />}
       <input type="text" name="username" autoComplete="username" value={user} readOnly hidden />
       <TextField
@@ -22,10 +22,10 @@ export function InvitationForm({ user, code, enter }: { user: string; code: stri
         onChange={(event) => setPassword(event.target.value)}
       />
       {factor !== undefined && (
-        <TextField label="Code of your second factor" autoComplete="one-time-code" required value={factor} onChange={(event) => setFactor(event.target.value)} />
+        <TextField label="Two-factor authentication code" autoComplete="one-time-code" required value={factor} onChange={(event) => setFactor(event.target.value)} />
       )}
       <button type="submit" className="btn btn-primary w-full" disabled={busy}>
-        Choose and sign in
+        Set password and sign in
       </button>
     </form>
   )

@@ -20,7 +20,7 @@ export function PasswordForm({ enter }: { enter: (how: SignIn) => Promise<void> 
       <TextField label="Password" type="password" autoComplete="current-password" required value={password} onChange={(event) => setPassword(event.target.value)} />
       {factor && (
         <TextField
-          label="Code of your second factor" hint="Or one of your recovery codes" autoComplete="one-time-code" required autoFocus
+          label="Two-factor authentication code" hint="Or one of your recovery codes" autoComplete="one-time-code" required autoFocus
           value={code} onChange={(event) => setCode(event.target.value)}
         />
       )}

@@ -65,7 +65,7 @@ export function SignInPage() {
           <PasswordForm enter={enter} />
           <ProviderButtons />
           <hr className="border-line" />
-          <p className="text-dim">No password? On the machine that runs NovaCron, ask for a link and open it here. It is good for one use within five minutes.</p>
+          <p className="text-dim">No password? Run this command on a NovaCron host to get a sign-in link. The link works once and expires in five minutes.</p>
           <CommandLine text="novacron web" />
         </div>
       )}

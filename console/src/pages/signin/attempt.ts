@@ -31,8 +31,8 @@ export async function finish(name: string): Promise<string> {
   history.replaceState(history.state, '', location.pathname)
   const attempt = take(ATTEMPT)
   // Check this before showing the error, because anyone can put an error text in a link.
-  if (!attempt) throw refused('this sign-in was not begun in this tab, or at another address', `sign in again here, at ${location.origin}`)
-  if (error) throw refused(`the provider says ${error}`, error_description)
+  if (!attempt) throw refused('this sign-in was not started in this tab, or was started at another address', `sign in again here, at ${location.origin}`)
+  if (error) throw refused(`the provider reported ${error}`, error_description)
   await signIn({ provider: { name, attempt, code, state, iss } })
   localStorage.setItem(LAST, name)
   return take(WANTED) ?? '/'

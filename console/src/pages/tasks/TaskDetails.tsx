@@ -26,9 +26,9 @@ export function TaskDetails({ task }: { task: Task }) {
           facts={[
             ['State', taskMark(task)],
             ...when(state === 'running', ['Step', live ? <TaskProgress task={task} whole /> : 'none reported yet']),
-            ['Asked for by', `${task.meta.owner}, ${dateTime(task.meta.created)}`],
-            ...when(outcome, ['Ended', outcome && dateTime(outcome.finished)]),
-            [outcome ? 'Took' : 'Elapsed', took(task, now)],
+            ['Requested by', `${task.meta.owner}, ${dateTime(task.meta.created)}`],
+            ...when(outcome, ['Finished', outcome && dateTime(outcome.finished)]),
+            [outcome ? 'Duration' : 'Elapsed', took(task, now)],
             ...passages(task),
           ]}
         />
@@ -96,7 +96,7 @@ function Balanced({ balance }: { balance: Balance }) {
   return (
     <section>
       <h3 className="mb-1 font-medium">{sentence(balance.summary)}</h3>
-      <Moves moves={balance.moves} label="Moves" />
+      <Moves moves={balance.moves} label="Migrations" />
     </section>
   )
 }
@@ -107,7 +107,7 @@ function Story({ task }: { task: Task }) {
   const events = eventsDuring(task, query.data ?? [])
   return (
     <section className="min-w-0">
-      <h3 className="mb-1 font-medium">What happened to {target.name} meanwhile</h3>
+      <h3 className="mb-1 font-medium">Events for {target.name} during this task</h3>
       {events.length > 0 ? <EventList events={events} brief /> : query.isPending ? null : <p className="text-dim">No events.</p>}
       {query.error && <ProblemBox error={query.error} compact retry={() => void query.refetch()} />}
     </section>

@@ -38,9 +38,9 @@ const COLUMNS: Column<Task>[] = [
   { id: 'kind', title: 'Kind', width: '5.5rem', narrow: true, sort: (task) => task.spec.action, cell: (task) => <Kind task={task} /> },
   { id: 'target', title: 'Target', width: '13rem', narrowWidth: '9.5rem', narrow: true, sort: (task) => task.spec.target.name, cell: (task) => <TaskTarget task={task} /> },
   { id: 'result', title: 'Step or error', cell: (task) => <Result task={task} /> },
-  { id: 'by', title: 'By', width: '6.5rem', choice: 'shown', sort: (task) => task.meta.owner, cell: (task) => task.meta.owner },
+  { id: 'by', title: 'User', width: '6.5rem', choice: 'shown', sort: (task) => task.meta.owner, cell: (task) => task.meta.owner },
   { id: 'created', title: 'Started', width: '10.5rem', choice: 'shown', sort: (task) => Date.parse(task.meta.created), cell: (task) => dateTime(task.meta.created) },
-  { id: 'took', title: 'Took', width: '5.5rem', right: true, choice: 'shown', cell: (task) => <Took task={task} /> },
+  { id: 'took', title: 'Duration', width: '5.5rem', right: true, choice: 'shown', cell: (task) => <Took task={task} /> },
   { id: 'actions', title: '', width: '5.5rem', right: true, cell: (task) => <CancelTask task={task} /> },
 ]
 
@@ -61,7 +61,7 @@ export function TasksPage() {
           <Choice label="Filter by kind" any="Any kind" value={state.kind} options={actions} onChange={(value) => state.set({ kind: value })} />
         </>
       )}
-      empty={<Empty text="No tasks yet. What takes time, such as launching a VM, shows here." command={<CommandLine text="novacron task list" />} />}
+      empty={<Empty text="No tasks yet. Long-running operations, such as launching a VM, appear here." command={<CommandLine text="novacron task list" />} />}
     />
   )
 }

@@ -21,7 +21,7 @@ export function taskLog(task: Task): LogLine[] {
 /** `182 MiB in 2.1 s, downtime 41 ms`. The downtime is omitted for an offline migration. */
 export function passage({ bytes: sent, total_ms, downtime_ms }: Passage): string {
   const took = `${bytes(sent)} in ${(Math.ceil(total_ms / 100) / 10).toFixed(1)} s`
-  return downtime_ms > 0 ? `${took}, standing still for ${downtime_ms} ms` : took
+  return downtime_ms > 0 ? `${took}, downtime ${downtime_ms} ms` : took
 }
 
 const TRUSTED_AFTER = 3_000

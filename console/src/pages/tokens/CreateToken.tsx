@@ -28,8 +28,8 @@ export function CreateToken({ onClose }: { onClose: () => void }) {
           <TextField label="Name" data-autofocus="" value={name} placeholder="ci" error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />
           <TextField label="Description (optional)" value={description} onChange={(e) => setDescription(e.target.value)} />
           <SelectField
-            label="Permits" value={role} onChange={(e) => setRole(e.target.value)}
-            options={[{ value: '', label: 'all that you may do' }, ...roles.map(({ meta: { name } }) => ({ value: name, label: `what role ${name} does` }))]}
+            label="Permissions" value={role} onChange={(e) => setRole(e.target.value)}
+            options={[{ value: '', label: 'All of your permissions' }, ...roles.map(({ meta: { name } }) => ({ value: name, label: `Limited to role ${name}` }))]}
           />
           <SelectField label="Expires" value={days} onChange={(e) => setDays(e.target.value)} options={DAYS.map(([value, label]) => ({ value, label }))} />
         </>
@@ -40,8 +40,8 @@ export function CreateToken({ onClose }: { onClose: () => void }) {
 
 function NewSecret({ secret, onClose }: { secret: string; onClose: () => void }) {
   return (
-    <Dialog title="The new token" onClose={onClose}>
-      <p className="mb-3">Copy it now: it is shown this once.</p>
+    <Dialog title="New API token" onClose={onClose}>
+      <p className="mb-3">Copy it now. It is shown only once.</p>
       <div className="flex gap-2">
         <code className="min-w-0 flex-1 rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">{secret}</code>
         <CopyButton text={secret} />

@@ -12,11 +12,11 @@ import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
 import { CreateToken } from './CreateToken'
 
-const PURPOSES = { api: 'script', sign_in: 'sign-in link', session: 'session', invitation: 'invitation' }
+const PURPOSES = { api: 'API', sign_in: 'sign-in link', session: 'session', invitation: 'invitation' }
 
 const COLUMNS: Column<Token>[] = [
   nameColumn(),
-  { id: 'purpose', title: 'For', width: '8rem', narrow: true, sort: (token) => token.spec.purpose, cell: (token) => PURPOSES[token.spec.purpose] },
+  { id: 'purpose', title: 'Type', width: '8rem', narrow: true, sort: (token) => token.spec.purpose, cell: (token) => PURPOSES[token.spec.purpose] },
   { id: 'user', title: 'User', width: '9rem', choice: 'shown', sort: (token) => token.spec.user?.name ?? '', cell: (token) => token.spec.user?.name ?? <Dash /> },
   { id: 'description', title: 'Description', width: '16rem', choice: 'shown', cell: (token) => token.spec.description || <Dash /> },
   { id: 'owner', title: 'Created by', width: '9rem', choice: 'shown', sort: (token) => token.meta.owner, cell: (token) => token.meta.owner },

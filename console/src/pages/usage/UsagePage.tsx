@@ -32,14 +32,14 @@ export function UsagePage() {
     <Page title="Usage" actions={download}>
       <div className="mb-3 flex flex-wrap items-end gap-2">
         {system && (
-          <SelectField label="Of" value={of} options={[{ value: '', label: `project ${project}` }, { value: 'all', label: 'all projects' }]} onChange={(event) => set({ of: event.target.value })} />
+          <SelectField label="Scope" value={of} options={[{ value: '', label: `project ${project}` }, { value: 'all', label: 'all projects' }]} onChange={(event) => set({ of: event.target.value })} />
         )}
-        <SelectField label="By" value={by} options={Object.keys(PERIODS).map((value) => ({ value, label: value }))} onChange={(event) => set({ by: event.target.value })} />
+        <SelectField label="Interval" value={by} options={Object.keys(PERIODS).map((value) => ({ value, label: value }))} onChange={(event) => set({ by: event.target.value })} />
         <TextField label="From" type="date" value={since} onChange={(event) => set({ since: event.target.value })} />
         <TextField label="To" type="date" value={until} onChange={(event) => set({ until: event.target.value })} />
       </div>
       <Loaded query={query}>
-        {(report) => (report.rows.length === 0 ? <Empty text="Nothing was used in this time. VMs that are up count, and volumes." /> : <Report report={report} by={by} />)}
+        {(report) => (report.rows.length === 0 ? <Empty text="No usage in this period. Running VMs and volumes are metered." /> : <Report report={report} by={by} />)}
       </Loaded>
     </Page>
   )
@@ -71,7 +71,7 @@ function Report({ report: { since, rows, total }, by }: { report: UsageReport; b
           ))}
         </tbody>
       </table>
-      {rows.length > ROWS_MAX && <p className="p-3 text-dim">The first {ROWS_MAX} of {rows.length} rows; the total and the CSV have all.</p>}
+      {rows.length > ROWS_MAX && <p className="p-3 text-dim">The first {ROWS_MAX} of {rows.length} rows; the total and the CSV include all rows.</p>}
     </div>
   )
 }

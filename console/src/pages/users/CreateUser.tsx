@@ -8,8 +8,8 @@ import { errorAt, FormDialog } from '../../components/FormDialog'
 import { Invitation } from './Invitation'
 
 const KINDS = [
-  { value: 'person', label: 'A person, who signs in' },
-  { value: 'service', label: 'A service, which has tokens' },
+  { value: 'person', label: 'Person: signs in interactively' },
+  { value: 'service', label: 'Service account: uses API tokens' },
 ]
 
 export function CreateUser({ onClose }: { onClose: () => void }) {
@@ -29,10 +29,10 @@ export function CreateUser({ onClose }: { onClose: () => void }) {
       {(problem) => (
         <>
           <TextField label="Name" data-autofocus="" value={name} placeholder="ana" error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
-          <SelectField label="It is" value={spec.kind} options={KINDS} onChange={(event) => set({ kind: event.target.value as UserSpec['kind'] })} />
+          <SelectField label="Type" value={spec.kind} options={KINDS} onChange={(event) => set({ kind: event.target.value as UserSpec['kind'] })} />
           <TextField label="Full name (optional)" value={spec.full_name} error={errorAt(problem, 'spec.full_name')} onChange={(event) => set({ full_name: event.target.value })} />
           <SelectField
-            label="Looked after by the administrators of" value={spec.organization ?? ''} error={errorAt(problem, 'spec.organization')}
+            label="Managed by the administrators of" value={spec.organization ?? ''} error={errorAt(problem, 'spec.organization')}
             onChange={(event) => set({ organization: event.target.value || null })}
             options={[{ value: '', label: 'the whole system' }, ...organizations.map(({ meta: { name } }) => ({ value: name, label: `organization ${name}` }))]}
           />

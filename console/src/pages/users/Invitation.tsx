@@ -8,8 +8,8 @@ import { FormDialog } from '../../components/FormDialog'
 
 export function Invitation({ name, url, onClose }: { name: string; url: string; onClose: () => void }) {
   return (
-    <Dialog title={`A link for ${name}`} onClose={onClose}>
-      <p className="mb-3">Whoever opens it chooses the password of {name}, once, within three days. Send it to nobody else; it is shown this once.</p>
+    <Dialog title={`Password link for ${name}`} onClose={onClose}>
+      <p className="mb-3">Anyone with this link can set the password of {name}, so send it only to them. It works once, expires in three days, and is not shown again.</p>
       <div className="flex gap-2">
         <code className="min-w-0 flex-1 rounded-md bg-hover px-2.5 py-1.5 font-mono text-[13px] break-all">{url}</code>
         <CopyButton text={url} />
@@ -27,11 +27,11 @@ export function ResetPassword({ user, onClose }: { user: User; onClose: () => vo
     <FormDialog title={`Reset the password of ${name}`} submit="Reset" danger stays onSubmit={async () => setUrl((await resetPassword(name, factor)).url)} onClose={onClose}>
       {() => (
         <>
-          <p>The present password and all sessions end. You get a link with which another one is chosen.</p>
+          <p>This revokes the current password and all sessions, and creates a link to set a new password.</p>
           {user.status.second_factor && (
             <label className="flex items-center gap-2">
               <input type="checkbox" className="size-4 accent-accent" checked={factor} onChange={(event) => setFactor(event.target.checked)} />
-              Forget the second factor, too
+              Also reset two-factor authentication
             </label>
           )}
         </>

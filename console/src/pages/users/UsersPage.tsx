@@ -77,7 +77,7 @@ export function UsersPage() {
       <ListPage
         title="Users" id="users" query={useList('user', '')} columns={COLUMNS} actions={create} signature={stateOf}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('user', row))} onDone={clear} />}
-        empty={<Empty text="No users. Whoever is let in by the machine itself does without." action={create} command={<CommandLine text="novacron user create ana" />} />}
+        empty={<Empty text="No users yet. Local access on a cluster host needs no account." action={create} command={<CommandLine text="novacron user create ana" />} />}
       />
       {creating && <CreateUser onClose={() => setCreating(false)} />}
     </>

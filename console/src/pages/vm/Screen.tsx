@@ -15,7 +15,7 @@ export function Screen({ vm }: { vm: Vm }) {
   if (!isReachable(vm))
     return (
       <Empty
-        text={`The screen is there while the VM runs; it is ${vm.status.state}.`}
+        text={`The screen is available only while the VM is running; it is ${vm.status.state}.`}
         action={
           <button type="button" className="btn btn-primary" onClick={() => void runVerb([vm], 'start')}>
             Start
@@ -44,7 +44,7 @@ function ScreenView({ vm }: { vm: Vm }) {
     <div ref={guest} className="flex min-h-64 flex-1 flex-col bg-page" data-guest="">
       <div className="mb-2 flex flex-wrap items-center gap-2">
         <span role="status">
-          {rfb ? <StateMark state="ready" word="connected" /> : broken ? <StateMark state="pending" word={`${broken}; trying again`} /> : <StateMark state="starting" word="connecting" />}
+          {rfb ? <StateMark state="ready" word="connected" /> : broken ? <StateMark state="pending" word={`${broken}; reconnecting`} /> : <StateMark state="starting" word="connecting" />}
         </span>
         <label className="ml-auto flex items-center gap-2">
           <input type="checkbox" className="size-4 accent-accent" checked={scale} onChange={(event) => setScale(event.target.checked)} />

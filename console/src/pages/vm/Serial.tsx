@@ -22,7 +22,7 @@ export function Serial({ vm }: { vm: Vm }) {
   if (!reachable)
     return (
       <Empty
-        text={`The serial console is there while the VM runs; it is ${vm.status.state}.`}
+        text={`The serial console is available only while the VM is running; it is ${vm.status.state}.`}
         action={
           <button type="button" className="btn btn-primary" onClick={() => void runVerb([vm], 'start')}>
             Start
@@ -102,7 +102,7 @@ function LineMark({ state }: { state: LineState }) {
     <span role="status">
       {state.state === 'open' && <StateMark state="ready" word="connected" />}
       {state.state === 'connecting' && <StateMark state="starting" word="connecting" />}
-      {state.state === 'broken' && <StateMark state="pending" word={`${state.reason}; trying again`} />}
+      {state.state === 'broken' && <StateMark state="pending" word={`${state.reason}; reconnecting`} />}
     </span>
   )
 }

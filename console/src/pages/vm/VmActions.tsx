@@ -45,7 +45,7 @@ function PowerButton({ vm }: { vm: Vm }) {
         </button>
       )}
       <Menu
-        label={`Power of ${vm.meta.name}`} className={`btn rounded-l-none px-1.5 ${up ? 'btn-primary border-l-on-accent/40' : '-ml-px'}`}
+        label={`Power actions for ${vm.meta.name}`} className={`btn rounded-l-none px-1.5 ${up ? 'btn-primary border-l-on-accent/40' : '-ml-px'}`}
         button={<ChevronDown size={14} aria-hidden="true" />}
         items={powerItems(vm, setAsked)}
       />

@@ -11,7 +11,7 @@ export function VmEvents({ vm }: { vm: Vm }) {
     <Loaded query={query}>
       {(events) =>
         events.length === 0 ? (
-          <Empty text="Nothing has happened to it yet." command={<CommandLine text="novacron events --follow" />} />
+          <Empty text="No events yet." command={<CommandLine text="novacron events --follow" />} />
         ) : (
           <FilteredEvents events={events} />
         )

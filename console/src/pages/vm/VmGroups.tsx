@@ -17,8 +17,8 @@ export function VmGroups({ vm }: { vm: Vm }) {
     </button>
   )
   return (
-    <Panel title="Groups" actions={change}>
-      {own.length === 0 && <p className="text-dim">It belongs to no group.</p>}
+    <Panel title="Placement groups" actions={change}>
+      {own.length === 0 && <p className="text-dim">This VM is in no placement group.</p>}
       <ul className="space-y-1">
         {own.map((group) => (
           <li key={group.meta.uid}>
@@ -35,7 +35,7 @@ function GroupsDialog({ vm, names, onClose }: { vm: Vm; names: string[]; onClose
   const [chosen, setChosen] = useState(vm.spec.groups)
   const turn = (name: string, on: boolean) => setChosen((before) => (on ? [...before, name] : before.filter((each) => each !== name)))
   return (
-    <FormDialog title={`Groups of ${vm.meta.name}`} submit="Save" onSubmit={() => patchVm(vm, { spec: { groups: chosen } })} onClose={onClose}>
+    <FormDialog title={`Placement groups of ${vm.meta.name}`} submit="Save" onSubmit={() => patchVm(vm, { spec: { groups: chosen } })} onClose={onClose}>
       {() => (
         <>
           {names.map((name) => (
@@ -44,7 +44,7 @@ function GroupsDialog({ vm, names, onClose }: { vm: Vm; names: string[]; onClose
               {name}
             </label>
           ))}
-          <p className="text-dim">A VM that has a node stays there; the rules count when it is given another one.</p>
+          <p className="text-dim">A placed VM stays on its node. The policies apply at its next placement.</p>
         </>
       )}
     </FormDialog>

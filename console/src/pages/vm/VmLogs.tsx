@@ -13,7 +13,7 @@ export function VmLogs({ vm }: { vm: Vm }) {
   const command = `novacron logs ${name} --follow${source === 'serial' ? '' : ` --source ${source}`}`
   return (
     <LogView object={objectPath('vm', project ?? 'default', name)} name={name} source={source} command={command}>
-      <div role="radiogroup" aria-label="Which log" className="flex">
+      <div role="radiogroup" aria-label="Log source" className="flex">
         {(Object.keys(SOURCES) as (keyof typeof SOURCES)[]).map((each) => (
           <button
             key={each} type="button" role="radio" aria-checked={source === each} onClick={() => set({ source: each === 'serial' ? '' : each })}

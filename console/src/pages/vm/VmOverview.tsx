@@ -26,8 +26,8 @@ export function VmOverview({ vm }: { vm: Vm }) {
   )
 }
 
-const UNKNOWN = { Network: 'The traffic of user networks is not counted.' }
-const CAUSES = { guest: 'the guest shut itself down', requested: 'as asked', crash: 'it crashed', host_boot: 'the host was booted', lease: 'its node had lost touch with the cluster' }
+const UNKNOWN = { Network: 'Traffic on user networks is not measured.' }
+const CAUSES = { guest: 'guest shutdown', requested: 'stop requested', crash: 'crash', host_boot: 'host reboot', lease: 'node lease expired' }
 
 function FactsPanel({ vm }: { vm: Vm }) {
   const now = useNow()
@@ -38,19 +38,19 @@ function FactsPanel({ vm }: { vm: Vm }) {
     ['CPUs', vm.spec.cpus],
     ['Memory', bytes(vm.spec.memory)],
     ['Image', vm.spec.image ?? '–'],
-    ['Guest', agent ? [agent.os, agent.hostname].filter(Boolean).join(', ') || 'agent answers' : 'no guest agent'],
+    ['Guest', agent ? [agent.os, agent.hostname].filter(Boolean).join(', ') || 'agent connected' : 'no guest agent'],
     ['Guest addresses', addressText(vm)],
-    ['Up', up && runtime.started ? span(now - Date.parse(runtime.started)) : '–'],
+    ['Uptime', up && runtime.started ? span(now - Date.parse(runtime.started)) : '–'],
     ['Restart', words(vm.spec.restart)],
     ['Created', `${dateTime(vm.meta.created)}${vm.meta.owner ? ` by ${vm.meta.owner}` : ''}`],
-    ['Uid', <CopyText key="uid" text={vm.meta.uid} />],
+    ['UID', <CopyText key="uid" text={vm.meta.uid} />],
   ]
   if (runtime?.pid) facts.splice(6, 0, ['Process', runtime.pid])
   if (runtime?.restarts) facts.push(['Restarts', runtime.restarts])
-  if (runtime?.exit) facts.push(['Last end', `${dateTime(runtime.exit.time)}, ${CAUSES[runtime.exit.cause]}`])
-  if (runtime?.exit?.detail) facts.push(['Last words', <code key="detail" className="font-mono text-[13px]">{runtime.exit.detail}</code>])
+  if (runtime?.exit) facts.push(['Last exit', `${dateTime(runtime.exit.time)}, ${CAUSES[runtime.exit.cause]}`])
+  if (runtime?.exit?.detail) facts.push(['Exit detail', <code key="detail" className="font-mono text-[13px]">{runtime.exit.detail}</code>])
   return (
-    <Panel title="Facts">
+    <Panel title="Details">
       <Facts facts={facts} />
     </Panel>
   )
@@ -91,7 +91,7 @@ function Disks({ vm }: { vm: Vm }) {
               )}
               {volume && <span>{bytes(volume.spec.size)}</span>}
               {volume && volume.status.state !== 'ready' && <StateMark state={volume.status.state} title={volume.status.reason} />}
-              {disk.owned && <span className="chip">goes with the VM</span>}
+              {disk.owned && <span className="chip">deleted with the VM</span>}
             </li>
           )
         })}
@@ -114,7 +114,7 @@ function LastTasks({ vm }: { vm: Vm }) {
   const all = useList('task', vm.meta.project ?? 'default').data?.items ?? []
   const tasks: Task[] = newestFirst(all.filter((task) => task.spec.target.uid === vm.meta.uid)).slice(0, 6)
   return (
-    <Panel title="Last tasks">
+    <Panel title="Recent tasks">
       <ul className="space-y-1.5">
         {tasks.map((task) => (
           <li key={task.meta.uid} className="flex gap-3">
@@ -126,7 +126,7 @@ function LastTasks({ vm }: { vm: Vm }) {
             <span className="text-dim">{took(task, now)}</span>
           </li>
         ))}
-        {tasks.length === 0 && <li className="text-dim">Nothing was asked of it lately.</li>}
+        {tasks.length === 0 && <li className="text-dim">No recent tasks.</li>}
       </ul>
     </Panel>
   )

@@ -105,7 +105,7 @@ function Head({ vm }: { vm: Vm }) {
           <Link to="/nodes/$name" params={{ name: vm.status.placement.node }} className="link">
             {vm.status.placement.node}
           </Link>
-          {vm.status.migration && `, on its way to ${vm.status.migration.to}`}
+          {vm.status.migration && `, migrating to ${vm.status.migration.to}`}
         </span>
       )}
       {endpoints(vm, location.hostname).slice(0, 1).map((address) => (

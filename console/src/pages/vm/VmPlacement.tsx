@@ -33,8 +33,8 @@ function Nodes({ explanation }: { explanation: Explanation }) {
         <thead className="text-dim">
           <tr>
             <th className="py-1 pr-4 font-medium">Node</th>
-            <th className="py-1 pr-4 text-right font-medium">Points</th>
-            <th className="w-full py-1 font-medium">Why</th>
+            <th className="py-1 pr-4 text-right font-medium">Score</th>
+            <th className="w-full py-1 font-medium">Reason</th>
           </tr>
         </thead>
         <tbody className="divide-y divide-line">
@@ -55,7 +55,7 @@ function Fit({ fit, own }: { fit: NodeFit; own: boolean }) {
         <Link to="/nodes/$name" params={{ name: fit.node }} className="link inline-block">
           {fit.node}
         </Link>
-        {own && <span className="chip ml-2">it is here</span>}
+        {own && <span className="chip ml-2">current</span>}
       </td>
       <td className="py-1.5 pr-4 text-right tabular-nums">{fit.score ?? '–'}</td>
       <td className="py-1.5">

@@ -12,17 +12,17 @@ export function connectLines(vm: Vm, here: string): ConnectLine[] {
   const lines: ConnectLine[] = []
   for (const port of ports) {
     if (port.guest === 22 && port.protocol !== 'udp')
-      lines.push({ what: `Port ${port.host} of the host leads to ssh`, text: `ssh -p ${port.host} ${userOf(vm)}@${hostOf(port, here)}` })
+      lines.push({ what: `Host port ${port.host} forwards to SSH`, text: `ssh -p ${port.host} ${userOf(vm)}@${hostOf(port, here)}` })
     else if ([80, 8080, 3000, 8000].includes(port.guest) && port.protocol !== 'udp')
-      lines.push({ what: `Port ${port.host} of the host leads to ${port.guest}`, text: `http://${bracketed(hostOf(port, here))}:${port.host}` })
-    else lines.push({ what: `Port ${port.host} of the host leads to ${port.guest}/${port.protocol}`, text: `${bracketed(hostOf(port, here))}:${port.host}` })
+      lines.push({ what: `Host port ${port.host} forwards to ${port.guest}`, text: `http://${bracketed(hostOf(port, here))}:${port.host}` })
+    else lines.push({ what: `Host port ${port.host} forwards to ${port.guest}/${port.protocol}`, text: `${bracketed(hostOf(port, here))}:${port.host}` })
   }
   // The agent does not report which NIC has an address, so offer SSH only if all NICs are bridged.
   const nics = vm.status.runtime?.nics ?? []
   const outside = nics.length > 0 && nics.every((nic) => nic.bridge)
   for (const address of bridgedAddresses(vm))
-    if (outside && !address.startsWith('fe80:')) lines.push({ what: 'Address on its bridge', text: `ssh ${userOf(vm)}@${address}` })
-    else lines.push({ what: 'Address inside its network', text: address })
+    if (outside && !address.startsWith('fe80:')) lines.push({ what: 'Bridged address', text: `ssh ${userOf(vm)}@${address}` })
+    else lines.push({ what: 'Guest address', text: address })
   lines.push({ what: 'Serial console', text: `novacron console ${vm.meta.name}` })
   return lines
 }

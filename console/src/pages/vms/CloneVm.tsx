@@ -23,12 +23,12 @@ export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
         <>
           <TextField
             label="Name" data-autofocus="" value={name} error={errorAt(problem, 'name')} onChange={(e) => setName(e.target.value)}
-            hint={ports.length > 0 ? `Ports of the host stay with ${vm.meta.name}` : undefined}
+            hint={ports.length > 0 ? `Port forwards are not copied from ${vm.meta.name}` : undefined}
           />
           <SelectField
             label="Disks" value={snapshot} error={errorAt(problem, 'snapshot')} onChange={(e) => setSnapshot(e.target.value)}
-            hint={off || snapshot ? undefined : `${vm.meta.name} is not stopped: a snapshot is taken, and goes afterwards`}
-            options={[{ value: '', label: 'As they are now' }, ...snapshots.map((each) => ({ value: each, label: `As at snapshot ${each}` }))]}
+            hint={off || snapshot ? undefined : `${vm.meta.name} is not stopped: the clone uses a temporary snapshot`}
+            options={[{ value: '', label: 'Current state' }, ...snapshots.map((each) => ({ value: each, label: `Snapshot ${each}` }))]}
           />
           <label className="flex items-center gap-2">
             <input type="checkbox" className="size-4 accent-accent" checked={start} onChange={(e) => setStart(e.target.checked)} /> Start it

@@ -10,11 +10,11 @@ export type Harsh = 'reset' | 'cut'
 const WORDS: Record<Harsh, { button: string; title: (name: string) => string; text: string; command: (name: string) => string }> = {
   reset: {
     button: 'Reset', title: (name) => `Reset ${name}?`, command: (name) => `novacron reset ${name}`,
-    text: 'The guest begins anew as if its reset button were pressed.',
+    text: 'This is a hard reset: the guest restarts without shutting down.',
   },
   cut: {
-    button: 'Cut the power', title: (name) => `Cut the power of ${name}?`, command: (name) => `novacron stop ${name} --force --timeout 0s`,
-    text: 'The guest is not asked to shut down.',
+    button: 'Force off', title: (name) => `Force off ${name}?`, command: (name) => `novacron stop ${name} --force --timeout 0s`,
+    text: 'The VM is powered off without a guest shutdown.',
   },
 }
 
@@ -49,7 +49,7 @@ export function HarshDialog({ vm, verb, onClose }: Props) {
     >
       <div className="space-y-3">
         <p>
-          {text} <strong>What it has not written yet is lost.</strong>
+          {text} <strong>Unsaved data is lost.</strong>
         </p>
         <CommandLine text={command(name)} stacked />
       </div>

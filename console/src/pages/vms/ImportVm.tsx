@@ -25,7 +25,7 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
   const source = file?.name ?? url.trim()
   const image = name || nameFromFile(source)
   // Check before the upload, which may be large.
-  const clash = taken.includes(name) ? `VM ${name} is here already` : undefined
+  const clash = taken.includes(name) ? `VM ${name} already exists` : undefined
   const submit = async () => {
     abort.current = new AbortController()
     const { signal } = abort.current
@@ -38,13 +38,13 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
     <FormDialog title="Import a VM" submit="Import" disabled={!source || !image || clash !== undefined} onSubmit={submit} onClose={onClose}>
       {(problem) => (
         <>
-          <FileField accept=".tar" hint="What Export of a VM has saved (tar); it stays as an image, on which the VM’s disks lie" onFile={setFile} />
+          <FileField accept=".tar" hint="A VM export (tar). It is kept as an image that backs the VM’s disks" onFile={setFile} />
           <TextField
             label="or URL" type="url" value={url} disabled={file !== undefined} placeholder="https://…/web.tar" error={errorAt(problem, 'spec.source')}
             hint="http or https; a node fetches it" onChange={(e) => setUrl(e.target.value)}
           />
           <TextField
-            label="Name" value={name} placeholder="as it was exported" error={clash ?? errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)}
+            label="Name" value={name} placeholder="the exported name" error={clash ?? errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)}
             hint={image && `The image will be ${image}`}
           />
           <label className="flex items-center gap-2">

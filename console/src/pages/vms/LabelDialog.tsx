@@ -27,7 +27,7 @@ export function LabelDialog({ vms, onClose }: { vms: Vm[]; onClose: () => void }
       {(problem) => (
         <TextField
           label="Labels" data-autofocus="" placeholder="tier=web stage=test old-" value={text} error={errorAt(problem, 'meta.labels')}
-          hint="key=value sets a label, key- takes it away" onChange={(event) => setText(event.target.value)}
+          hint="key=value sets a label, key- removes it" onChange={(event) => setText(event.target.value)}
         />
       )}
     </FormDialog>

@@ -28,13 +28,13 @@ export function MakeVm({ image, onClose }: { image: Image; onClose: () => void }
     act()
   }
   return (
-    <FormDialog title={`Make a VM of ${image.meta.name}`} submit="Make" disabled={!name} onSubmit={submit} onClose={onClose}>
+    <FormDialog title={`Create a VM from ${image.meta.name}`} submit="Create" disabled={!name} onSubmit={submit} onClose={onClose}>
       {(problem) => (
         <>
           <MachineFacts image={image} />
           <TextField
             label="Name" data-autofocus="" value={typed} placeholder={name} error={errorAt(problem, 'meta.name')} onChange={(e) => change(() => setTyped(e.target.value))}
-            hint={taken.includes(was) ? `VM ${was} is here already` : undefined}
+            hint={taken.includes(was) ? `VM ${was} already exists` : undefined}
           />
           <label className="flex items-center gap-2">
             <input type="checkbox" className="size-4 accent-accent" checked={start} onChange={(e) => change(() => setStart(e.target.checked))} /> Start it

@@ -9,7 +9,7 @@ import { errorAt, FormDialog } from '../../components/FormDialog'
 /** The default maximum downtime in milliseconds. */
 const DOWNTIME = 300
 const MODES = [
-  { value: 'auto', label: 'Post-copy only if the goal needs it' },
+  { value: 'auto', label: 'Automatic: post-copy only if needed' },
   { value: 'pre_copy', label: 'Pre-copy' },
   { value: 'post_copy', label: 'Post-copy' },
 ]
@@ -37,34 +37,34 @@ export function MigrateVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
       {(problem) => (
         <>
           <SelectField
-            label="To node" data-autofocus="" value={to} error={errorAt(problem, 'to')} onChange={(e) => setTo(e.target.value)}
-            hint={nodes.length === 0 ? 'There is no other node' : `It is on ${here ?? 'no node'}; its disks come along`}
-            options={[{ value: '', label: 'The one that suits it best' }, ...nodes.map((name) => ({ value: name, label: name }))]}
+            label="Target node" data-autofocus="" value={to} error={errorAt(problem, 'to')} onChange={(e) => setTo(e.target.value)}
+            hint={nodes.length === 0 ? 'There is no other node' : `Currently on ${here ?? 'no node'}. Local disks are migrated too`}
+            options={[{ value: '', label: 'Let the scheduler choose' }, ...nodes.map((name) => ({ value: name, label: name }))]}
           />
           {local && pools.length > 1 && (
             <SelectField
-              label="Into pool" value={pool} error={errorAt(problem, 'pool')} onChange={(e) => setPool(e.target.value)}
-              hint="Disks that lie on its node alone are copied there"
-              options={[{ value: '', label: 'Of the same name' }, ...pools.map((name) => ({ value: name, label: name }))]}
+              label="Target pool" value={pool} error={errorAt(problem, 'pool')} onChange={(e) => setPool(e.target.value)}
+              hint="Local disks are copied to this pool"
+              options={[{ value: '', label: 'Same pool name' }, ...pools.map((name) => ({ value: name, label: name }))]}
             />
           )}
           <TextField
             label="Deadline (s)" type="number" min={1} value={deadline} error={errorAt(problem, 'deadline')}
-            onChange={(e) => setDeadline(e.target.value)} hint="Ten minutes unless said, and more for disks"
+            onChange={(e) => setDeadline(e.target.value)} hint="The default is 10 minutes, plus time for local disks"
           />
           {runs && (
             <>
               <TextField
-                label="Longest standstill (ms)" type="number" min={1} value={downtime} error={errorAt(problem, 'max_downtime_ms')}
-                onChange={(e) => setDowntime(e.target.value)} hint="The guest runs on while its memory is copied, and halts for the last of it"
+                label="Maximum downtime (ms)" type="number" min={1} value={downtime} error={errorAt(problem, 'max_downtime_ms')}
+                onChange={(e) => setDowntime(e.target.value)} hint="Live migration pauses the guest only to copy the last of its memory"
               />
               <SelectField
                 label="Mode" value={mode} options={MODES} onChange={(e) => setMode(e.target.value)}
-                hint="In a post-copy the guest goes ahead of its memory, and starts anew if either node is lost meanwhile"
+                hint="With post-copy, the guest resumes before all memory is copied, and restarts if either node fails meanwhile"
               />
               <TextField
                 label="Bandwidth (MiB/s)" type="number" min={1} value={bandwidth} error={errorAt(problem, 'bandwidth')}
-                onChange={(e) => setBandwidth(e.target.value)} hint="For its memory; all of the line unless said"
+                onChange={(e) => setBandwidth(e.target.value)} hint="Limits the memory transfer. Unlimited by default"
               />
             </>
           )}

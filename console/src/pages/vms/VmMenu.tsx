@@ -38,7 +38,7 @@ export function VmMenu({ vm, className, rest, onDeleted }: Props) {
           { label: 'Clone …', icon: <Copy size={size} />, onSelect: () => setOver('clone') },
           { label: 'Migrate …', icon: <MoveRight size={size} />, onSelect: () => setOver('migrate') },
           { label: 'Label …', icon: <Tag size={size} />, onSelect: () => setOver('label') },
-          { label: vm.spec.protected ? 'Lift the protection' : 'Protect', icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />, onSelect: () => void protect(vm, !vm.spec.protected) },
+          { label: vm.spec.protected ? 'Unprotect' : 'Protect', icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />, onSelect: () => void protect(vm, !vm.spec.protected) },
           { label: 'Export …', icon: <Download size={size} />, onSelect: () => setOver('export') },
           { label: 'Delete …', icon: <Trash2 size={size} />, onSelect: () => setOver('delete'), danger: true },
         ]}

@@ -13,7 +13,7 @@ export async function runVerb(vms: readonly Vm[], verb: VmVerb, body?: StopReque
     notifyError(`Cannot ${verb} ${first.item.meta.name}${more}`, first.error)
   }
   const done = vms.length - failures.length
-  if (vms.length > 1 && done > 0) notify({ tone: 'ok', title: `Asked ${done} VMs to ${verb}` })
+  if (vms.length > 1 && done > 0) notify({ tone: 'ok', title: `Requested ${verb} of ${done} VMs` })
 }
 
 /** Turns deletion protection on or off. */

@@ -29,7 +29,7 @@ export async function bringVm(project: string, image: string, file: File, tell: 
 
 function holdingVm(image: Image, source: string): Image {
   if (image.status.content?.machine) return image
-  const message = `${source} holds no VM; it is image "${image.meta.name}" now`
+  const message = `${source} contains no VM; it was imported as image "${image.meta.name}"`
   throw new Problem({ status: 0, code: 'invalid', message, hint: 'launch a VM from it on the Launch page, or delete it' })
 }
 

@@ -19,6 +19,6 @@ export function powerItems(vm: Vm, ask: (verb: Harsh) => void): MenuItem[] {
     { label: 'Pause', icon: <Pause size={ICON} />, onSelect: run('pause'), disabled: !verbs.pause },
     { label: 'Resume', icon: <Play size={ICON} />, onSelect: run('resume'), disabled: !verbs.resume },
     { label: 'Reset …', icon: <Zap size={ICON} />, onSelect: () => ask('reset'), disabled: !verbs.restart },
-    { label: 'Cut the power …', icon: <Power size={ICON} />, onSelect: () => ask('cut'), disabled: !verbs.stop },
+    { label: 'Force off …', icon: <Power size={ICON} />, onSelect: () => ask('cut'), disabled: !verbs.stop },
   ]
 }

@@ -22,11 +22,11 @@ export function AttachDialog({ volume, onClose }: { volume: Volume; onClose: () 
     >
       {() =>
         near.length === 0 ? (
-          <p>There is no VM on node {node}, where the volume lies.</p>
+          <p>There is no VM on node {node}, where the volume is stored.</p>
         ) : (
           <>
             <SelectField
-              label="VM" data-autofocus="" value={vm} hint="A guest that runs gets the disk at once, but for SATA"
+              label="VM" data-autofocus="" value={vm} hint="The disk is hot-plugged into a running VM, except on SATA"
               onChange={(event) => setChosen(event.target.value)} options={near.map((each) => ({ value: each.meta.name, label: each.meta.name }))}
             />
             <BusField vm={near.find((each) => each.meta.name === vm)} value={bus} onChange={setBus} />

@@ -14,9 +14,9 @@ export function BusField({ vm, value, onChange }: Props) {
   const later = live && (value || usual) === 'sata'
   return (
     <SelectField
-      label="Bus" value={value} hint={later ? 'SATA takes it at the next start of the guest' : 'virtio needs a driver in the guest, which Linux has'}
+      label="Bus" value={value} hint={later ? 'A SATA disk is attached at the VM’s next start' : 'virtio needs a driver in the guest, which Linux has'}
       options={[
-        { value: '', label: `The preset’s (${usual})` },
+        { value: '', label: `Preset default (${usual})` },
         { value: 'virtio', label: 'virtio' },
         { value: 'sata', label: 'SATA' },
       ]}

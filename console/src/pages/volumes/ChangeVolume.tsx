@@ -43,12 +43,12 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
         <>
           <TextField
             label="Size" data-autofocus="" value={size} error={errorAt(problem, 'spec.size')}
-            hint={`Now ${now}; larger only. A running guest sees it at once and enlarges its file system itself.`}
+            hint={`Now ${now}; it can only grow. A running guest sees the new size immediately but must grow its own file system.`}
             onChange={(e) => setSize(e.target.value)}
           />
           <div className="grid grid-cols-2 gap-3">
-            <TextField label="Operations per second" inputMode="numeric" placeholder="unlimited" value={iops} error={errorAt(problem, 'spec.limits.iops')} onChange={(e) => setIops(e.target.value)} />
-            <TextField label="Bytes per second" placeholder="unlimited" value={bandwidth} error={errorAt(problem, 'spec.limits.bandwidth')} hint="Such as 100MiB" onChange={(e) => setBandwidth(e.target.value)} />
+            <TextField label="IOPS limit" inputMode="numeric" placeholder="unlimited" value={iops} error={errorAt(problem, 'spec.limits.iops')} onChange={(e) => setIops(e.target.value)} />
+            <TextField label="Throughput limit (bytes/s)" placeholder="unlimited" value={bandwidth} error={errorAt(problem, 'spec.limits.bandwidth')} hint="Such as 100MiB" onChange={(e) => setBandwidth(e.target.value)} />
           </div>
         </>
       )}
@@ -61,6 +61,6 @@ function parse(field: string, text: string, read: (text: string) => number | und
   if (!text.trim()) return null
   const value = read(text.trim())
   if (value === undefined)
-    throw new Problem({ status: 0, code: 'invalid', message: `“${text}” is not a number`, field, hint: 'write a number, with a unit such as 20GiB where bytes are meant' })
+    throw new Problem({ status: 0, code: 'invalid', message: `“${text}” is not a number`, field, hint: 'enter a number, with a unit for sizes, such as 20GiB' })
   return value
 }

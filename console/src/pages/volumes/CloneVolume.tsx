@@ -40,8 +40,8 @@ function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void 
           {snapshots.length > 0 && (
             <SelectField
               label="Content" value={snapshot} error={errorAt(problem, 'spec.source')} onChange={(e) => setSnapshot(e.target.value)}
-              hint={vm && `As it is now needs ${vm} to be stopped`}
-              options={[{ value: '', label: 'As it is now' }, ...snapshots.map((each) => ({ value: each, label: `As at snapshot ${each}` }))]}
+              hint={vm && `Cloning the current state requires ${vm} to be stopped`}
+              options={[{ value: '', label: 'Current state' }, ...snapshots.map((each) => ({ value: each, label: `Snapshot ${each}` }))]}
             />
           )}
         </>

@@ -36,7 +36,7 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
             />
           </div>
           <SelectField
-            label="Starts with" value={image} onChange={(e) => setImage(e.target.value)}
+            label="Source" value={image} onChange={(e) => setImage(e.target.value)}
             options={[
               { value: '', label: 'Empty' },
               ...images

@@ -41,10 +41,10 @@ function Fields({ form, set }: FormProps<BootForm>) {
         <li key={name} className="flex items-center gap-2">
           <span className="w-6 text-dim">{index + 1}.</span>
           <span className="min-w-0 flex-1 truncate">{name}</span>
-          <button type="button" className="btn btn-icon" aria-label={`Try ${name} earlier`} disabled={index === 0} onClick={() => swap(index, index - 1)}>
+          <button type="button" className="btn btn-icon" aria-label={`Move ${name} up`} disabled={index === 0} onClick={() => swap(index, index - 1)}>
             <ArrowUp size={14} aria-hidden="true" />
           </button>
-          <button type="button" className="btn btn-icon" aria-label={`Try ${name} later`} disabled={index === form.order.length - 1} onClick={() => swap(index, index + 1)}>
+          <button type="button" className="btn btn-icon" aria-label={`Move ${name} down`} disabled={index === form.order.length - 1} onClick={() => swap(index, index + 1)}>
             <ArrowDown size={14} aria-hidden="true" />
           </button>
         </li>

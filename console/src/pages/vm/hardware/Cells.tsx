@@ -12,12 +12,12 @@ interface CellsForm {
 }
 
 export const NUMAS: { value: NumaPolicy; label: string }[] = [
-  { value: 'preferred', label: 'One if there is room' },
-  { value: 'strict', label: 'One, or it waits' },
-  { value: 'interleave', label: 'Spread over all' },
+  { value: 'preferred', label: 'Preferred: one cell if it fits' },
+  { value: 'strict', label: 'Strict: one cell only' },
+  { value: 'interleave', label: 'Interleave: all cells' },
 ]
 
-export const OWN_CPUS = 'A physical CPU for each of its own'
+export const OWN_CPUS = 'Pin each vCPU to a physical CPU'
 
 export function Cells({ vm }: { vm: Vm }) {
   const { numa, pinned } = vm.spec
@@ -28,9 +28,9 @@ export function Cells({ vm }: { vm: Vm }) {
     >
       <Facts
         facts={[
-          ['Cells', NUMAS.find((each) => each.value === numa)?.label ?? numa],
-          ['CPUs', pinned ? 'each has a physical one to itself' : 'shared with other VMs'],
-          ...(vm.status.placement?.cells ?? []).map((share): [string, string] => [`Of cell ${share.cell}`, shareText(share)]),
+          ['Policy', NUMAS.find((each) => each.value === numa)?.label ?? numa],
+          ['CPUs', pinned ? 'pinned to physical CPUs' : 'shared with other VMs'],
+          ...(vm.status.placement?.cells ?? []).map((share): [string, string] => [`Cell ${share.cell}`, shareText(share)]),
         ]}
       />
     </Section>
@@ -52,8 +52,8 @@ function Fields({ form, set, problem }: FormProps<CellsForm>) {
   return (
     <div className="space-y-3">
       <SelectField
-        label="Memory and CPUs lie in" value={form.numa} options={NUMAS} error={errorAt(problem, 'spec.numa')}
-        hint="On nodes with several NUMA cells. It changes while the VM is stopped."
+        label="NUMA policy" value={form.numa} options={NUMAS} error={errorAt(problem, 'spec.numa')}
+        hint="Applies on nodes with several NUMA cells. Stop the VM to change it."
         onChange={(event) => set({ numa: event.target.value as NumaPolicy })}
       />
       <label className="flex items-center gap-2">

@@ -60,7 +60,7 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
         </span>
       )}
       {volume && volume.status.state !== 'ready' && <StateMark state={volume.status.state} title={volume.status.reason} />}
-      {disk.owned && <span className="chip">goes with the VM</span>}
+      {disk.owned && <span className="chip">deleted with the VM</span>}
       <span className="ml-auto">{volume && <ChangeButton volume={volume} />}</span>
       {name && (
         <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Detach ${name}`} title="Detach" onClick={away}>
@@ -83,7 +83,7 @@ function AttachVolume({ vm, volumes, onClose }: { vm: Vm; volumes: Volume[]; onC
       {(problem) =>
         free.length === 0 ? (
           <p>
-            No volume is free.{' '}
+            No unattached volume is available.{' '}
             <Link to="/p/$project/volumes" params={{ project }} className="link">
               Create one
             </Link>{' '}

@@ -23,8 +23,8 @@ export const FIRMWARES: { value: Firmware; label: string }[] = [
 ]
 /** The CPU model determines which nodes the VM can live-migrate to. */
 export const CPU_MODELS: { value: CpuModel; label: string }[] = [
-  { value: 'baseline', label: 'What all nodes have in common' },
-  { value: 'host', label: 'All that its host has' },
+  { value: 'baseline', label: 'Baseline: common to all nodes' },
+  { value: 'host', label: 'Host passthrough' },
 ]
 
 export function Machine({ vm }: { vm: Vm }) {
@@ -38,10 +38,10 @@ export function Machine({ vm }: { vm: Vm }) {
     >
       <Facts
         facts={[
-          ['Made for', PRESETS.find((each) => each.value === preset)?.label ?? preset],
+          ['OS preset', PRESETS.find((each) => each.value === preset)?.label ?? preset],
           ['Firmware', FIRMWARES.find((each) => each.value === firmware)?.label ?? firmware],
           ['CPU', CPU_MODELS.find((each) => each.value === cpu_model)?.label ?? cpu_model],
-          ...(cpu ? [['Its guest sees', [`x86-64-v${cpu.level}`, ...cpu.features].join(' ')] as [string, string]] : []),
+          ...(cpu ? [['Guest CPU', [`x86-64-v${cpu.level}`, ...cpu.features].join(' ')] as [string, string]] : []),
           ['TPM', tpm ? 'TPM 2.0' : 'none'],
         ]}
       />
@@ -53,7 +53,7 @@ function Fields({ form, set, problem }: FormProps<MachineForm>) {
   return (
     <div className="space-y-3">
       <SelectField
-        label="Made for" value={form.preset} options={PRESETS} error={errorAt(problem, 'spec.preset')}
+        label="OS preset" value={form.preset} options={PRESETS} error={errorAt(problem, 'spec.preset')}
         onChange={(event) => set({ preset: event.target.value as Preset })}
       />
       <SelectField

@@ -74,7 +74,7 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
           />
           <TextField
             label="Ports" value={nic.ports} placeholder="8080:80 2222:22" disabled={bridge(nic.network) !== undefined}
-            hint={bridge(nic.network) ? 'A bridge forwards none' : '[ADDRESS:]HOST:GUEST[/udp]'}
+            hint={bridge(nic.network) ? 'Not used on a bridge' : '[ADDRESS:]HOST:GUEST[/udp]'}
             error={errorAt(problem, `spec.nics.${index}.ports`, `spec.nics[${index}].ports`)} onChange={(event) => change(index, { ports: event.target.value })}
           />
           <button

@@ -17,8 +17,8 @@ interface RestartForm {
 export function Restart({ vm }: { vm: Vm }) {
   const { restart, ha, restart_order: order } = vm.spec
   const facts: [string, React.ReactNode][] = [
-    ['Start again', RESTARTS.find((each) => each.value === restart)?.label ?? restart],
-    ['If its node is lost', HAS.find((each) => each.value === ha)?.label ?? ha],
+    ['Restart policy', RESTARTS.find((each) => each.value === restart)?.label ?? restart],
+    ['High availability', HAS.find((each) => each.value === ha)?.label ?? ha],
   ]
   if (ha === 'restart') facts.push(['Restart order', order])
   return (
@@ -43,11 +43,11 @@ function Fields({ form, set, problem }: FormProps<RestartForm>) {
   return (
     <div className="grid gap-3 sm:grid-cols-2">
       <SelectField
-        label="Start again" value={form.restart} options={RESTARTS} error={errorAt(problem, 'spec.restart')}
+        label="Restart policy" value={form.restart} options={RESTARTS} error={errorAt(problem, 'spec.restart')}
         onChange={(event) => set({ restart: event.target.value as RestartPolicy })}
       />
       <SelectField
-        label="If its node is lost" value={form.ha} options={HAS} error={errorAt(problem, 'spec.ha')}
+        label="High availability" value={form.ha} options={HAS} error={errorAt(problem, 'spec.ha')}
         hint={form.ha === 'restart' && form.ports ? PORTS_STAY : undefined}
         onChange={(event) => set({ ha: event.target.value as Ha })}
       />

@@ -114,7 +114,7 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
             onRebase()
           }}
         >
-          Put my change on top
+          Reapply my change
         </button>
       )}
       {fields({ form, problem, set: (change) => onChange({ ...form, ...change }) })}

@@ -33,11 +33,11 @@ export function TypeText({ rfb, name, onClose }: { rfb: RFB; name: string; onClo
         <>
           <TextArea
             label="Text" data-autofocus="" rows={4} value={text} onChange={(event) => setText(event.target.value)} autoCapitalize="off"
-            error={missing.length > 0 ? `No key of this layout gives ${missing.slice(0, 10).join(' ')}` : undefined}
+            error={missing.length > 0 ? `This layout cannot type ${missing.slice(0, 10).join(' ')}` : undefined}
           />
           <SelectField
             label="Keyboard layout" value={layout} options={OPTIONS} onChange={(event) => keep(event.target.value)}
-            hint="The one that the guest is set to. What you type on the screen itself goes by the place of the key, whatever the layout here."
+            hint="The layout configured in the guest. Typing directly on the screen sends physical key positions and ignores this setting."
           />
           <label className="flex items-center gap-2">
             <input type="checkbox" className="size-4 accent-accent" checked={enter} onChange={(event) => setEnter(event.target.checked)} /> Press Enter after it

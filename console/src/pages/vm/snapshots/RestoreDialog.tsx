@@ -63,12 +63,12 @@ function Loss({ vm, snapshot }: { vm: Vm; snapshot: Snapshot }) {
   return (
     <>
       <p>
-        The disks of {vm.meta.name} go back to {dateTime(taken)}. <strong>What was written in the {span(now - Date.parse(taken))} since then is lost.</strong>
+        The disks of {vm.meta.name} revert to {dateTime(taken)}. <strong>Data written in the {span(now - Date.parse(taken))} since then is lost.</strong>
       </p>
       <p className="text-dim">
-        {volumes.length > 0 && `Goes back: ${volumes.join(', ')}. `}
-        {crash && 'It was taken of a guest that was not frozen: its file systems may have to be repaired at the next start. '}
-        All snapshots stay, also newer ones. To keep what is there now, take a snapshot first.
+        {volumes.length > 0 && `Volumes restored: ${volumes.join(', ')}. `}
+        {crash && 'The snapshot is crash-consistent, so file systems may need repair at the next start. '}
+        All snapshots are kept, including newer ones. To keep the current state, take a snapshot first.
       </p>
     </>
   )

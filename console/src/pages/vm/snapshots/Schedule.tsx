@@ -13,9 +13,9 @@ export function Schedule({ vm }: { vm: Vm }) {
   return (
     <section className="panel mb-3 px-3 py-2" aria-label="Schedule">
       <div className="flex flex-wrap items-center justify-between gap-2">
-        <p>{schedule ? `By schedule: keeps ${inWords(schedule)}, ${whenInWords(schedule)}` : 'No snapshots are taken by schedule.'}</p>
+        <p>{schedule ? `Schedule: keeps ${inWords(schedule)}, ${whenInWords(schedule)}` : 'No snapshot schedule.'}</p>
         <button type="button" className="btn" onClick={() => setEditing(true)}>
-          <CalendarClock size={14} aria-hidden="true" /> {schedule ? 'Change the schedule' : 'Take them by schedule'}
+          <CalendarClock size={14} aria-hidden="true" /> {schedule ? 'Edit schedule' : 'Add a schedule'}
         </button>
       </div>
       {schedule && runs.length > 0 && (
@@ -26,7 +26,7 @@ export function Schedule({ vm }: { vm: Vm }) {
               {run.error && (
                 <span className="block text-bad">
                   {run.error.message}
-                  {run.retry_at && `; tried again at ${dateTime(run.retry_at)}`}
+                  {run.retry_at && `; next retry at ${dateTime(run.retry_at)}`}
                 </span>
               )}
             </li>

@@ -17,10 +17,10 @@ export function ScheduleDialog({ vm, onClose }: { vm: Vm; onClose: () => void })
   const wrong = wrongField(fields)
   const set = (name: keyof typeof fields, text: string) => setFields({ ...fields, [name]: text })
   return (
-    <FormDialog title={`Snapshots of ${vm.meta.name} by schedule`} submit="Save" disabled={wrong !== undefined} onSubmit={() => patchVm(vm, { spec: { snapshots: schedule } })} onClose={onClose}>
+    <FormDialog title={`Snapshot schedule for ${vm.meta.name}`} submit="Save" disabled={wrong !== undefined} onSubmit={() => patchVm(vm, { spec: { snapshots: schedule } })} onClose={onClose}>
       {(problem) => (
         <>
-          <p className="text-dim">How many to keep of each kind. When a new one is there, the oldest goes; those that you take yourself stay.</p>
+          <p className="text-dim">How many snapshots to keep for each interval. A new one replaces the oldest. Manual snapshots are never deleted.</p>
           <div className="grid grid-cols-2 gap-3">
             {CADENCES.map((cadence, index) => (
               <TextField
@@ -33,7 +33,7 @@ export function ScheduleDialog({ vm, onClose }: { vm: Vm; onClose: () => void })
           </div>
           <TextField
             label="At (UTC)" value={fields.at} placeholder="00:00" error={errorAt(problem, 'spec.snapshots.at')}
-            hint="Hours and minutes; of hourly ones only the minute counts" onChange={(event) => set('at', event.target.value)}
+            hint="HH:MM. Hourly snapshots use only the minutes" onChange={(event) => set('at', event.target.value)}
           />
           <CommandLine text={commandLine(vm.meta.name, schedule)} stacked />
         </>

@@ -24,7 +24,7 @@ export function TakeSnapshot({ vms, onClose }: { vms: Vm[]; onClose: () => void 
     const failures = await forEachOf(vms, (vm) => createSnapshot(vm, name))
     const [failure] = failures
     if (failure && failures.length === vms.length) throw failure.error
-    if (failure) notifyError(`No snapshot of ${failure.item.meta.name}${failures.length > 1 ? ` and ${failures.length - 1} more` : ''}`, failure.error)
+    if (failure) notifyError(`Cannot snapshot ${failure.item.meta.name}${failures.length > 1 ? ` and ${failures.length - 1} more` : ''}`, failure.error)
     else if (vms.length > 1) notify({ tone: 'ok', title: `Taking snapshots of ${what}` })
   }
   return (
@@ -36,8 +36,8 @@ export function TakeSnapshot({ vms, onClose }: { vms: Vm[]; onClose: () => void 
             hint="a-z, 0-9 and -" onChange={(event) => setTyped(event.target.value)}
           />
           <p className="text-dim">
-            All disks of {what} are kept as they are now; the memory is not.
-            {running > 0 && ' The file systems of a guest that runs are frozen for the moment if its agent answers; else it finds them as after a power cut.'}
+            The snapshot includes all disks of {what}, but not memory.
+            {running > 0 && ' If the guest agent responds, file systems are briefly frozen; otherwise the snapshot is crash-consistent.'}
           </p>
           {vms.length === 1 && <CommandLine text={`novacron snapshot create ${what} ${name}`} />}
         </>

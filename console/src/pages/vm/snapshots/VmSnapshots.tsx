@@ -33,7 +33,7 @@ export function VmSnapshots({ vm }: { vm: Vm }) {
           if (snapshots.length === 0)
             return (
               <Empty
-                text="No snapshots yet. One keeps the disks as they are now, to go back to."
+                text="No snapshots yet. A snapshot saves the disks so that you can restore them later."
                 action={take} command={<CommandLine text={`novacron snapshot create ${vm.meta.name} before`} />}
               />
             )
@@ -41,7 +41,7 @@ export function VmSnapshots({ vm }: { vm: Vm }) {
           return (
             <>
               <div className="mb-3 flex flex-wrap items-center justify-between gap-2">
-                <p className="text-dim">{count(snapshots.length, 'snapshot')}, each below the one that it goes on from</p>
+                <p className="text-dim">{count(snapshots.length, 'snapshot')}, nested by parent</p>
                 {take}
               </div>
               <ul className="panel divide-y divide-line" aria-label="Snapshots">
@@ -78,9 +78,9 @@ function Line({ vm, branch, current }: { vm: Vm; branch: Branch; current: boolea
       <span className="min-w-0 flex-1 basis-24">
         <span className="block truncate">
           <span className="font-medium">{name}</span>
-          {current && <span className="ml-2 text-dim">the disks go on from here</span>}
+          {current && <span className="ml-2 text-dim">current</span>}
         </span>
-        {lost && <span className="block truncate text-dim">went on from {lost}, which is gone</span>}
+        {lost && <span className="block truncate text-dim">parent {lost} was deleted</span>}
         <Labels labels={snapshot.meta.labels} />
         {reason && <span className="block text-bad">{reason}</span>}
         <span className="block text-dim" data-consistency={data?.consistency ?? ''}>

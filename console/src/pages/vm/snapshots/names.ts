@@ -33,7 +33,7 @@ export function proposeSnapshotName(now: Date, taken: readonly string[]): string
 /** Describes the snapshot's consistency, or returns `undefined` if it is unknown. */
 export function shows(snapshot: Snapshot): string | undefined {
   const data = snapshot.status.data
-  if (data?.consistency === 'filesystem') return 'File systems are whole'
-  if (data?.consistency === 'crash') return `As after a power cut: ${data.crash_reason ?? 'not frozen'}`
+  if (data?.consistency === 'filesystem') return 'File-system consistent'
+  if (data?.consistency === 'crash') return `Crash-consistent: ${data.crash_reason ?? 'not frozen'}`
   return undefined
 }
