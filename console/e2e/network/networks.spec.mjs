@@ -50,7 +50,7 @@ test('a VM is launched on a bridge, without ports, and shows MAC and address', a
   await page.getByText('Empty', { exact: true }).click()
   await page.getByLabel('Name').fill('web')
   await page.getByLabel('Ports').fill('8080:80')
-  await page.getByLabel('Network', { exact: true }).selectOption({ label: 'lan (bridge br0)' })
+  await page.getByRole('combobox', { name: 'Network', exact: true }).selectOption({ label: 'lan (bridge br0)' })
   await page.getByText('On bridge br0: the guest gets a LAN address by DHCP').waitFor()
   assert.ok(await page.getByLabel('Ports').isDisabled())
   assert.equal(await page.getByLabel('Ports').inputValue(), '')

@@ -1,5 +1,5 @@
 // One function per API action. Each returns once the request is accepted; the resulting task appears in the drawer.
-import { noteObject, noteTask } from './cache'
+import { cacheObject, cacheTask } from './cache'
 import { noteRenewal, request, send } from './client'
 import { listPath, objectPath } from './kinds'
 import type {
@@ -24,14 +24,14 @@ export function cloneVm(vm: Vm, name: string, snapshot: string | undefined, star
 }
 
 /** Without `to`, the scheduler chooses the node. Without `pool`, disks move to pools of the same name. */
-export function migrateVm(vm: Vm, wish: { to?: string; pool?: string; max_downtime_ms?: number; deadline?: number; mode?: string; bandwidth?: number }): Promise<Task> {
-  return begin(vm, 'migrate', wish)
+export function migrateVm(vm: Vm, options: { to?: string; pool?: string; max_downtime_ms?: number; deadline?: number; mode?: string; bandwidth?: number }): Promise<Task> {
+  return begin(vm, 'migrate', options)
 }
 
 async function begin(vm: Vm, verb: string, body: object): Promise<Task> {
   const path = `${objectPath('vm', vm.meta.project ?? '', vm.meta.name)}/${verb}`
   const task = await request<Task>('POST', path, { body })
-  noteTask(task)
+  cacheTask(task)
   return task
 }
 
@@ -71,7 +71,7 @@ export const createOrganization = (name: string, description: string) => create(
 
 /** Sets the given limits and keeps the others. `known` means that the quota already exists. */
 export async function setQuota(holder: string, spec: Quota['spec'], known: boolean): Promise<void> {
-  if (known) noteObject('quota', await request<Quota>('PATCH', objectPath('quota', '', holder), { body: { spec } }))
+  if (known) cacheObject('quota', await request<Quota>('PATCH', objectPath('quota', '', holder), { body: { spec } }))
   else await create('quota', '', { meta: { name: holder }, spec })
 }
 
@@ -86,14 +86,14 @@ export const createProvider = (name: string, spec: object) => create('provider',
 /** As [`patchVm`], for a provider. */
 export async function patchProvider({ meta }: Provider, spec: object): Promise<void> {
   const headers = { 'if-match': `"${meta.revision}"` }
-  noteObject('provider', await request<Provider>('PATCH', objectPath('provider', '', meta.name), { body: { spec }, headers }))
+  cacheObject('provider', await request<Provider>('PATCH', objectPath('provider', '', meta.name), { body: { spec }, headers }))
 }
 
 export const createUser = (name: string, spec: UserSpec) => create<User>('user', '', { meta: { name }, spec })
 
 /** A disabled user cannot sign in. */
 export async function disableUser(user: User, disabled: boolean): Promise<void> {
-  noteObject('user', await request<User>('PATCH', objectPath('user', '', user.meta.name), { body: { spec: { disabled } } }))
+  cacheObject('user', await request<User>('PATCH', objectPath('user', '', user.meta.name), { body: { spec: { disabled } } }))
 }
 
 /** Returns a link to set a new password. Revokes the current password and all sessions. */
@@ -102,7 +102,7 @@ export const resetPassword = (name: string, second_factor = false) =>
 
 /** Clears the failed sign-in attempts. */
 export async function unlockUser(user: User): Promise<void> {
-  noteObject('user', await request<User>('POST', `${objectPath('user', '', user.meta.name)}/unlock`, { body: {} }))
+  cacheObject('user', await request<User>('POST', `${objectPath('user', '', user.meta.name)}/unlock`, { body: {} }))
 }
 
 /** Creates a join token with a random name. Its secret is passed to `novacron server --join`. */
@@ -117,11 +117,11 @@ export const patchVolume = (volume: Volume, spec: { size?: number; limits: { iop
 
 /** Hot-plugs the volume if the VM is running. Without `bus`, the VM's preset selects it. */
 export async function attach(project: string, vm: string, volume: string, bus?: DiskBus): Promise<void> {
-  noteTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/attach`, { body: { volume, bus } }))
+  cacheTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/attach`, { body: { volume, bus } }))
 }
 
 export async function detach(project: string, vm: string, volume: string): Promise<void> {
-  noteTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/detach`, { body: { volume } }))
+  cacheTask(await request<Task>('POST', `${objectPath('vm', project, vm)}/detach`, { body: { volume } }))
 }
 
 /** Patches the VM, or fails with `precondition_failed` if it changed since `vm` was read. */
@@ -141,22 +141,22 @@ export function patchNode(node: Node, patch: NodePatch): Promise<Node> {
 }
 
 /** Stops all guests until the host reboots or `startGuests` is called. */
-export const stopGuests = (node: Node, how: StopRequest) => ofGuests(node, 'stop-guests', how)
+export const stopGuests = (node: Node, how: StopRequest) => nodeAction(node, 'stop-guests', how)
 
-export const startGuests = (node: Node) => ofGuests(node, 'start-guests', {})
+export const startGuests = (node: Node) => nodeAction(node, 'start-guests', {})
 
 /** Confirms that a lost node is powered off. */
-export const fenceNode = (node: Node) => ofGuests(node, 'fence', {})
+export const fenceNode = (node: Node) => nodeAction(node, 'fence', {})
 
-async function ofGuests(node: Node, verb: string, body: object): Promise<void> {
-  noteObject('node', await request<Node>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
+async function nodeAction(node: Node, verb: string, body: object): Promise<void> {
+  cacheObject('node', await request<Node>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
 }
 
 /** Migrates all VMs off the node and blocks new placements. Repeating the call updates the options. */
-export const drainNode = (node: Node, how: DrainRequest) => ofNode(node, 'drain', how)
+export const drainNode = (node: Node, how: DrainRequest) => nodeTask(node, 'drain', how)
 
 /** Ends maintenance: allows placements again and migrates the drained VMs back. */
-export const restoreNode = (node: Node) => ofNode(node, 'restore', {})
+export const restoreNode = (node: Node) => nodeTask(node, 'restore', {})
 
 export const changeVote = (member: string, verb: 'promote' | 'demote') => request<unknown>('POST', `/v1/members/${member}/${verb}`, { body: {} })
 
@@ -170,11 +170,11 @@ export const rotateDataKey = () => request<unknown>('POST', '/v1/cluster/key/rot
 
 /** Starts the migrations that the scheduler proposes. */
 export async function applyBalance(): Promise<void> {
-  noteTask(await request<Task>('POST', '/v1/cluster/balance', { body: {} }))
+  cacheTask(await request<Task>('POST', '/v1/cluster/balance', { body: {} }))
 }
 
-async function ofNode(node: Node, verb: string, body: object): Promise<void> {
-  noteTask(await request<Task>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
+async function nodeTask(node: Node, verb: string, body: object): Promise<void> {
+  cacheTask(await request<Task>('POST', `${objectPath('node', '', node.meta.name)}/${verb}`, { body }))
 }
 
 /** Discards pending changes by resetting the spec to the running configuration. */
@@ -195,7 +195,7 @@ export function previewDelete(ref: ObjectRef, signal?: AbortSignal): Promise<Del
 
 export async function remove(ref: ObjectRef, options: { force: boolean; unprotect: boolean }): Promise<void> {
   const task = await request<Task | undefined>('DELETE', `${refPath(ref)}?force=${options.force}&unprotect=${options.unprotect}`)
-  if (task?.meta) noteTask(task)
+  if (task?.meta) cacheTask(task)
 }
 
 function refPath(ref: ObjectRef): string {

@@ -72,7 +72,7 @@ export async function fetchEvents(project: string, object: string, signal?: Abor
 }
 
 /** Applies a batch from the watch stream to the cache. */
-export function absorb(changes: Change[]): void {
+export function applyChanges(changes: Change[]): void {
   log.add(changes)
   if (changes.some((change) => change.type === 'reset')) void queryClient.invalidateQueries()
   for (const group of byList(changes)) {
@@ -80,10 +80,10 @@ export function absorb(changes: Change[]): void {
       list && applyToList(list, group.changes),
     )
   }
-  for (const change of changes) absorbOne(change)
+  for (const change of changes) applyChange(change)
 }
 
-function absorbOne(change: Change): void {
+function applyChange(change: Change): void {
   if (change.type === 'object') {
     const key = ['object', change.kind, change.scope, change.object.meta.name]
     if (queryClient.getQueryData(key)) queryClient.setQueryData(key, change.object)
@@ -124,14 +124,14 @@ function byList(changes: readonly Change[]): { key: string[]; changes: Change[] 
 }
 
 /** Caches an object from an API response, unless the stream already delivered that revision. */
-export function noteObject(kind: KindName, object: AnyObject): void {
+export function cacheObject(kind: KindName, object: AnyObject): void {
   const scope = scopeOf(kind, object.meta.project)
   const known = queryClient.getQueryData<AnyObject>(['object', kind, scope, object.meta.name])
-  if (!known || known.meta.revision < object.meta.revision) absorb([{ type: 'object', kind, scope, object }])
+  if (!known || known.meta.revision < object.meta.revision) applyChanges([{ type: 'object', kind, scope, object }])
 }
 
 /** Caches a task from an API response before the stream delivers it. */
-export function noteTask(task: Task | undefined): void {
+export function cacheTask(task: Task | undefined): void {
   if (!task?.meta.project) return
   queryClient.setQueryData<Listing<Task>>(keys.list('task', task.meta.project), (list) =>
     list && (list.items.some((known) => known.meta.uid === task.meta.uid) ? list : { ...list, items: [task, ...list.items] }),

@@ -44,7 +44,7 @@ export async function send(method: string, path: string, options: Options = {}):
     body = JSON.stringify(options.body)
     headers['content-type'] ??= method === 'PATCH' ? 'application/merge-patch+json' : 'application/json'
   }
-  const response = await ask(path, { method, headers, body, signal: options.signal })
+  const response = await fetchAuthenticated(path, { method, headers, body, signal: options.signal })
   if (response.ok) return response
   if (response.status === 401) for (const listener of signedOutListeners) listener()
   throw readProblemText(response.status, await response.text())
@@ -64,15 +64,15 @@ const RENEW_AFTER_MS = 10 * 60_000
 let renewing: Promise<boolean> | undefined
 
 /** Sends an authenticated request, refreshing the access token if it has expired. */
-export async function ask(path: string, init: RequestInit): Promise<Response> {
-  const response = await reach(path, init)
+export async function fetchAuthenticated(path: string, init: RequestInit): Promise<Response> {
+  const response = await fetchOrThrow(path, init)
   const signingIn = path === SIGN_IN && init.method === 'POST'
-  return response.status === 401 && !signingIn && (await renewSession()) ? reach(path, init) : response
+  return response.status === 401 && !signingIn && (await renewSession()) ? fetchOrThrow(path, init) : response
 }
 
 /** Returns whether the session is still valid. Concurrent callers share one request. */
 function renewSession(): Promise<boolean> {
-  renewing ??= reach(`${SIGN_IN}/refresh`, { method: 'POST' })
+  renewing ??= fetchOrThrow(`${SIGN_IN}/refresh`, { method: 'POST' })
     .then(async (response) => {
       if (response.ok) noteRenewal()
       // Only a 401 means that the session has ended.
@@ -93,7 +93,7 @@ export function keepSession(): void {
   if (Date.now() - Number(localStorage.getItem(RENEWED)) > RENEW_AFTER_MS) renewSession().catch(() => undefined)
 }
 
-async function reach(path: string, init: RequestInit): Promise<Response> {
+async function fetchOrThrow(path: string, init: RequestInit): Promise<Response> {
   try {
     return await fetch(path, init)
   } catch (error) {

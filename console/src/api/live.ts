@@ -3,7 +3,7 @@
 //
 //   connecting ─▶ live ─▶ lost ─▶ live …        any ─▶ closed
 import { readChange, type Change } from './changes'
-import { ask } from './client'
+import { fetchAuthenticated } from './client'
 import { ALL_KINDS, plural } from './kinds'
 import { SseParser } from './sse'
 
@@ -66,7 +66,7 @@ export class LiveStream {
     const query = new URLSearchParams({ project: this.project, kinds: KINDS, from: this.lastId })
     const silence = new AbortController()
     const signal = AbortSignal.any([this.abort.signal, silence.signal])
-    const response = await ask(`/v1/watch?${query}`, {
+    const response = await fetchAuthenticated(`/v1/watch?${query}`, {
       signal,
       headers: { accept: 'text/event-stream', 'last-event-id': this.lastId },
     })

@@ -78,16 +78,16 @@ export type Provider = Obj<Sent<S['ProviderSpec']>, Sent<S['ProviderStatus']>>
 export type GroupRole = S['GroupRole']
 export type Snapshot = Obj<Sent<S['SnapshotSpec']>, Sent<S['SnapshotStatus']>>
 
-export type Figure = S['Figure']
-export type Figures = S['Figures']
-export type FigureSummary = S['FigureSummary']
-export type FigureList = S['FigureList']
+export type MetricSample = S['Figure']
+export type Metrics = S['Figures']
+export type MetricSummary = S['FigureSummary']
+export type MetricList = S['FigureList']
 
 export type Task = Obj<Sent<S['TaskSpec']>, Sent<S['TaskStatus']>>
 export type TaskState = S['TaskState']
 export type Live = Sent<S['Live']>
 export type LogLine = S['LogLine']
-export type Passage = Sent<S['Passage']>
+export type MigrationStats = Sent<S['Passage']>
 
 export type Level = S['Level']
 export type ClusterEvent = Sent<S['Event']>
@@ -100,7 +100,7 @@ export type DiskBus = S['DiskBus']
 
 export type Explanation = S['Explanation']
 export type NodeFit = S['NodeFit']
-export type Rehearsal = S['Rehearsal']
+export type PlacementDryRun = S['Rehearsal']
 export type Balance = S['Balance']
 export type ClusterVersion = S['ClusterVersion']
 export type KeyStatus = S['KeyStatus']

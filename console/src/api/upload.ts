@@ -5,11 +5,11 @@ import { objectPath } from './kinds'
 import type { Image } from './types'
 
 /** How long to retry without progress. */
-const PATIENCE_MS = 120_000
+const TIMEOUT_MS = 120_000
 const RETRY_MS = 250
 const RETRY_MAX_MS = 4000
 
-export interface Sending {
+export interface UploadState {
   /** Bytes sent so far. */
   sent: number
   /** Why the upload is stalled. */
@@ -18,7 +18,7 @@ export interface Sending {
 
 /** Uploads the remaining bytes and returns when the server has them all. */
 export async function uploadImage(
-  project: string, name: string, file: Blob, tell: (sending: Sending) => void, signal: AbortSignal,
+  project: string, name: string, file: Blob, notify: (sending: UploadState) => void, signal: AbortSignal,
 ): Promise<void> {
   const path = `${objectPath('image', project, name)}/content`
   let furthest = -1
@@ -34,13 +34,13 @@ export async function uploadImage(
         deadline = undefined
         pause = RETRY_MS
       }
-      if (await put(path, file, offset, (sent) => tell({ sent }), signal)) return
+      if (await put(path, file, offset, (sent) => notify({ sent }), signal)) return
     } catch (error) {
       signal.throwIfAborted()
       const problem = asProblem(error)
-      deadline ??= Date.now() + PATIENCE_MS
-      if (!passes(problem) || Date.now() > deadline) throw problem
-      tell({ sent: offset, broken: problem.message })
+      deadline ??= Date.now() + TIMEOUT_MS
+      if (!isRetryable(problem) || Date.now() > deadline) throw problem
+      notify({ sent: offset, broken: problem.message })
       await new Promise((resolve) => setTimeout(resolve, pause))
       pause = Math.min(pause * 2, RETRY_MAX_MS)
     }
@@ -55,14 +55,14 @@ export function fingerprint({ name, size, lastModified }: File): string {
 }
 
 /** The image's state if an earlier upload used the same file and checksum, otherwise `undefined`. */
-export async function formerUpload(project: string, name: string, file: File, sha256: string | undefined): Promise<Image['status']['state'] | undefined> {
+export async function previousUploadState(project: string, name: string, file: File, sha256: string | undefined): Promise<Image['status']['state'] | undefined> {
   const { meta, spec, status } = await fetchObject('image', project, name)
   const same = meta.annotations?.[FILE_ANNOTATION] === fingerprint(file) && (spec.sha256 ?? undefined) === sha256
   return same && 'upload' in spec.source ? status.state : undefined
 }
 
 /** Whether a retry may succeed: the server is unreachable or unavailable, or the offset has changed. */
-export function passes(problem: Problem): boolean {
+export function isRetryable(problem: Problem): boolean {
   const { code, field, status } = problem
   return code === 'unavailable' || code === 'unreachable' || field === 'Upload-Offset' || (code.startsWith('http_') && status >= 500)
 }

@@ -1,6 +1,6 @@
 // Runs the watch stream for the current project and exposes its connection state.
 import { useEffect, useSyncExternalStore } from 'react'
-import { absorb, queryClient } from '../api/cache'
+import { applyChanges, queryClient } from '../api/cache'
 import { LiveStream, type LiveState } from '../api/live'
 import { systemQuery } from '../api/queries'
 
@@ -26,7 +26,7 @@ export function useLiveState(): LiveState {
 export function useLiveStream(project: string, signedOut: () => void): void {
   useEffect(() => {
     const revision = queryClient.getQueryData(systemQuery.queryKey)?.revision ?? 0
-    const stream = new LiveStream(project, revision, { changes: absorb, state: publish, signedOut })
+    const stream = new LiveStream(project, revision, { changes: applyChanges, state: publish, signedOut })
     return () => {
       stream.close()
       queryClient.removeQueries({ predicate: (query) => ['list', 'object', 'events'].includes(String(query.queryKey[0])), type: 'inactive' })

@@ -5,7 +5,7 @@ import { asProblem } from '../api/client'
 import { sessionQuery, systemQuery } from '../api/queries'
 import { readListSearch } from '../components/table/listState'
 import { OverviewPage } from '../pages/overview/OverviewPage'
-import { noteWanted } from '../pages/signin/attempt'
+import { rememberReturnPath } from '../pages/signin/attempt'
 import { ProviderPage } from '../pages/signin/ProviderPage'
 import { SignInPage } from '../pages/signin/SignInPage'
 import { VmsPage } from '../pages/vms/VmsPage'
@@ -36,7 +36,7 @@ const frame = createRoute({
       await Promise.all([queryClient.query({ ...sessionQuery, staleTime: 'static' }), queryClient.query({ ...systemQuery, staleTime: 'static' })])
     } catch (error) {
       if (asProblem(error).status !== 401) throw error
-      noteWanted()
+      rememberReturnPath()
       throw redirect({ to: '/signin' })
     }
   },

@@ -69,10 +69,10 @@ export function Empty({ text, action, command }: { text: string; action?: ReactN
   )
 }
 
-export function Facts({ facts }: { facts: [string, ReactNode][] }) {
+export function DetailList({ details }: { details: [string, ReactNode][] }) {
   return (
     <dl className="grid grid-cols-[minmax(6.5rem,auto)_1fr] gap-x-4 gap-y-1.5">
-      {facts.map(([name, value]) => (
+      {details.map(([name, value]) => (
         <div key={name} className="contents">
           <dt className="text-dim">{name}</dt>
           <dd className="min-w-0 break-words">{value}</dd>

@@ -1,7 +1,7 @@
 // A state as colour, icon and word.
 import { Check, CircleAlert, Clock, Info, LoaderCircle, Pause, Square, TriangleAlert, X } from 'lucide-react'
 import { words } from './format'
-import { lookOf, type Shape, type Tone } from './state'
+import { stateStyle, type Shape, type Tone } from './state'
 
 const TONES: Record<Tone, string> = {
   ok: 'text-ok', busy: 'text-busy', warn: 'text-warn', bad: 'text-bad', idle: 'text-idle',
@@ -40,7 +40,7 @@ function Icon({ shape }: { shape: Shape }) {
 }
 
 export function StateMark({ state, word, title }: { state: string; word?: string; title?: string | null }) {
-  const look = lookOf(state)
+  const look = stateStyle(state)
   return (
     <span className={`inline-flex items-center gap-1.5 whitespace-nowrap ${TONES[look.tone]}`} title={title ?? undefined} data-state={state}>
       <span aria-hidden="true" className="inline-flex">

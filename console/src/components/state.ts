@@ -4,12 +4,12 @@ import type { Vm } from '../api/types'
 export type Tone = 'ok' | 'busy' | 'warn' | 'bad' | 'idle'
 export type Shape = 'dot' | 'square' | 'pause' | 'spin' | 'alert' | 'clock' | 'check' | 'cross' | 'info'
 
-export interface Look {
+export interface StateStyle {
   tone: Tone
   shape: Shape
 }
 
-const LOOKS: Record<string, Look> = {
+const STYLES: Record<string, StateStyle> = {
   running: { tone: 'ok', shape: 'dot' },
   ready: { tone: 'ok', shape: 'dot' },
   stopped: { tone: 'idle', shape: 'square' },
@@ -35,8 +35,8 @@ const LOOKS: Record<string, Look> = {
   in_progress: { tone: 'busy', shape: 'spin' },
 }
 
-export function lookOf(state: string): Look {
-  return LOOKS[state] ?? { tone: 'idle', shape: 'square' }
+export function stateStyle(state: string): StateStyle {
+  return STYLES[state] ?? { tone: 'idle', shape: 'square' }
 }
 
 /** The sort order of states: those that need attention come first. */

@@ -2,11 +2,11 @@ import { expect, test } from 'vitest'
 import type { ClusterEvent, Node, Pool, Snapshot, Task, Vm, Volume } from '../api/types'
 import { eventMatches } from './events/filter'
 import { changeText, difference } from './history/change'
-import { queryOf } from './history/find'
+import { queryOf } from './history/search'
 import { nameFromFile } from './images/names'
 import { imageUsers, usersText } from './images/users'
-import { allocationOf, allocationText, capacityOf, roomOn } from './nodes/capacity'
-import { eventsDuring, taskLog, timeLeft } from './tasks/story'
+import { allocationOf, allocationText, capacityOf, capacityShortfall } from './nodes/capacity'
+import { eventsDuring, taskLog, timeLeft } from './tasks/progress'
 import { readLabels } from './vms/labels'
 import { snapshotCounts } from './volumes/snapshots'
 import { provisionedBytes } from './pools/provisioned'
@@ -85,9 +85,9 @@ test('a node has room until its memory or its CPUs are promised', () => {
     spec: { cpu_overcommit: 1, memory_overcommit: 1, memory_reserved: 0 },
     status: { state: 'ready', report: { cpus: 2, memory: 4 * 2 ** 30 }, allocated: { cpu: 1000, memory: 2 ** 30 } },
   } as unknown as Node
-  expect(roomOn(node, 1000, 3 * 2 ** 30)).toBeUndefined()
-  expect(roomOn(node, 1000, 4 * 2 ** 30)).toBe('3 GiB of memory free')
-  expect(roomOn(node, 2000, 2 ** 30)).toBe('1 CPUs free')
+  expect(capacityShortfall(node, 1000, 3 * 2 ** 30)).toBeUndefined()
+  expect(capacityShortfall(node, 1000, 4 * 2 ** 30)).toBe('3 GiB of memory free')
+  expect(capacityShortfall(node, 2000, 2 ** 30)).toBe('1 CPUs free')
 })
 
 test('a change tells both sides, and of what is new or gone only that', () => {

@@ -34,7 +34,7 @@ function withoutKvm(nodes: Node[]): boolean {
   return drivers.length > 0 && drivers.every((driver) => driver.accelerator !== 'kvm')
 }
 
-const PATIENCE_MS = 1500
+const TIMEOUT_MS = 1500
 
 /** When the connection was lost. Brief interruptions are ignored. */
 function useLost(): Date | undefined {
@@ -42,7 +42,7 @@ function useLost(): Date | undefined {
   const since = live.state === 'lost' ? live.since : undefined
   const [shown, setShown] = useState(false)
   useEffect(() => {
-    const timer = setTimeout(() => setShown(since !== undefined), since ? PATIENCE_MS : 0)
+    const timer = setTimeout(() => setShown(since !== undefined), since ? TIMEOUT_MS : 0)
     return () => clearTimeout(timer)
   }, [since])
   return shown ? since : undefined

@@ -3,7 +3,7 @@ import { Outlet, useLocation, useNavigate, useRouter } from '@tanstack/react-rou
 import { Suspense, useCallback, useEffect, useRef, useState, type ReactNode } from 'react'
 import { keepSession, onSignedOut } from '../../api/client'
 import { Notices } from '../../components/Notices'
-import { noteWanted } from '../../pages/signin/attempt'
+import { rememberReturnPath } from '../../pages/signin/attempt'
 import { listOf } from '../back'
 import { useKeys } from '../keys'
 import { useLiveStream } from '../liveState'
@@ -18,17 +18,17 @@ import { BottomBar, SideNav } from './Nav'
 import { Palette } from './Palette'
 import { TopBar } from './TopBar'
 
-type Over = 'help' | 'search' | ((close: () => void) => ReactNode) | undefined
+type Overlay = 'help' | 'search' | ((close: () => void) => ReactNode) | undefined
 
 export function Frame() {
   const project = useProject()
   const navigate = useNavigate()
-  const [over, setOver] = useState<Over>()
+  const [over, setOverlay] = useState<Overlay>()
   const [drawer, setDrawer] = useState(false)
-  const close = useCallback(() => setOver(undefined), [])
-  const search = useCallback(() => setOver('search'), [])
+  const close = useCallback(() => setOverlay(undefined), [])
+  const search = useCallback(() => setOverlay('search'), [])
   const signedOut = useCallback(() => {
-    noteWanted()
+    rememberReturnPath()
     void navigate({ to: '/signin', search: { ended: '1' } })
   }, [navigate])
 
@@ -41,14 +41,14 @@ export function Frame() {
     return () => clearInterval(timer)
   }, [])
   const goBack = useBack()
-  useFrameKeys(project, setOver, () => (drawer ? setDrawer(false) : goBack()))
+  useFrameKeys(project, setOverlay, () => (drawer ? setDrawer(false) : goBack()))
 
   return (
     <div className="flex h-dvh flex-col overflow-hidden bg-page">
       <a href="#content" className="btn absolute top-2 left-2 z-50 -translate-y-20 focus:translate-y-0">
         Skip to content
       </a>
-      <TopBar project={project} onSearch={search} onHelp={() => setOver('help')} onTasks={() => setDrawer(!drawer)} />
+      <TopBar project={project} onSearch={search} onHelp={() => setOverlay('help')} onTasks={() => setDrawer(!drawer)} />
       <Banner />
       <div className="flex min-h-0 flex-1">
         <SideNav />
@@ -63,21 +63,21 @@ export function Frame() {
       <Notices />
       {over === 'help' && <Help onClose={close} />}
       {over === 'search' && (
-        <Palette project={project} onClose={close} onHelp={() => setOver('help')} onDialog={(content) => setOver(() => content)} />
+        <Palette project={project} onClose={close} onHelp={() => setOverlay('help')} onDialog={(content) => setOverlay(() => content)} />
       )}
       {typeof over === 'function' && <Suspense>{over(close)}</Suspense>}
     </div>
   )
 }
 
-function useFrameKeys(project: string, setOver: (over: Over) => void, close: () => void) {
+function useFrameKeys(project: string, setOverlay: (over: Overlay) => void, close: () => void) {
   const navigate = useNavigate()
   const pages = pagesOf(useNavigation())
   const go = (to: string) => () => void navigate({ to })
   useKeys({
-    '?': () => setOver('help'),
-    '/': () => setOver('search'),
-    'Ctrl-K': () => setOver('search'),
+    '?': () => setOverlay('help'),
+    '/': () => setOverlay('search'),
+    'Ctrl-K': () => setOverlay('search'),
     ...Object.fromEntries(pages.filter((page) => page.key).map((page) => [`g ${page.key}`, go(page.to)])),
     c: go(`/p/${project}/launch`),
     f: () => document.querySelector<HTMLElement>('[data-filter]')?.focus(),

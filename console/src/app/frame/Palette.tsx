@@ -3,9 +3,9 @@ import { useNavigate } from '@tanstack/react-router'
 import { useEffect, useId, useRef, useState, type ReactNode } from 'react'
 import { Dialog } from '../../components/Dialog'
 import { StateMark } from '../../components/StateMark'
-import { useHits } from './hits'
+import { useSearchResults } from './searchResults'
 import { Kbd } from './Kbd'
-import { rank, type Hit } from './rank'
+import { rank, type SearchResult } from './rank'
 import { useSignOut } from './useSignOut'
 
 interface Props {
@@ -22,10 +22,10 @@ export function Palette({ project, onClose, onHelp, onDialog }: Props) {
   const listId = useId()
   const [text, setText] = useState('')
   const [at, setAt] = useState(0)
-  const hits = rank(useHits(project, text, { help: onHelp, signOut: leave }), text)
+  const hits = rank(useSearchResults(project, text, { help: onHelp, signOut: leave }), text)
   const chosen = hits[Math.min(at, hits.length - 1)]
 
-  const open = (hit: Hit | undefined) => {
+  const open = (hit: SearchResult | undefined) => {
     if (!hit) return
     onClose()
     if (hit.to) void navigate({ to: hit.to })

@@ -9,16 +9,16 @@ import { Menu } from '../../components/Menu'
 import { CreateProject } from './CreateProject'
 
 /** Built in; cannot be deleted. */
-const FIRST = 'default'
+const DEFAULT_NAME = 'default'
 
 export function ProjectSwitch({ project }: { project: string }) {
   const navigate = useNavigate()
-  const [over, setOver] = useState<'create' | 'delete'>()
+  const [over, setOverlay] = useState<'create' | 'delete'>()
   const projects = useList('project', '').data?.items ?? []
   const names = projects.map((each) => each.meta.name).sort()
   const current = projects.find((each) => each.meta.name === project)
   const go = (name: string) => void navigate({ to: '/p/$project', params: { project: name } })
-  const close = () => setOver(undefined)
+  const close = () => setOverlay(undefined)
   return (
     <>
       <Menu
@@ -31,12 +31,12 @@ export function ProjectSwitch({ project }: { project: string }) {
         }
         items={[
           ...(names.length > 0 ? names : [project]).map((name) => ({ label: name, checked: name === project, onSelect: () => go(name) })),
-          { label: 'Create a project …', icon: <Plus size={14} />, onSelect: () => setOver('create') },
-          ...(current && project !== FIRST ? [{ label: `Delete ${project} …`, icon: <Trash2 size={14} />, danger: true, onSelect: () => setOver('delete') }] : []),
+          { label: 'Create a project …', icon: <Plus size={14} />, onSelect: () => setOverlay('create') },
+          ...(current && project !== DEFAULT_NAME ? [{ label: `Delete ${project} …`, icon: <Trash2 size={14} />, danger: true, onSelect: () => setOverlay('delete') }] : []),
         ]}
       />
       {over === 'create' && <CreateProject onClose={close} />}
-      {over === 'delete' && current && <DeleteDialog targets={[refOf('project', current)]} onClose={close} onDone={() => go(names.find((name) => name !== project) ?? FIRST)} />}
+      {over === 'delete' && current && <DeleteDialog targets={[refOf('project', current)]} onClose={close} onDone={() => go(names.find((name) => name !== project) ?? DEFAULT_NAME)} />}
     </>
   )
 }

@@ -1,7 +1,7 @@
 // Ranks search results: exact name, prefix, substring, all words, then keywords.
 import type { ReactNode } from 'react'
 
-export interface Hit {
+export interface SearchResult {
   /** Unique among the hits. */
   id: string
   what: string
@@ -21,7 +21,7 @@ export interface Hit {
 
 const SHOWN = 50
 
-export function rank(hits: readonly Hit[], text: string): Hit[] {
+export function rank(hits: readonly SearchResult[], text: string): SearchResult[] {
   const wanted = text.trim().toLowerCase().replace(/\s+/g, ' ')
   if (!wanted) return hits.slice(0, SHOWN)
   const words = wanted.split(' ')
@@ -30,7 +30,7 @@ export function rank(hits: readonly Hit[], text: string): Hit[] {
   return scored.slice(0, SHOWN).map(({ hit }) => hit)
 }
 
-function score(hit: Hit, wanted: string, words: readonly string[]): number {
+function score(hit: SearchResult, wanted: string, words: readonly string[]): number {
   const name = hit.name.toLowerCase()
   if (name === wanted) return 4
   if (name.startsWith(wanted)) return 3

@@ -2,7 +2,7 @@
 import { useState } from 'react'
 import { Dialog } from '../Dialog'
 import { count } from '../format'
-import { diffLines, shownLines, type Line } from './lines'
+import { diffLines, shownLines, type DiffLine } from './diff'
 
 interface Props {
   name: string
@@ -12,8 +12,8 @@ interface Props {
   onClose: () => void
 }
 
-const LOOKS: Record<Line['mark'], string> = { ' ': 'text-dim', '-': 'bg-bad-soft text-bad', '+': 'bg-ok-soft text-ok' }
-const SAID: Record<Line['mark'], string> = { ' ': '', '-': 'removed: ', '+': 'added: ' }
+const STYLES: Record<DiffLine['mark'], string> = { ' ': 'text-dim', '-': 'bg-bad-soft text-bad', '+': 'bg-ok-soft text-ok' }
+const SCREEN_READER_PREFIX: Record<DiffLine['mark'], string> = { ' ': '', '-': 'removed: ', '+': 'added: ' }
 
 export function ReviewDialog({ name, before, after, onSave, onClose }: Props) {
   const [busy, setBusy] = useState(false)
@@ -42,11 +42,11 @@ export function ReviewDialog({ name, before, after, onSave, onClose }: Props) {
       </p>
       <ol className="overflow-x-auto rounded-md border border-line font-mono text-[13px] leading-5" aria-label="Diff">
         {shownLines(lines).map((line, index) => (
-          <li key={index} className={`min-w-max px-2 whitespace-pre ${line ? LOOKS[line.mark] : 'text-dim'}`}>
+          <li key={index} className={`min-w-max px-2 whitespace-pre ${line ? STYLES[line.mark] : 'text-dim'}`}>
             {line ? (
               <>
                 <span aria-hidden="true">{line.mark} </span>
-                <span className="sr-only">{SAID[line.mark]}</span>
+                <span className="sr-only">{SCREEN_READER_PREFIX[line.mark]}</span>
                 {line.text}
               </>
             ) : (

@@ -1,6 +1,6 @@
 // The YAML editor for an object's spec. It never overwrites a concurrent change: the user rebases or discards the edit.
 import { useState } from 'react'
-import { noteObject, queryClient, keys } from '../../api/cache'
+import { cacheObject, queryClient, keys } from '../../api/cache'
 import { asProblem, type Problem } from '../../api/client'
 import type { AnyObject, KindName, Kinds } from '../../api/types'
 import { CommandLine } from '../Copy'
@@ -41,7 +41,7 @@ export function SpecTab<K extends KindName>({ kind, object, command, save: send 
     if (!edit || !change) return
     setProblem(undefined)
     try {
-      noteObject(kind, await send(edit.base, change))
+      cacheObject(kind, await send(edit.base, change))
       saved()
       notify({ tone: 'ok', title: `Saved ${name}` })
     } catch (error) {

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { diffLines, shownLines } from './lines'
+import { diffLines, shownLines } from './diff'
 import { difference, patched, type Json } from './patch'
 import { readText, toText } from './text'
 

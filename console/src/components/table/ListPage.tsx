@@ -10,7 +10,7 @@ import { count } from '../format'
 import { useNarrow, useStored } from '../hooks'
 import { Loaded, Page } from '../Page'
 import { StateMark } from '../StateMark'
-import { calm, type Row } from './calm'
+import { stableRows, type Row } from './stableRows'
 import { sortRows, type Column } from './columns'
 import { labelsInUse, matches } from './filter'
 import { ListToolbar } from './ListToolbar'
@@ -96,7 +96,7 @@ function List<T extends AnyObject>({
     // `asked` represents `state`, which is a new object on every render.
     // eslint-disable-next-line react-hooks/exhaustive-deps
   }, [items, columns, order, asked, texts, where])
-  const rows = useCalmRows(wanted, hovered, asked)
+  const rows = useStableRows(wanted, hovered, asked)
   const narrow = useNarrow()
   const drawn = useMemo(() => {
     const visible = (column: Column<T>) => !hidden.includes(column.id) && (column.narrow || !narrow)
@@ -148,11 +148,11 @@ function SelectMatching({ count, onSelect }: { count: number; onSelect: () => vo
 }
 
 /** Freezes the row order while the pointer is over the table, unless the filter or sort order (`asked`) changes. */
-function useCalmRows<T extends AnyObject>(wanted: T[], hovered: boolean, asked: string): Row<T>[] {
+function useStableRows<T extends AnyObject>(wanted: T[], hovered: boolean, asked: string): Row<T>[] {
   const screen = useRef<{ asked: string; rows: Row<T>[] }>({ asked, rows: [] })
   return useMemo(() => {
     const frozen = hovered && screen.current.asked === asked
-    const rows = calm(screen.current.rows, wanted, frozen, (row) => row.meta.uid)
+    const rows = stableRows(screen.current.rows, wanted, frozen, (row) => row.meta.uid)
     screen.current = { asked, rows }
     return rows
   }, [wanted, hovered, asked])

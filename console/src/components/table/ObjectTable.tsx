@@ -4,7 +4,7 @@ import { ArrowDown, ArrowUp } from 'lucide-react'
 import { memo, useCallback, useEffect, useRef } from 'react'
 import type { AnyObject } from '../../api/types'
 import { useFlash } from '../hooks'
-import type { Row } from './calm'
+import type { Row } from './stableRows'
 import { nextSort, readSort, type Column } from './columns'
 
 const ROW_PX = 36

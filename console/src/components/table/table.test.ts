@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { AnyObject } from '../../api/types'
-import { calm } from './calm'
+import { stableRows } from './stableRows'
 import { nextSort, sortRows, type Column } from './columns'
 import { labelsInUse, matches } from './filter'
 import { readListSearch } from './listState'
@@ -48,21 +48,21 @@ test('a second click on a title turns the order round', () => {
 
 test('rows under the pointer stay where they are', () => {
   const id = (text: string) => text
-  const before = calm([], ['a', 'b', 'c'], false, id)
-  const during = calm(before, ['d', 'c', 'a'], true, id)
+  const before = stableRows([], ['a', 'b', 'c'], false, id)
+  const during = stableRows(before, ['d', 'c', 'a'], true, id)
   expect(during).toEqual([
     { item: 'a', gone: false },
     { item: 'b', gone: true },
     { item: 'c', gone: false },
     { item: 'd', gone: false },
   ])
-  expect(calm(during, ['d', 'c', 'a'], false, id).map((row) => row.item)).toEqual(['d', 'c', 'a'])
+  expect(stableRows(during, ['d', 'c', 'a'], false, id).map((row) => row.item)).toEqual(['d', 'c', 'a'])
 })
 
 test('a row that comes back under the pointer is no longer marked gone', () => {
   const id = (text: string) => text
-  const gone = calm(calm([], ['a'], false, id), [], true, id)
-  expect(calm(gone, ['a'], true, id)).toEqual([{ item: 'a', gone: false }])
+  const gone = stableRows(stableRows([], ['a'], false, id), [], true, id)
+  expect(stableRows(gone, ['a'], true, id)).toEqual([{ item: 'a', gone: false }])
 })
 
 test('the query of the URL keeps only what says something', () => {

@@ -10,16 +10,16 @@ import { Empty } from '../../components/Page'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { GiveRole } from './GiveRole'
-import { placeOf } from './place'
+import { GrantRole } from './GrantRole'
+import { scopeLabel } from './scope'
 
 const userOf = (grant: Grant) => grant.spec.user.name
-const called = (grant: Grant) => `${grant.spec.role} in ${placeOf(grant)} from ${userOf(grant)}`
+const called = (grant: Grant) => `${grant.spec.role} in ${scopeLabel(grant)} from ${userOf(grant)}`
 
 const COLUMNS: Column<Grant>[] = [
   { id: 'user', title: 'User', narrow: true, sort: userOf, cell: userOf },
   { id: 'role', title: 'Role', width: '10rem', narrow: true, sort: (grant) => grant.spec.role, cell: (grant) => grant.spec.role },
-  { id: 'place', title: 'Scope', width: '20rem', narrow: true, narrowWidth: '9rem', sort: placeOf, cell: placeOf },
+  { id: 'place', title: 'Scope', width: '20rem', narrow: true, narrowWidth: '9rem', sort: scopeLabel, cell: scopeLabel },
   { id: 'owner', title: 'Granted by', width: '9rem', choice: 'shown', sort: (grant) => grant.meta.owner, cell: (grant) => grant.meta.owner },
   ageColumn(),
   { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (grant) => <RowDelete target={refOf('grant', grant)} verb="Revoke" called={called(grant)} /> },
@@ -45,7 +45,7 @@ export function AccessPage() {
           />
         }
       />
-      {giving && <GiveRole project={project} onClose={() => setGiving(false)} />}
+      {giving && <GrantRole project={project} onClose={() => setGiving(false)} />}
     </>
   )
 }

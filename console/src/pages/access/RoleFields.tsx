@@ -6,7 +6,7 @@ import { errorAt } from '../../components/FormDialog'
 
 interface Choice {
   role: string
-  /** In the format that `readPlace` parses. */
+  /** In the format that `parseScope` parses. */
   place: string
 }
 

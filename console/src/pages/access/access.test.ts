@@ -1,9 +1,9 @@
 import { expect, test } from 'vitest'
-import { placeOf, readPlace } from './place'
+import { scopeLabel, parseScope } from './scope'
 
 test('a place is read as it is written', () => {
   for (const text of ['project acme:web', 'organization acme']) {
-    expect(placeOf({ spec: readPlace(text) })).toBe(text)
+    expect(scopeLabel({ spec: parseScope(text) })).toBe(text)
   }
-  expect(placeOf({ spec: readPlace('system') })).toBe('the whole system')
+  expect(scopeLabel({ spec: parseScope('system') })).toBe('the whole system')
 })

@@ -15,14 +15,14 @@ import { MemberMenu } from './MemberMenu'
 import { Version } from './Version'
 
 /** The watch stream does not cover member reachability, so the page polls. */
-const EVERY_MS = 3000
+const POLL_MS = 3000
 
 export function ClusterPage() {
   const [adding, setAdding] = useState(false)
   const query = useQuery({
     queryKey: ['cluster'],
     queryFn: ({ signal }) => request<ClusterView>('GET', '/v1/cluster', { signal }),
-    refetchInterval: EVERY_MS,
+    refetchInterval: POLL_MS,
   })
   return (
     <Page
@@ -62,7 +62,7 @@ function Members({ view }: { view: ClusterView }) {
         </thead>
         <tbody className="divide-y divide-line">
           {view.members.map((member) => (
-            <Line key={member.number} member={member} hasNode={nodes.has(member.name)} />
+            <MemberRow key={member.number} member={member} hasNode={nodes.has(member.name)} />
           ))}
         </tbody>
       </table>
@@ -72,7 +72,7 @@ function Members({ view }: { view: ClusterView }) {
   )
 }
 
-function Line({ member, hasNode }: { member: MemberView; hasNode: boolean }) {
+function MemberRow({ member, hasNode }: { member: MemberView; hasNode: boolean }) {
   const { name, voter, role, lag, leader, address } = member
   return (
     <tr data-member={name}>

@@ -3,11 +3,11 @@ import { useState, type ReactNode } from 'react'
 import { CommandLine } from '../../components/Copy'
 import { Dialog } from '../../components/Dialog'
 import { SelectField } from '../../components/Field'
-import type { Moment } from './moments'
+import type { ExportSource } from './exportSources'
 
 interface Props {
   title: string
-  moments: Moment[]
+  exportSources: ExportSource[]
   /** The VM that may be writing to the disk. */
   holder?: string
   path: (snapshot?: string) => string
@@ -16,9 +16,9 @@ interface Props {
   children?: ReactNode
 }
 
-export function ExportDialog({ title, moments, holder, path, command, onClose, children }: Props) {
+export function ExportDialog({ title, exportSources, holder, path, command, onClose, children }: Props) {
   const [chosen, setChosen] = useState<string>()
-  const moment = moments.find((each) => each.label === chosen) ?? moments[0]
+  const moment = exportSources.find((each) => each.label === chosen) ?? exportSources[0]
   return (
     <Dialog
       title={title} onClose={onClose}
@@ -39,7 +39,7 @@ export function ExportDialog({ title, moments, holder, path, command, onClose, c
         <div className="space-y-4">
           <SelectField
             label="As of" value={moment.label} onChange={(event) => setChosen(event.target.value)}
-            options={moments.map(({ label }) => ({ value: label, label }))}
+            options={exportSources.map(({ label }) => ({ value: label, label }))}
           />
           {children}
           <p className="text-dim">The download starts after the node has prepared the file.</p>

@@ -5,7 +5,7 @@ import { useList } from '../../api/queries'
 import type { Vm } from '../../api/types'
 import { snapshotsOf } from '../vm/snapshots/names'
 import { ExportDialog } from './ExportDialog'
-import { moments } from './moments'
+import { exportSources } from './exportSources'
 
 export function ExportVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const project = vm.meta.project ?? 'default'
@@ -13,7 +13,7 @@ export function ExportVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const { name } = vm.meta
   return (
     <ExportDialog
-      title={`Export VM ${name}`} moments={moments(vm, snapshotsOf(vm, snapshots))} holder={name} onClose={onClose}
+      title={`Export VM ${name}`} exportSources={exportSources(vm, snapshotsOf(vm, snapshots))} holder={name} onClose={onClose}
       path={(snapshot) => exportPath(objectPath('vm', project, name), { snapshot })}
       command={(snapshot) => `novacron export ${name} ${name}.tar${snapshot ? ` --snapshot ${snapshot}` : ''}`}
     >

@@ -7,7 +7,7 @@ import { useList } from '../../api/queries'
 import type { Volume } from '../../api/types'
 import { SelectField } from '../../components/Field'
 import { ExportDialog } from './ExportDialog'
-import { moments } from './moments'
+import { exportSources } from './exportSources'
 
 export function ExportVolumeButton({ volume }: { volume: Volume }) {
   const [open, setOpen] = useState(false)
@@ -31,7 +31,7 @@ function ExportVolume({ volume, onClose }: { volume: Volume; onClose: () => void
   const { name } = volume.meta
   return (
     <ExportDialog
-      title={`Export volume ${name}`} moments={moments(vm, snapshots)} holder={holder} onClose={onClose}
+      title={`Export volume ${name}`} exportSources={exportSources(vm, snapshots)} holder={holder} onClose={onClose}
       path={(snapshot) => exportPath(objectPath('volume', project, name), { format, snapshot })}
       command={(snapshot) => `novacron volume export ${name} ${name}.${format}${format === 'raw' ? ' --format raw' : ''}${snapshot ? ` --snapshot ${snapshot}` : ''}`}
     >

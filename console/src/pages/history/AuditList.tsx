@@ -2,7 +2,7 @@
 import { Link } from '@tanstack/react-router'
 import type { AuditEntry } from '../../api/types'
 import { dateTime } from '../../components/format'
-import { Facts } from '../../components/Page'
+import { DetailList } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { RefLink } from '../tasks/parts'
 import { changeText, difference } from './change'
@@ -36,8 +36,8 @@ export function AuditList({ entries }: { entries: AuditEntry[] }) {
 function Details({ entry }: { entry: AuditEntry }) {
   const { object, task, changes = [], also = [] } = entry
   return (
-    <Facts
-      facts={[
+    <DetailList
+      details={[
         ...(object ? [['Object', <RefLink key="object" target={object} />] as [string, React.ReactNode]] : []),
         ...changes.map((change) => [change.field, difference(change)] as [string, React.ReactNode]),
         ...(also.length > 0 ? [['Also affected', also.join(', ')] as [string, React.ReactNode]] : []),

@@ -6,22 +6,22 @@ import { CommandLine } from '../../components/Copy'
 import { Empty, Loaded, Page } from '../../components/Page'
 import { EventList } from '../events/EventList'
 import { AuditList } from './AuditList'
-import { Chain } from './Chain'
-import { EndedTasks } from './EndedTasks'
-import { useFind, useHistory, type Search } from './find'
-import { FindBar } from './FindBar'
+import { AuditActions } from './AuditActions'
+import { FinishedTasks } from './FinishedTasks'
+import { useHistorySearch, useHistory, type Search } from './search'
+import { SearchBar } from './SearchBar'
 
 const TITLES: Partial<Record<string, string>> = { events: 'Event history', tasks: 'Task history' }
 
 export function HistoryPage() {
   const { tab = 'audit' } = useParams({ strict: false })
-  const { search, set } = useFind()
+  const { search, set } = useHistorySearch()
   return (
-    <Page title={TITLES[tab] ?? 'Audit log'} actions={tab === 'audit' && <Chain />}>
-      <FindBar key={tab} search={search} onSearch={set} />
+    <Page title={TITLES[tab] ?? 'Audit log'} actions={tab === 'audit' && <AuditActions />}>
+      <SearchBar key={tab} search={search} onSearch={set} />
       {tab === 'audit' && <Found<AuditEntry> stream="audit" search={search} list={(entries) => <AuditList entries={entries} />} />}
       {tab === 'events' && <Found<ClusterEvent> stream="events" search={search} list={(events) => <EventList events={events} />} />}
-      {tab === 'tasks' && <Found<Task> stream="tasks" search={search} list={(tasks) => <EndedTasks tasks={tasks} />} />}
+      {tab === 'tasks' && <Found<Task> stream="tasks" search={search} list={(tasks) => <FinishedTasks tasks={tasks} />} />}
     </Page>
   )
 }

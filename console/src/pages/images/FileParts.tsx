@@ -1,6 +1,6 @@
 // The file picker and progress bar for uploads.
 import { useId } from 'react'
-import type { Sending } from '../../api/upload'
+import type { UploadState } from '../../api/upload'
 import { bytes, percent } from '../../components/format'
 
 interface Props {
@@ -25,7 +25,7 @@ export function FileField({ accept, hint, onFile }: Props) {
   )
 }
 
-export function UploadProgress({ sending, total }: { sending: Sending; total: number }) {
+export function UploadProgress({ sending, total }: { sending: UploadState; total: number }) {
   const share = percent(sending.sent, total)
   return (
     <div className="space-y-1">

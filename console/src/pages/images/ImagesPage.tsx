@@ -13,10 +13,10 @@ import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import { StateMark } from '../../components/StateMark'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { MakeVm } from '../vms/MakeVm'
+import { CreateVmFromImage } from '../vms/CreateVmFromImage'
 import { checkedAgainst } from './checksum'
 import { ImportImage } from './ImportImage'
-import { ImportPublished } from './ImportPublished'
+import { ImportFromCatalogue } from './ImportFromCatalogue'
 import { UploadImage } from './UploadImage'
 import { imageUsers, usersText, type Users } from './users'
 
@@ -94,7 +94,7 @@ function columns(users: (image: string) => Users): Column<Image>[] {
       id: 'actions', title: '', width: '5rem', narrow: true, right: true,
       cell: (image) => (
         <span className="flex justify-end">
-          <MakeVmButton image={image} />
+          <CreateVmButton image={image} />
           <RowDelete target={refOf('image', image)} />
         </span>
       ),
@@ -103,7 +103,7 @@ function columns(users: (image: string) => Users): Column<Image>[] {
 }
 
 /** Shown only for an exported VM. */
-function MakeVmButton({ image }: { image: Image }) {
+function CreateVmButton({ image }: { image: Image }) {
   const [open, setOpen] = useState(false)
   if (image.status.state !== 'ready' || !image.status.content?.machine) return null
   const label = `Create a VM from ${image.meta.name}`
@@ -112,14 +112,14 @@ function MakeVmButton({ image }: { image: Image }) {
       <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={label} title={label} onClick={() => setOpen(true)}>
         <MonitorUp size={14} aria-hidden="true" />
       </button>
-      {open && <MakeVm image={image} onClose={() => setOpen(false)} />}
+      {open && <CreateVmFromImage image={image} onClose={() => setOpen(false)} />}
     </>
   )
 }
 
 export function ImagesPage() {
   const project = useProject()
-  const [over, setOver] = useState<'import' | 'published' | 'upload'>()
+  const [over, setOverlay] = useState<'import' | 'published' | 'upload'>()
   const vms = useList('vm', project).data?.items ?? []
   const volumes = useList('volume', project).data?.items ?? []
   return (
@@ -132,21 +132,21 @@ export function ImagesPage() {
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('image', row))} onDone={clear} />}
         actions={
           <>
-            <button type="button" className="btn" onClick={() => setOver('upload')}>
+            <button type="button" className="btn" onClick={() => setOverlay('upload')}>
               <Upload size={14} aria-hidden="true" /> Upload
             </button>
-            <button type="button" className="btn" onClick={() => setOver('import')}>
+            <button type="button" className="btn" onClick={() => setOverlay('import')}>
               <Download size={14} aria-hidden="true" /> Import from a URL
             </button>
-            <button type="button" className="btn btn-primary" onClick={() => setOver('published')}>
+            <button type="button" className="btn btn-primary" onClick={() => setOverlay('published')}>
               <Library size={14} aria-hidden="true" /> Import from the catalogue
             </button>
           </>
         }
       />
-      {over === 'import' && <ImportImage project={project} onClose={() => setOver(undefined)} />}
-      {over === 'published' && <ImportPublished project={project} onClose={() => setOver(undefined)} />}
-      {over === 'upload' && <UploadImage project={project} onClose={() => setOver(undefined)} />}
+      {over === 'import' && <ImportImage project={project} onClose={() => setOverlay(undefined)} />}
+      {over === 'published' && <ImportFromCatalogue project={project} onClose={() => setOverlay(undefined)} />}
+      {over === 'upload' && <UploadImage project={project} onClose={() => setOverlay(undefined)} />}
     </>
   )
 }

@@ -1,6 +1,6 @@
 // Uploads a local image file.
 import { useEffect, useRef, useState } from 'react'
-import type { Sending } from '../../api/upload'
+import type { UploadState } from '../../api/upload'
 import { TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
 import { FileField, UploadProgress } from './FileParts'
@@ -12,7 +12,7 @@ export function UploadImage({ project, onClose }: { project: string; onClose: ()
   const [name, setName] = useState('')
   const [os, setOs] = useState('')
   const [sha256, setSha256] = useState('')
-  const [sending, setSending] = useState<Sending>()
+  const [sending, setSending] = useState<UploadState>()
   const abort = useRef<AbortController>(undefined)
   const proposed = name || nameFromFile(file?.name ?? '')
   // The server keeps a partial upload for a day, so uploading the same file again resumes it.

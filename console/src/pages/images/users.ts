@@ -7,19 +7,19 @@ export interface Users {
   volumes: number
 }
 
-const NOBODY: Users = { vms: 0, volumes: 0 }
+const UNUSED: Users = { vms: 0, volumes: 0 }
 
 /** The users of each image, by its name. */
 export function imageUsers(vms: readonly Vm[], volumes: readonly Volume[]): (image: string) => Users {
   const users = new Map<string, Users>()
   const note = (image: string | null | undefined, what: keyof Users) => {
     if (!image) return
-    const before = users.get(image) ?? NOBODY
+    const before = users.get(image) ?? UNUSED
     users.set(image, { ...before, [what]: before[what] + 1 })
   }
   for (const vm of vms) note(vm.spec.image, 'vms')
   for (const volume of volumes) note(volume.spec.image, 'volumes')
-  return (image) => users.get(image) ?? NOBODY
+  return (image) => users.get(image) ?? UNUSED
 }
 
 /** `2 VMs, 1 volume`; empty if unused. */

@@ -4,7 +4,7 @@ import { useStored } from '../../components/hooks'
 import type { PartProps } from './LaunchPage'
 import { useEffect, useRef } from 'react'
 
-export function Access({ form, set, wrong }: PartProps) {
+export function Access({ form, set, errors }: PartProps) {
   // A public key is not secret, so it is remembered for the next launch.
   const [kept, keep] = useStored('ssh-key', '')
   const begun = useRef(false)
@@ -17,7 +17,7 @@ export function Access({ form, set, wrong }: PartProps) {
     <section className="space-y-4">
       <h2 className="text-base font-semibold">Access</h2>
       <TextArea
-        label="SSH public keys" rows={2} value={form.sshKey} error={wrong['spec.cloud_init.ssh_keys']} placeholder="ssh-ed25519 AAAA… you@host"
+        label="SSH public keys" rows={2} value={form.sshKey} error={errors['spec.cloud_init.ssh_keys']} placeholder="ssh-ed25519 AAAA… you@host"
         hint="One per line, for the image’s default user. Remembered in this browser"
         onChange={(event) => {
           set({ sshKey: event.target.value })
@@ -26,7 +26,7 @@ export function Access({ form, set, wrong }: PartProps) {
       />
       <div className="max-w-sm">
         <TextField
-          label="Password" type="password" autoComplete="new-password" value={form.password} error={wrong['spec.cloud_init.password']}
+          label="Password" type="password" autoComplete="new-password" value={form.password} error={errors['spec.cloud_init.password']}
           hint="For the serial console. Stored encrypted and never shown again" onChange={(event) => set({ password: event.target.value })}
         />
       </div>
@@ -34,7 +34,7 @@ export function Access({ form, set, wrong }: PartProps) {
         <summary className="font-medium">Cloud-init user data{form.userData && ' ●'}</summary>
         <div className="mt-2">
           <TextArea
-            label="User data" rows={8} value={form.userData} error={wrong['spec.cloud_init.user_data']} placeholder={'#cloud-config\npackages:\n  - nginx'}
+            label="User data" rows={8} value={form.userData} error={errors['spec.cloud_init.user_data']} placeholder={'#cloud-config\npackages:\n  - nginx'}
             hint="Overrides the key and password above where they conflict" onChange={(event) => set({ userData: event.target.value })}
           />
         </div>

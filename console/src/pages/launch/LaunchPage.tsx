@@ -14,11 +14,11 @@ import { ProblemBox } from '../../components/Problem'
 import { useListState } from '../../components/table/listState'
 import { nameFromEntry } from '../images/names'
 import { Access } from './Access'
-import { cliLine, EMPTY_FORM, proposeName, readForm, type LaunchForm, type Wrong } from './draft'
-import { Fit } from './Fit'
+import { cliLine, EMPTY_FORM, proposeName, readForm, type LaunchForm, type FieldErrors } from './draft'
+import { CapacityCheck } from './CapacityCheck'
 import { ImageCards } from './ImageCards'
 import { machineFields } from './machine'
-import { More } from './More'
+import { AdvancedOptions } from './AdvancedOptions'
 import { NameAndSize } from './NameAndSize'
 import { Networking } from './Networking'
 import { Summary } from './Summary'
@@ -26,7 +26,7 @@ import { Summary } from './Summary'
 export interface PartProps {
   form: LaunchForm
   set: (change: Partial<LaunchForm>) => void
-  wrong: Wrong
+  errors: FieldErrors
 }
 
 export function LaunchPage() {
@@ -84,7 +84,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const iso = image?.status.content?.kind === 'iso'
   // Catalogue entries are always disk images.
   const hasDisk = form.empty || iso || (bringsDisk(image) && !form.whole) || form.image.includes('/')
-  const { draft, wrong } = readForm(filled, hasDisk, iso)
+  const { draft, errors } = readForm(filled, hasDisk, iso)
   const set = (part: Partial<LaunchForm>) => {
     key.current = ''
     setProblem(undefined)
@@ -92,7 +92,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   }
   const submit = async () => {
     setShown(true)
-    if (Object.keys(wrong).length > 0) return
+    if (Object.keys(errors).length > 0) return
     setBusy(true)
     // Reuse the idempotency key until the form changes, so that a retry cannot launch twice.
     key.current ||= crypto.randomUUID()
@@ -105,8 +105,8 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
       setBusy(false)
     }
   }
-  const told = { ...(shown ? wrong : {}), ...byField(problem) }
-  const part: PartProps = { form: filled, set, wrong: told }
+  const allErrors = { ...(shown ? errors : {}), ...byField(problem) }
+  const part: PartProps = { form: filled, set, errors: allErrors }
   return (
     <form
       className="grid items-start gap-6 lg:grid-cols-[minmax(0,1fr)_22rem]" noValidate
@@ -123,13 +123,13 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
         <NameAndSize {...part} name={form.name} hasDisk={hasDisk} />
         {!form.empty && !iso && <Access {...part} />}
         <Networking {...part} project={project} />
-        <More {...part} iso={iso} />
+        <AdvancedOptions {...part} iso={iso} />
       </div>
       <aside className="panel sticky top-4 space-y-4 p-4" aria-label="Summary">
         <Summary form={filled} image={image} hasDisk={hasDisk} />
-        <Fit form={filled} />
+        <CapacityCheck form={filled} />
         {problem && <ProblemBox error={problem} compact />}
-        {shown && Object.keys(wrong).length > 0 && <p className="text-bad" role="alert">{Object.values(wrong)[0]}</p>}
+        {shown && Object.keys(errors).length > 0 && <p className="text-bad" role="alert">{Object.values(errors)[0]}</p>}
         <button type="submit" className="btn btn-primary h-9 w-full" disabled={busy}>
           {busy ? 'Launching …' : `Launch ${filled.name}`}
         </button>
@@ -175,6 +175,6 @@ function useForm(project: string, known: (image: string) => boolean, asked: stri
   return { form, change, changed: kept !== undefined, drop }
 }
 
-function byField(problem: Problem | undefined): Wrong {
+function byField(problem: Problem | undefined): FieldErrors {
   return problem?.field ? { [problem.field]: problem.message } : {}
 }

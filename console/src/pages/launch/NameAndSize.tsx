@@ -4,12 +4,12 @@ import { SIZES } from './draft'
 import type { PartProps } from './LaunchPage'
 
 /** `name` is the typed value; `form.name` falls back to a generated name. */
-export function NameAndSize({ form, set, wrong, name, hasDisk }: PartProps & { name: string; hasDisk: boolean }) {
+export function NameAndSize({ form, set, errors, name, hasDisk }: PartProps & { name: string; hasDisk: boolean }) {
   return (
     <section className="space-y-4">
       <div className="max-w-sm">
         <TextField
-          label="Name" value={name} placeholder={form.name} error={wrong['meta.name']} hint="a-z, 0-9 and -; it cannot be changed later"
+          label="Name" value={name} placeholder={form.name} error={errors['meta.name']} hint="a-z, 0-9 and -; it cannot be changed later"
           onChange={(event) => set({ name: event.target.value })}
         />
       </div>
@@ -27,9 +27,9 @@ export function NameAndSize({ form, set, wrong, name, hasDisk }: PartProps & { n
       </fieldset>
       {form.size === 'custom' && (
         <div className="grid max-w-xl gap-3 sm:grid-cols-3">
-          <TextField label="CPUs" inputMode="numeric" value={form.cpus} error={wrong['spec.cpus']} onChange={(event) => set({ cpus: event.target.value })} />
-          <TextField label="Memory" value={form.memory} error={wrong['spec.memory']} onChange={(event) => set({ memory: event.target.value })} />
-          {hasDisk && <TextField label="Disk" value={form.disk} error={wrong['spec.disks']} hint={form.empty ? 'Empty: no disk' : undefined} onChange={(event) => set({ disk: event.target.value })} />}
+          <TextField label="CPUs" inputMode="numeric" value={form.cpus} error={errors['spec.cpus']} onChange={(event) => set({ cpus: event.target.value })} />
+          <TextField label="Memory" value={form.memory} error={errors['spec.memory']} onChange={(event) => set({ memory: event.target.value })} />
+          {hasDisk && <TextField label="Disk" value={form.disk} error={errors['spec.disks']} hint={form.empty ? 'Empty: no disk' : undefined} onChange={(event) => set({ disk: event.target.value })} />}
         </div>
       )}
     </section>

@@ -4,10 +4,10 @@ import type { Network } from '../../api/types'
 import { SelectField, TextField } from '../../components/Field'
 import type { PartProps } from './LaunchPage'
 
-export function Networking({ form, set, wrong, project }: PartProps & { project: string }) {
+export function Networking({ form, set, errors, project }: PartProps & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
   const bridge = networks.find((each) => each.meta.name === form.network)?.spec.bridge
-  const nic = Object.entries(wrong).find(([field]) => field.startsWith('spec.nics'))?.[1]
+  const nic = Object.entries(errors).find(([field]) => field.startsWith('spec.nics'))?.[1]
   return (
     <section className="space-y-4">
       <h2 className="text-base font-semibold">Network</h2>

@@ -1,7 +1,7 @@
 // A summary of the VM to launch.
 import type { Image } from '../../api/types'
 import { parseBytes, bytes, words } from '../../components/format'
-import { Facts } from '../../components/Page'
+import { DetailList } from '../../components/Page'
 import { FIRMWARES } from '../vm/hardware/Machine'
 import type { LaunchForm } from './draft'
 import { machineDisks } from './machine'
@@ -18,8 +18,8 @@ export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Ima
   return (
     <>
       <h2 className="truncate text-base font-semibold">{form.name}</h2>
-      <Facts
-        facts={[
+      <DetailList
+        details={[
           [iso ? 'CD-ROM' : 'Image', form.empty ? 'none' : form.image || '–'],
           ['CPUs', form.cpus],
           ['Memory', size(form.memory)],

@@ -36,8 +36,8 @@ test('an image without a disk gets none', () => {
 
 test('without an image a VM gets an empty disk, and nothing for a guest to read', () => {
   const empty = { ...form, image: '', empty: true, sshKey: 'ssh-ed25519 AAAA me', password: 'hunter2' }
-  const { draft, wrong } = readForm(empty, true)
-  expect(wrong).toEqual({})
+  const { draft, errors } = readForm(empty, true)
+  expect(errors).toEqual({})
   expect(draft.spec.image).toBeUndefined()
   expect(draft.spec.disks).toEqual([{ name: 'root', size: 20 * 2 ** 30, pool: undefined }])
   expect(draft.spec.cloud_init).toBeUndefined()
@@ -51,7 +51,7 @@ test('without a size it gets no disk at all, whatever the pool', () => {
 })
 
 test('no image is chosen only on purpose', () => {
-  expect(readForm({ ...form, image: '' }, true).wrong['spec.image']).toBe('Choose an image')
+  expect(readForm({ ...form, image: '' }, true).errors['spec.image']).toBe('Choose an image')
 })
 
 test('no secret stands in the command line', () => {
@@ -67,8 +67,8 @@ test('what a shell would read otherwise is quoted', () => {
 })
 
 test('the form becomes the draft of a running VM', () => {
-  const { draft, wrong } = readForm({ ...form, ports: '127.0.0.1:8080:80', labels: 'a=b', sshKey: 'ssh-ed25519 AAAA me' }, true)
-  expect(wrong).toEqual({})
+  const { draft, errors } = readForm({ ...form, ports: '127.0.0.1:8080:80', labels: 'a=b', sshKey: 'ssh-ed25519 AAAA me' }, true)
+  expect(errors).toEqual({})
   expect(draft).toEqual({
     meta: { name: 'web', labels: { a: 'b' } },
     spec: {
@@ -81,8 +81,8 @@ test('the form becomes the draft of a running VM', () => {
 })
 
 test('what is wrong is named by its field', () => {
-  const { wrong } = readForm({ ...form, name: 'Web!', cpus: '0', memory: 'lots', disk: 'x', ports: '80', sshKey: 'mykey', labels: 'tier' }, true)
-  expect(Object.keys(wrong).sort()).toEqual([
+  const { errors } = readForm({ ...form, name: 'Web!', cpus: '0', memory: 'lots', disk: 'x', ports: '80', sshKey: 'mykey', labels: 'tier' }, true)
+  expect(Object.keys(errors).sort()).toEqual([
     'meta.labels', 'meta.name', 'spec.cloud_init.ssh_keys', 'spec.cpus', 'spec.disks', 'spec.memory', 'spec.nics',
   ])
 })

@@ -54,7 +54,7 @@ export const EMPTY_FORM: LaunchForm = {
 }
 
 /** Validation errors by API field name. */
-export type Wrong = Partial<Record<string, string>>
+export type FieldErrors = Partial<Record<string, string>>
 
 const NAME = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
 
@@ -62,22 +62,22 @@ const NAME = /^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/
  * `hasDisk`: a root disk is made, because the image comes with one or because there is no image. `iso`:
  * the image goes into a CD-ROM drive, beside an empty disk.
  */
-export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { draft: VmDraft; wrong: Wrong } {
-  const wrong: Wrong = {}
-  if (!form.image && !form.empty) wrong['spec.image'] = 'Choose an image'
-  if (!NAME.test(form.name)) wrong['meta.name'] = 'Use 1 to 63 of a-z, 0-9 and -, starting and ending with a letter or digit'
+export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { draft: VmDraft; errors: FieldErrors } {
+  const errors: FieldErrors = {}
+  if (!form.image && !form.empty) errors['spec.image'] = 'Choose an image'
+  if (!NAME.test(form.name)) errors['meta.name'] = 'Use 1 to 63 of a-z, 0-9 and -, starting and ending with a letter or digit'
   const cpus = Number(form.cpus)
-  if (!Number.isInteger(cpus) || cpus < 1 || cpus > 1024) wrong['spec.cpus'] = 'Enter a whole number from 1 to 1024'
+  if (!Number.isInteger(cpus) || cpus < 1 || cpus > 1024) errors['spec.cpus'] = 'Enter a whole number from 1 to 1024'
   const memory = parseBytes(form.memory, 'GiB')
-  if (!memory) wrong['spec.memory'] = 'Enter a size, such as 512MiB or 4GiB'
+  if (!memory) errors['spec.memory'] = 'Enter a size, such as 512MiB or 4GiB'
   const size = hasDisk && form.disk.trim() ? parseBytes(form.disk, 'GiB') : undefined
-  if (hasDisk && form.disk.trim() && !size) wrong['spec.disks'] = 'Enter a size, such as 20GiB'
+  if (hasDisk && form.disk.trim() && !size) errors['spec.disks'] = 'Enter a size, such as 20GiB'
   const ports = readPorts(form.ports)
-  if (typeof ports === 'string') wrong['spec.nics'] = ports
+  if (typeof ports === 'string') errors['spec.nics'] = ports
   const labels = readLabelPairs(form.labels)
-  if (!labels) wrong['meta.labels'] = 'Enter key=value, separated by spaces'
+  if (!labels) errors['meta.labels'] = 'Enter key=value, separated by spaces'
   const keys = form.sshKey.split('\n').map((line) => line.trim()).filter(Boolean)
-  if (!form.empty && !iso && !keys.every((key) => /^(ssh-|ecdsa-|sk-)\S+ \S+/.test(key))) wrong['spec.cloud_init.ssh_keys'] = 'A public key begins with ssh-ed25519, ssh-rsa or ecdsa-…'
+  if (!form.empty && !iso && !keys.every((key) => /^(ssh-|ecdsa-|sk-)\S+ \S+/.test(key))) errors['spec.cloud_init.ssh_keys'] = 'A public key begins with ssh-ed25519, ssh-rsa or ecdsa-…'
 
   const spec: VmSpec = { run: 'running', image: iso ? undefined : form.image || undefined, cpus, memory, restart: form.restart }
   if (form.ha !== 'none') spec.ha = form.ha
@@ -97,7 +97,7 @@ export function readForm(form: LaunchForm, hasDisk: boolean, iso = false): { dra
   if (Object.keys(cloud).length > 0) spec.cloud_init = cloud
   const meta: VmDraft['meta'] = { name: form.name }
   if (labels && Object.keys(labels).length > 0) meta.labels = labels
-  return { draft: { meta, spec }, wrong }
+  return { draft: { meta, spec }, errors }
 }
 
 /** Empty unless there are two drives in a non-default order. */

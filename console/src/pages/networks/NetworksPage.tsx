@@ -14,10 +14,10 @@ import { ListPage } from '../../components/table/ListPage'
 import { CreateNetwork } from './CreateNetwork'
 
 /** Every project has this network; it cannot be deleted. */
-const FIRST = 'user'
+const DEFAULT_NAME = 'user'
 
 function nicsOn(network: Network, vms: Vm[]): number {
-  return vms.flatMap((vm) => vm.spec.nics ?? []).filter((nic) => (nic.network ?? FIRST) === network.meta.name).length
+  return vms.flatMap((vm) => vm.spec.nics ?? []).filter((nic) => (nic.network ?? DEFAULT_NAME) === network.meta.name).length
 }
 
 /** How many reporting nodes can use the network, and why the first other one cannot. */
@@ -45,7 +45,7 @@ function columns(vms: Vm[]): Column<Network>[] {
     ageColumn(),
     {
       id: 'actions', title: '', width: '3.5rem', narrow: true, right: true,
-      cell: (network) => network.meta.name !== FIRST && <RowDelete target={refOf('network', network)} />,
+      cell: (network) => network.meta.name !== DEFAULT_NAME && <RowDelete target={refOf('network', network)} />,
     },
   ]
 }
@@ -64,7 +64,7 @@ export function NetworksPage() {
       <ListPage
         title="Networks" id="networks" query={useList('network', project)} columns={columns(vms)} actions={create}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('network', row))} onDone={clear} />}
-        selectable={(network) => network.meta.name !== FIRST}
+        selectable={(network) => network.meta.name !== DEFAULT_NAME}
         signature={(network) => `${network.status.state} ${network.status.reason ?? ''}`}
         empty={<Empty text="No networks. Every project starts with a network named user." action={create} command={<CommandLine text="novacron network create lan --bridge br0" />} />}
       />

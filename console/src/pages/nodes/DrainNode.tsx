@@ -6,23 +6,23 @@ import { CommandLine } from '../../components/Copy'
 import { FormDialog } from '../../components/FormDialog'
 import { Loaded } from '../../components/Page'
 import { sentence } from '../../components/Problem'
-import { RehearsedVms, useRehearsal } from './Rehearsed'
+import { DryRunVms, usePlacementDryRun } from './PlacementDryRun'
 
 export function DrainNode({ node, onClose }: { node: Node; onClose: () => void }) {
   const [stop, setStop] = useState(false)
-  const rehearsal = useRehearsal(node, 'drained')
+  const dryRun = usePlacementDryRun(node, 'drained')
   const { name } = node.meta
-  const stuck = rehearsal.data?.vms.some((each) => !each.node)
+  const stuck = dryRun.data?.vms.some((each) => !each.node)
   return (
     <FormDialog title={`Drain ${name}?`} submit="Drain" danger onSubmit={() => drainNode(node, { stop })} onClose={onClose}>
       {() => (
         <>
           <p>VMs migrate to other nodes, live if they are running. The node accepts no VMs until you end maintenance; then they migrate back.</p>
-          <Loaded query={rehearsal}>
+          <Loaded query={dryRun}>
             {({ summary, vms }) => (
               <div>
                 <p className="mb-1 font-medium">{sentence(summary)}</p>
-                <RehearsedVms vms={vms} label={`VMs of ${name}`} />
+                <DryRunVms vms={vms} label={`VMs of ${name}`} />
               </div>
             )}
           </Loaded>

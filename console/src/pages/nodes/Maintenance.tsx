@@ -2,7 +2,7 @@
 import type { Node } from '../../api/types'
 import { dateTime } from '../../components/format'
 import { sentence } from '../../components/Problem'
-import { RehearsedVms, useRehearsal } from './Rehearsed'
+import { DryRunVms, usePlacementDryRun } from './PlacementDryRun'
 
 export function Maintenance({ node }: { node: Node }) {
   const { maintenance } = node.status
@@ -22,12 +22,12 @@ export function Maintenance({ node }: { node: Node }) {
 }
 
 function Left({ node }: { node: Node }) {
-  const { data } = useRehearsal(node, 'drained')
+  const { data } = usePlacementDryRun(node, 'drained')
   if (!data || data.vms.length === 0) return null
   return (
     <div className="mt-2">
       <p className="font-medium">{sentence(data.summary)}</p>
-      <RehearsedVms vms={data.vms} label="Remaining VMs" />
+      <DryRunVms vms={data.vms} label="Remaining VMs" />
     </div>
   )
 }

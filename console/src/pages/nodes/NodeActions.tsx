@@ -3,7 +3,7 @@ import { LogIn, LogOut, Play, Power, PowerOff } from 'lucide-react'
 import { useState } from 'react'
 import type { Node } from '../../api/types'
 import { dateTime } from '../../components/format'
-import { endMaintenance, letStart } from './actions'
+import { endMaintenance, releaseGuests } from './actions'
 import { DrainNode } from './DrainNode'
 import { FenceNode } from './FenceNode'
 import { holdOf } from './hold'
@@ -28,7 +28,7 @@ export function NodeActions({ node }: { node: Node }) {
         <LogOut size={14} aria-hidden="true" /> Drain …
       </button>
       {holdOf(node) ? (
-        <button type="button" className="btn btn-primary" onClick={() => void letStart(node)}>
+        <button type="button" className="btn btn-primary" onClick={() => void releaseGuests(node)}>
           <Play size={14} aria-hidden="true" /> Start all guests
         </button>
       ) : (

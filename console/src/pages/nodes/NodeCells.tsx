@@ -1,16 +1,16 @@
 // A node's NUMA cells: resources, allocation and VMs.
 import { Link } from '@tanstack/react-router'
-import { useAcross } from '../../api/across'
+import { useAllProjects } from '../../api/allProjects'
 import type { Node, Vm } from '../../api/types'
 import { useProject } from '../../app/project'
 import { bytes, cpus } from '../../components/format'
 import { Meter, Panel } from '../../components/Page'
-import { shareText } from '../vm/hardware/Cells'
+import { shareText } from '../vm/hardware/Numa'
 
 type Cell = NonNullable<Node['status']['report']>['cells'][number]
 
 export function NodeCells({ node }: { node: Node }) {
-  const vms = useAcross('vm', useProject()).data ?? []
+  const vms = useAllProjects('vm', useProject()).data ?? []
   const here = vms.filter((vm) => vm.status.placement?.node === node.meta.name)
   return (node.status.report?.cells ?? []).map((cell) => <CellPanel key={cell.cell} node={node} cell={cell} vms={here} />)
 }

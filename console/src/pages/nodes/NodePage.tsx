@@ -4,8 +4,8 @@ import { lazy, Suspense } from 'react'
 import { useObject } from '../../api/queries'
 import type { Node } from '../../api/types'
 import { bytes, count, dateTime, words } from '../../components/format'
-import { HourCharts } from '../../components/figures/HourCharts'
-import { Facts, Loaded, Page, Panel, Skeleton } from '../../components/Page'
+import { MetricCharts } from '../../components/metrics/MetricCharts'
+import { DetailList, Loaded, Page, Panel, Skeleton } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { Tabs } from '../../components/Tabs'
 import { AllocationMeters } from './Allocation'
@@ -15,7 +15,7 @@ import { NodeCells } from './NodeCells'
 import { NodeLogs } from './NodeLogs'
 import { NodeVms } from './NodeVms'
 
-const NodeWithout = lazy(() => import('./NodeWithout').then((module) => ({ default: module.NodeWithout })))
+const NodeFailureImpact = lazy(() => import('./NodeFailureImpact').then((module) => ({ default: module.NodeFailureImpact })))
 const NodeSpec = lazy(() => import('./NodeSpec').then((module) => ({ default: module.NodeSpec })))
 
 const TABS: [string, string][] = [
@@ -55,7 +55,7 @@ function Tab({ tab, node }: { tab: string; node: Node }) {
     case 'hardware':
       return <Hardware node={node} />
     case 'without':
-      return <NodeWithout node={node} />
+      return <NodeFailureImpact node={node} />
     case 'logs':
       return <NodeLogs key={node.meta.uid} node={node} />
     case 'spec':
@@ -69,7 +69,7 @@ function Overview({ node }: { node: Node }) {
   const { allocated, health, report } = node.status
   return (
     <div className="grid gap-4 lg:grid-cols-2">
-      <HourCharts path={`/v1/nodes/${node.meta.name}`} />
+      <MetricCharts path={`/v1/nodes/${node.meta.name}`} />
       <Panel title="Allocation">
         <div className="space-y-4">
           <AllocationMeters nodes={[node]} />
@@ -79,8 +79,8 @@ function Overview({ node }: { node: Node }) {
         </div>
       </Panel>
       <Panel title="Details">
-        <Facts
-          facts={[
+        <DetailList
+          details={[
             ['Host name', report?.hostname ?? '–'],
             ['Version', report?.version ?? '–'],
             ['Agent started', report ? dateTime(report.started) : '–'],
@@ -108,11 +108,11 @@ function Hardware({ node }: { node: Node }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
       <Panel title="Machine">
-        <Facts facts={[['CPU', report.cpu_model], ['Physical CPUs', report.cpus], ['Physical memory', bytes(report.memory)], ['Boot ID', <code key="boot" className="font-mono text-[13px]">{report.boot_id}</code>]]} />
+        <DetailList details={[['CPU', report.cpu_model], ['Physical CPUs', report.cpus], ['Physical memory', bytes(report.memory)], ['Boot ID', <code key="boot" className="font-mono text-[13px]">{report.boot_id}</code>]]} />
       </Panel>
       {report.hypervisors.map((driver) => (
         <Panel key={driver.driver} title={`${driver.driver} ${driver.version}`}>
-          <Facts facts={[['Accelerator', driver.accelerator], ['Reason', driver.reason], ['Guest CPU', driver.cpu ? [`x86-64-v${driver.cpu.level}`, ...driver.cpu.features].join(' ') : 'host'], ['Capabilities', driver.powers.join(', ').replaceAll('_', ' ')]]} />
+          <DetailList details={[['Accelerator', driver.accelerator], ['Reason', driver.reason], ['Guest CPU', driver.cpu ? [`x86-64-v${driver.cpu.level}`, ...driver.cpu.features].join(' ') : 'host'], ['Capabilities', driver.powers.join(', ').replaceAll('_', ' ')]]} />
         </Panel>
       ))}
       <NodeCells node={node} />

@@ -1,10 +1,10 @@
 // The list of nodes.
 import { Link } from '@tanstack/react-router'
-import { useNodeFigures } from '../../api/figures'
+import { useNodeMetrics } from '../../api/metrics'
 import { useList } from '../../api/queries'
 import type { Node } from '../../api/types'
 import { Dash } from '../../components/cells'
-import { CpuSpark } from '../../components/figures/Spark'
+import { CpuSparkline } from '../../components/metrics/Sparkline'
 import { usedOf } from '../../components/format'
 import { CommandLine } from '../../components/Copy'
 import { Empty } from '../../components/Page'
@@ -45,18 +45,18 @@ const COLUMNS: Column<Node>[] = [
   { id: 'version', title: 'Version', width: '5rem', choice: 'shown', cell: (node) => node.status.report?.version ?? <Dash /> },
 ]
 
-function useFiguresOf(name: string) {
-  return useNodeFigures().data?.items.find((item) => item.name === name)
+function useMetricsOf(name: string) {
+  return useNodeMetrics().data?.items.find((item) => item.name === name)
 }
 
 function NodeCpu({ name }: { name: string }) {
-  return <CpuSpark summary={useFiguresOf(name)} />
+  return <CpuSparkline summary={useMetricsOf(name)} />
 }
 
 function NodeMemory({ name }: { name: string }) {
-  const figures = useFiguresOf(name)
-  const used = figures?.now?.memory
-  return figures && used !== undefined && used !== null ? usedOf(used, figures.memory_max) : <Dash />
+  const metrics = useMetricsOf(name)
+  const used = metrics?.now?.memory
+  return metrics && used !== undefined && used !== null ? usedOf(used, metrics.memory_max) : <Dash />
 }
 
 export function NodesPage() {

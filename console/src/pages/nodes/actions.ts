@@ -3,7 +3,7 @@ import { restoreNode, startGuests } from '../../api/actions'
 import type { Node } from '../../api/types'
 import { notify, notifyError } from '../../components/notices'
 
-export async function letStart(node: Node): Promise<void> {
+export async function releaseGuests(node: Node): Promise<void> {
   const { name } = node.meta
   try {
     await startGuests(node)

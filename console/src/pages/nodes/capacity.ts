@@ -44,7 +44,7 @@ export function allocationText({ allocated, allocatable, physical }: Allocation,
 }
 
 /** Why the node cannot fit a guest of this size, or `undefined` if it can. */
-export function roomOn(node: Node, cpu: number, memory: number): string | undefined {
+export function capacityShortfall(node: Node, cpu: number, memory: number): string | undefined {
   if (node.status.state !== 'ready') return `is ${node.status.state}`
   const all = capacityOf(node)
   const free = { cpu: Math.max(0, all.cpu - node.status.allocated.cpu), memory: Math.max(0, all.memory - node.status.allocated.memory) }

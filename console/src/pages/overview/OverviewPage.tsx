@@ -1,8 +1,8 @@
 // The overview: problems, capacity and recent activity.
 import { Link } from '@tanstack/react-router'
 import { Check } from 'lucide-react'
-import { useAcross } from '../../api/across'
-import { useNodeFigures } from '../../api/figures'
+import { useAllProjects } from '../../api/allProjects'
+import { useNodeMetrics } from '../../api/metrics'
 import { useEvents, useList, useSystemRole } from '../../api/queries'
 import type { Node, Pool, Vm } from '../../api/types'
 import { newestFirst } from '../../app/frame/drawerTasks'
@@ -17,7 +17,7 @@ import { AllocationMeters } from '../nodes/Allocation'
 import { acceleratorOf } from '../nodes/capacity'
 import { provisionedBytes } from '../pools/provisioned'
 import { taskMark, TaskProgress, TaskTarget, took } from '../tasks/parts'
-import { needsAttention, type Matter } from './attention'
+import { needsAttention, type AttentionItem } from './attention'
 
 export function OverviewPage() {
   const project = useProject()
@@ -26,7 +26,7 @@ export function OverviewPage() {
   const pools = useList('pool', '')
   const nodes = useList('node', '')
   const system = useSystemRole()
-  const matters = needsAttention({
+  const items = needsAttention({
     project, vms: vms.data?.items ?? [], tasks: tasks.data?.items ?? [], pools: pools.data?.items ?? [], nodes: nodes.data?.items ?? [],
     now: useNow(),
   })
@@ -35,8 +35,8 @@ export function OverviewPage() {
     <Page title="Overview">
       <div className="grid gap-4 lg:grid-cols-2">
         <Panel title="Needs attention" className="lg:col-span-2">
-          <Loaded query={{ data: known && matters, error: vms.error ?? tasks.error ?? pools.error ?? nodes.error, refetch: () => vms.refetch() }} rows={2}>
-            {(list) => <Matters matters={list} />}
+          <Loaded query={{ data: known && items, error: vms.error ?? tasks.error ?? pools.error ?? nodes.error, refetch: () => vms.refetch() }} rows={2}>
+            {(list) => <AttentionList items={list} />}
           </Loaded>
         </Panel>
         {system && (
@@ -74,10 +74,10 @@ export function OverviewPage() {
   )
 }
 
-const MATTERS_SHOWN = 8
+const MAX_ITEMS = 8
 
-function Matters({ matters }: { matters: Matter[] }) {
-  if (matters.length === 0)
+function AttentionList({ items }: { items: AttentionItem[] }) {
+  if (items.length === 0)
     return (
       <p className="flex items-center gap-2 text-ok">
         <Check size={16} aria-hidden="true" /> No problems.
@@ -85,24 +85,24 @@ function Matters({ matters }: { matters: Matter[] }) {
     )
   return (
     <ul className="space-y-1.5">
-      {matters.slice(0, MATTERS_SHOWN).map((matter) => (
-        <li key={matter.id} className="flex flex-wrap gap-x-3">
+      {items.slice(0, MAX_ITEMS).map((item) => (
+        <li key={item.id} className="flex flex-wrap gap-x-3">
           <span className="w-24 shrink-0">
-            <StateMark state={matter.state} />
+            <StateMark state={item.state} />
           </span>
-          <Link to={matter.to} className="link shrink-0">
-            {matter.what}
+          <Link to={item.to} className="link shrink-0">
+            {item.what}
           </Link>
-          <span className="min-w-0 flex-1 basis-60 text-dim">{matter.text}</span>
+          <span className="min-w-0 flex-1 basis-60 text-dim">{item.text}</span>
         </li>
       ))}
-      {matters.length > MATTERS_SHOWN && <li className="text-dim">and {matters.length - MATTERS_SHOWN} more</li>}
+      {items.length > MAX_ITEMS && <li className="text-dim">and {items.length - MAX_ITEMS} more</li>}
     </ul>
   )
 }
 
 function Capacity({ nodes, pools }: { nodes: Node[]; pools: Pool[] }) {
-  const volumes = useAcross('volume', useProject()).data
+  const volumes = useAllProjects('volume', useProject()).data
   return (
     <div className="space-y-4">
       <AllocationMeters nodes={nodes} />
@@ -137,7 +137,7 @@ function VmCounts({ vms, project }: { vms: Vm[]; project: string }) {
 
 /** Current usage across all nodes. */
 function InUse() {
-  const items = useNodeFigures().data?.items.filter((item) => item.now) ?? []
+  const items = useNodeMetrics().data?.items.filter((item) => item.now) ?? []
   // A node that has just started has no CPU rate yet; do not count it as zero.
   const rated = items.filter((item) => item.now?.cpu != null)
   const sum = (of: (item: (typeof items)[number]) => number | null | undefined, all = items) => all.reduce((total, item) => total + (of(item) ?? 0), 0)

@@ -6,33 +6,33 @@ const now = Date.parse('2026-01-02T00:00:00Z')
 const meta = (name: string) => ({ name, project: 'default', uid: name, created: '2026-01-01T23:00:00Z' })
 const vm = (name: string, state: string, reason?: string, run = 'running') => ({ meta: meta(name), spec: { run }, status: { state, reason } }) as unknown as Vm
 
-function matters(parts: { vms?: Vm[]; tasks?: unknown[]; pools?: unknown[]; nodes?: unknown[] }): string[] {
+function items(parts: { vms?: Vm[]; tasks?: unknown[]; pools?: unknown[]; nodes?: unknown[] }): string[] {
   const world = { project: 'default', now, vms: parts.vms ?? [], tasks: (parts.tasks ?? []) as Task[], pools: (parts.pools ?? []) as Pool[], nodes: (parts.nodes ?? []) as Node[] }
-  return needsAttention(world).map((matter) => matter.what)
+  return needsAttention(world).map((item) => item.what)
 }
 
 test('a VM that runs or was stopped needs nobody', () => {
-  expect(matters({ vms: [vm('a', 'running'), vm('b', 'stopped')] })).toEqual([])
+  expect(items({ vms: [vm('a', 'running'), vm('b', 'stopped')] })).toEqual([])
 })
 
 test('failed and waiting VMs do, and one that a full disk paused', () => {
   const vms = [vm('a', 'failed'), vm('b', 'pending', 'no room'), vm('c', 'paused', 'the pool is full'), vm('d', 'paused', undefined, 'paused')]
-  expect(matters({ vms })).toEqual(['VM a', 'VM b', 'VM c'])
+  expect(items({ vms })).toEqual(['VM a', 'VM b', 'VM c'])
 })
 
 test('a failed task does for a day', () => {
   const task = (name: string, finished: string) => ({
     meta: meta(name), spec: { action: 'stop', target: { kind: 'vm', name, uid: name } }, status: { state: 'failed', outcome: { finished } },
   })
-  expect(matters({ tasks: [task('new', '2026-01-01T12:00:00Z'), task('old', '2025-12-30T12:00:00Z')] })).toEqual(['stop new'])
+  expect(items({ tasks: [task('new', '2026-01-01T12:00:00Z'), task('old', '2025-12-30T12:00:00Z')] })).toEqual(['stop new'])
 })
 
 test('a node does that does not answer', () => {
   const node = (name: string, state: string) => ({ meta: meta(name), status: { state } })
-  expect(matters({ nodes: [node('a', 'ready'), node('b', 'suspect'), node('c', 'lost')] })).toEqual(['Node b', 'Node c'])
+  expect(items({ nodes: [node('a', 'ready'), node('b', 'suspect'), node('c', 'lost')] })).toEqual(['Node b', 'Node c'])
 })
 
 test('a pool does when it is nearly full', () => {
   const pool = (name: string, free: number) => ({ meta: meta(name), status: { state: 'ready', usage: { total: 100, free } } })
-  expect(matters({ pools: [pool('full', 5), pool('fine', 50)] })).toEqual(['Pool full'])
+  expect(items({ pools: [pool('full', 5), pool('fine', 50)] })).toEqual(['Pool full'])
 })

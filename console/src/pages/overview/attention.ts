@@ -2,7 +2,7 @@
 import type { Node, Pool, Task, Vm } from '../../api/types'
 import { refHref } from '../tasks/href'
 
-export interface Matter {
+export interface AttentionItem {
   id: string
   state: string
   what: string
@@ -24,11 +24,11 @@ const NEARLY_FULL = 0.9
 /** A new VM is expected to be pending for this long. */
 const PENDING_MS = 10_000
 
-export function needsAttention(world: World): Matter[] {
+export function needsAttention(world: World): AttentionItem[] {
   return [...ofVms(world), ...ofNodes(world.nodes), ...ofPools(world.pools), ...ofTasks(world)]
 }
 
-function ofVms({ vms, project, now }: World): Matter[] {
+function ofVms({ vms, project, now }: World): AttentionItem[] {
   const wrong = vms.filter((vm) => {
     const { state, reason } = vm.status
     if (state === 'failed') return true
@@ -45,7 +45,7 @@ function ofVms({ vms, project, now }: World): Matter[] {
   }))
 }
 
-function ofTasks({ tasks, project, now }: World): Matter[] {
+function ofTasks({ tasks, project, now }: World): AttentionItem[] {
   const failed = tasks.filter(
     (task) => task.status.state === 'failed' && now - Date.parse(task.status.outcome?.finished ?? task.meta.created) < DAY_MS,
   )
@@ -58,7 +58,7 @@ function ofTasks({ tasks, project, now }: World): Matter[] {
   }))
 }
 
-function ofPools(pools: Pool[]): Matter[] {
+function ofPools(pools: Pool[]): AttentionItem[] {
   return pools.flatMap((pool) => {
     const base = { id: pool.meta.uid, what: `Pool ${pool.meta.name}`, to: '/pools' }
     if (pool.status.state === 'failed') return [{ ...base, state: 'failed', text: pool.status.reason ?? 'cannot be used' }]
@@ -70,7 +70,7 @@ function ofPools(pools: Pool[]): Matter[] {
 }
 
 /** Empty for states that need no attention. */
-const SILENT = {
+const NODE_PROBLEMS = {
   ready: '',
   maintenance: '',
   unknown: 'has not reported or is not a cluster member',
@@ -79,8 +79,8 @@ const SILENT = {
   fenced: 'was confirmed as powered off',
 }
 
-function ofNodes(nodes: Node[]): Matter[] {
+function ofNodes(nodes: Node[]): AttentionItem[] {
   return nodes
-    .filter((node) => SILENT[node.status.state] !== '')
-    .map((node) => ({ id: node.meta.uid, state: node.status.state, what: `Node ${node.meta.name}`, text: SILENT[node.status.state], to: `/nodes/${node.meta.name}` }))
+    .filter((node) => NODE_PROBLEMS[node.status.state] !== '')
+    .map((node) => ({ id: node.meta.uid, state: node.status.state, what: `Node ${node.meta.name}`, text: NODE_PROBLEMS[node.status.state], to: `/nodes/${node.meta.name}` }))
 }

@@ -11,13 +11,13 @@ import { sentence } from '../../components/Problem'
 import { Moves } from './Moves'
 
 /** The watch stream does not cover this result, so the page polls. */
-const EVERY_MS = 10_000
+const POLL_MS = 10_000
 
 export function PlacementPage() {
   const query = useQuery({
     queryKey: ['balance'],
     queryFn: ({ signal }) => request<Balance>('GET', '/v1/cluster/balance', { signal }),
-    refetchInterval: EVERY_MS,
+    refetchInterval: POLL_MS,
   })
   return (
     <Page title="Scheduler">

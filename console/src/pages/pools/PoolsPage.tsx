@@ -1,6 +1,6 @@
 // The list of pools: create, delete.
 import { useState } from 'react'
-import { useAcross } from '../../api/across'
+import { useAllProjects } from '../../api/allProjects'
 import { useList } from '../../api/queries'
 import { refOf } from '../../api/refs'
 import type { Pool, Volume } from '../../api/types'
@@ -17,7 +17,7 @@ import { CreatePool } from './CreatePool'
 import { provisionedBytes } from './provisioned'
 
 /** Built in; cannot be deleted. */
-const FIRST = 'default'
+const DEFAULT_NAME = 'default'
 
 function Usage({ pool }: { pool: Pool }) {
   const usage = pool.status.usage
@@ -66,13 +66,13 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
     ageColumn(),
     {
       id: 'actions', title: '', width: '3.5rem', narrow: true, right: true,
-      cell: (pool) => pool.meta.name !== FIRST && <RowDelete target={refOf('pool', pool)} />,
+      cell: (pool) => pool.meta.name !== DEFAULT_NAME && <RowDelete target={refOf('pool', pool)} />,
     },
   ]
 }
 
 export function PoolsPage() {
-  const volumes = useAcross('volume', useProject()).data
+  const volumes = useAllProjects('volume', useProject()).data
   const [creating, setCreating] = useState(false)
   const create = (
     <button type="button" className="btn btn-primary" onClick={() => setCreating(true)}>
@@ -84,7 +84,7 @@ export function PoolsPage() {
       <ListPage
         title="Pools" id="pools" query={useList('pool', '')} columns={columns(volumes)} actions={create}
         bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('pool', row))} onDone={clear} />}
-        selectable={(pool) => pool.meta.name !== FIRST}
+        selectable={(pool) => pool.meta.name !== DEFAULT_NAME}
         signature={(pool) => `${pool.status.state} ${pool.status.reason ?? ''}`}
         empty={<Empty text="No pools. Every cluster starts with a pool named default." action={create} command={<CommandLine text="novacron pool create fast --path /srv/novacron" />} />}
       />

@@ -5,7 +5,7 @@ import type { GroupRole, Provider } from '../../api/types'
 import { useProject } from '../../app/project'
 import { TextField } from '../../components/Field'
 import { FormDialog } from '../../components/FormDialog'
-import { placeOf, readPlace } from '../access/place'
+import { scopeLabel, parseScope } from '../access/scope'
 import { RoleFields } from '../access/RoleFields'
 
 interface Props {
@@ -14,16 +14,16 @@ interface Props {
 }
 
 /** `ops: admin in project team` */
-export const called = (spec: GroupRole) => `${spec.group}: ${spec.role} in ${placeOf({ spec })}`
+export const called = (spec: GroupRole) => `${spec.group}: ${spec.role} in ${scopeLabel({ spec })}`
 
 const without = ({ spec }: Provider, given: GroupRole) => spec.roles.filter((other) => called(other) !== called(given))
 
-export function GiveGroupRole({ provider, onClose }: Props) {
+export function GrantGroupRole({ provider, onClose }: Props) {
   const project = useProject()
   const { organization } = provider.spec
   const [group, setGroup] = useState('')
   const [choice, setChoice] = useState({ role: 'member', place: organization ? `organization ${organization}` : `project ${project}` })
-  const given = { group, role: choice.role, ...readPlace(choice.place) }
+  const given = { group, role: choice.role, ...parseScope(choice.place) }
   const submit = () => patchProvider(provider, { roles: [...without(provider, given), given] })
   return (
     <FormDialog title="Grant a role to a group" submit="Grant" onSubmit={submit} onClose={onClose} disabled={!group}>

@@ -5,9 +5,9 @@ import { refOf } from '../../api/refs'
 import type { GroupRole, Provider } from '../../api/types'
 import { Dash } from '../../components/cells'
 import { CommandLine, CopyText } from '../../components/Copy'
-import { Empty, Facts, Loaded, Page, Panel } from '../../components/Page'
+import { Empty, DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { RowDelete } from '../../components/RowDelete'
-import { called, GiveGroupRole, RevokeGroupRole } from './GroupRoles'
+import { called, GrantGroupRole, RevokeGroupRole } from './GroupRoles'
 import { ProviderForm } from './ProviderForm'
 
 export function ProvidersPage() {
@@ -46,8 +46,8 @@ function ProviderPanel({ provider }: { provider: Provider }) {
   const users = useList('user', '').data?.items.filter((user) => user.status.identity?.provider === meta.name).length
   return (
     <Panel title={meta.name} actions={<RowDelete target={refOf('provider', provider)} />}>
-      <Facts
-        facts={[
+      <DetailList
+        details={[
           ['Issuer', spec.issuer],
           ['Client ID', spec.client.id],
           ['Redirect URI', <CopyText key="uri" text={status.redirect_uri}><span className="link">{status.redirect_uri}</span></CopyText>],
@@ -76,7 +76,7 @@ function ProviderPanel({ provider }: { provider: Provider }) {
         </button>
       </div>
       {open === 'change' && <ProviderForm provider={provider} onClose={close} />}
-      {open === 'give' && <GiveGroupRole provider={provider} onClose={close} />}
+      {open === 'give' && <GrantGroupRole provider={provider} onClose={close} />}
       {typeof open === 'object' && <RevokeGroupRole provider={provider} given={open} onClose={close} />}
     </Panel>
   )

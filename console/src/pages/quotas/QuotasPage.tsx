@@ -10,7 +10,7 @@ import { Empty } from '../../components/Page'
 import { BulkDelete, RowDelete } from '../../components/RowDelete'
 import type { Column } from '../../components/table/columns'
 import { ListPage } from '../../components/table/ListPage'
-import { isBytes } from './counted'
+import { isBytes } from './resources'
 import { SetQuota } from './SetQuota'
 
 const amount = (what: string, value: number) => (isBytes(what) ? bytes(value) : String(value))

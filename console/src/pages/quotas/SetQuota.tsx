@@ -4,7 +4,7 @@ import { setQuota } from '../../api/actions'
 import { useList } from '../../api/queries'
 import { SelectField, TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
-import { COUNTED, isBytes } from './counted'
+import { QUOTA_RESOURCES, isBytes } from './resources'
 
 const GIB = 1024 ** 3
 
@@ -36,7 +36,7 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
           <SelectField label="For" data-autofocus="" value={holder} options={holders} error={errorAt(problem, 'meta.name')} onChange={(event) => setHolder(event.target.value)} />
           <fieldset className="grid grid-cols-2 gap-3">
             <legend className="mb-1 text-dim">Hard limits. Empty fields are left unchanged</legend>
-            {[...COUNTED, 'requests'].map((what) => (
+            {[...QUOTA_RESOURCES, 'requests'].map((what) => (
               <TextField
                 key={what} label={isBytes(what) ? `${what} (GiB)` : what === 'requests' ? 'requests per second' : what} inputMode="numeric" value={limits[what] ?? ''}
                 error={what === wrong ? 'Enter a number' : errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}

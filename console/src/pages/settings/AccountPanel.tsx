@@ -2,9 +2,9 @@
 import { useState } from 'react'
 import type { Account } from '../../api/types'
 import { dateTime } from '../../components/format'
-import { Facts, Panel } from '../../components/Page'
+import { DetailList, Panel } from '../../components/Page'
 import { ChangePassword } from './ChangePassword'
-import { AddSecondFactor, RemoveSecondFactor } from './SecondFactor'
+import { EnableTwoFactor, DisableTwoFactor } from './TwoFactor'
 
 export function AccountPanel({ account }: { account: Account }) {
   const [open, setOpen] = useState<'password' | 'factor'>()
@@ -14,14 +14,14 @@ export function AccountPanel({ account }: { account: Account }) {
   if (account.provider)
     return (
       <Panel title="Your account">
-        <Facts facts={[['Name', name], ['Provider', account.provider]]} />
+        <DetailList details={[['Name', name], ['Provider', account.provider]]} />
         <p className="mt-4 text-dim">Your identity provider manages your password and two-factor authentication.</p>
       </Panel>
     )
   return (
     <Panel title="Your account">
-      <Facts
-        facts={[
+      <DetailList
+        details={[
           ['Name', name],
           ['Two-factor authentication', since ? `enabled since ${dateTime(since)}, ${account.recovery_codes} recovery codes left` : 'disabled'],
         ]}
@@ -35,7 +35,7 @@ export function AccountPanel({ account }: { account: Account }) {
         </button>
       </div>
       {open === 'password' && <ChangePassword onClose={close} />}
-      {open === 'factor' && (since ? <RemoveSecondFactor onClose={close} /> : <AddSecondFactor onClose={close} />)}
+      {open === 'factor' && (since ? <DisableTwoFactor onClose={close} /> : <EnableTwoFactor onClose={close} />)}
     </Panel>
   )
 }

@@ -6,7 +6,7 @@ import { request } from '../../api/client'
 import type { KeyStatus } from '../../api/types'
 import { count, dateTime } from '../../components/format'
 import { FormDialog } from '../../components/FormDialog'
-import { Facts, Loaded, Panel } from '../../components/Page'
+import { DetailList, Loaded, Panel } from '../../components/Page'
 
 export function DataKey() {
   const [rotating, setRotating] = useState(false)
@@ -18,7 +18,7 @@ export function DataKey() {
       <Loaded query={query} rows={3}>
         {({ id, since, secrets, stale }) => (
           <>
-            <Facts facts={[['ID', id], ['Since', since ? dateTime(since) : 'cluster creation'], ['Secrets', secrets]]} />
+            <DetailList details={[['ID', id], ['Since', since ? dateTime(since) : 'cluster creation'], ['Secrets', secrets]]} />
             {stale > 0 && <p className="mt-4 text-warn">An old key still encrypts {count(stale, 'secret')}. Rotate again.</p>}
           </>
         )}

@@ -4,7 +4,7 @@ import { sessionQuery, systemQuery } from '../../api/queries'
 import { setTheme, useTheme, type Theme } from '../../app/theme'
 import { SelectField } from '../../components/Field'
 import { bytes, dateTime } from '../../components/format'
-import { Facts, Loaded, Page, Panel } from '../../components/Page'
+import { DetailList, Loaded, Page, Panel } from '../../components/Page'
 import { AccountPanel } from './AccountPanel'
 import { DataKey } from './DataKey'
 import { StateBackup } from './StateBackup'
@@ -30,13 +30,13 @@ export function SettingsPage() {
         </Panel>
         <Panel title="NovaCron">
           <Loaded query={system} rows={4}>
-            {(facts) => (
-              <Facts
-                facts={[
-                  ['Version', facts.version],
-                  ['This node', facts.node],
-                  ['Hosts', facts.simulated ? 'simulated' : 'real'],
-                  ['State store disk', `${bytes(facts.store_free)} free`],
+            {(details) => (
+              <DetailList
+                details={[
+                  ['Version', details.version],
+                  ['This node', details.node],
+                  ['Hosts', details.simulated ? 'simulated' : 'real'],
+                  ['State store disk', `${bytes(details.store_free)} free`],
                   ['API', <a key="api" className="link" href="/v1/openapi.json">OpenAPI document</a>],
                 ]}
               />

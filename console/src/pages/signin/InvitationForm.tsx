@@ -4,12 +4,12 @@ import type { SignIn } from '../../api/types'
 import { TextField } from '../../components/Field'
 import { errorAt } from '../../components/FormDialog'
 import { ProblemBox } from '../../components/Problem'
-import { useSending } from './useSending'
+import { useSubmit } from './useSubmit'
 
 export function InvitationForm({ user, code, enter }: { user: string; code: string; enter: (how: SignIn) => Promise<void> }) {
   const [password, setPassword] = useState('')
   const [factor, setFactor] = useState<string>()
-  const { problem, busy, submit } = useSending(() => enter({ code, password, ...(factor && { second_factor: factor }) }))
+  const { problem, busy, submit } = useSubmit(() => enter({ code, password, ...(factor && { second_factor: factor }) }))
   if (problem?.field === 'second_factor' && factor === undefined) setFactor('')
   const wrong = errorAt(problem, 'password')
   return (

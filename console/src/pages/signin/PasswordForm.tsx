@@ -3,14 +3,14 @@ import { useState } from 'react'
 import type { SignIn } from '../../api/types'
 import { TextField } from '../../components/Field'
 import { ProblemBox } from '../../components/Problem'
-import { useSending } from './useSending'
+import { useSubmit } from './useSubmit'
 
 export function PasswordForm({ enter }: { enter: (how: SignIn) => Promise<void> }) {
   const [user, setUser] = useState('')
   const [password, setPassword] = useState('')
   const [code, setCode] = useState('')
   const [factor, setFactor] = useState(false)
-  const { problem, busy, submit } = useSending(() => enter({ user, password, ...(factor && { second_factor: code }) }))
+  const { problem, busy, submit } = useSubmit(() => enter({ user, password, ...(factor && { second_factor: code }) }))
   const asks = problem?.field === 'second_factor'
   if (asks && !factor) setFactor(true)
   return (

@@ -2,20 +2,20 @@
 import { Link, useNavigate, useParams } from '@tanstack/react-router'
 import { useEffect, useState } from 'react'
 import { ProblemBox } from '../../components/Problem'
-import { finish, hasAnswer } from './attempt'
-import { Door } from './Door'
+import { finish, hasProviderResponse } from './attempt'
+import { SignInLayout } from './SignInLayout'
 import { ProviderButton } from './ProviderButtons'
 
 export function ProviderPage() {
   const navigate = useNavigate()
   const { provider } = useParams({ from: '/signin/$provider' })
-  const [answered] = useState(hasAnswer)
+  const [answered] = useState(hasProviderResponse)
   const [error, setError] = useState<unknown>()
   useEffect(() => {
-    if (hasAnswer()) finish(provider).then((href) => navigate({ href, replace: true })).catch(setError)
+    if (hasProviderResponse()) finish(provider).then((href) => navigate({ href, replace: true })).catch(setError)
   }, [provider, navigate])
   return (
-    <Door title="Sign in to NovaCron">
+    <SignInLayout title="Sign in to NovaCron">
       {error !== undefined && <ProblemBox error={error} />}
       {answered && error === undefined ? (
         <p className="text-dim" role="status">
@@ -29,6 +29,6 @@ export function ProviderPage() {
           </Link>
         </div>
       )}
-    </Door>
+    </SignInLayout>
   )
 }

@@ -6,7 +6,7 @@ import { queryClient } from '../../api/cache'
 import type { SignIn } from '../../api/types'
 import { CommandLine } from '../../components/Copy'
 import { ProblemBox } from '../../components/Problem'
-import { Door } from './Door'
+import { SignInLayout } from './SignInLayout'
 import { InvitationForm } from './InvitationForm'
 import { PasswordForm } from './PasswordForm'
 import { ProviderButtons } from './ProviderButtons'
@@ -51,7 +51,7 @@ export function SignInPage() {
   }, [link, enter])
 
   return (
-    <Door title={link.invitation ? `Welcome, ${link.user}` : 'Sign in to NovaCron'}>
+    <SignInLayout title={link.invitation ? `Welcome, ${link.user}` : 'Sign in to NovaCron'}>
       {error !== undefined && <ProblemBox error={error} />}
       {link.invitation ? (
         <InvitationForm user={link.user ?? ''} code={link.invitation} enter={enter} />
@@ -69,6 +69,6 @@ export function SignInPage() {
           <CommandLine text="novacron web" />
         </div>
       )}
-    </Door>
+    </SignInLayout>
   )
 }

@@ -12,7 +12,7 @@ const LAST = 'novacron.provider'
 export const lastProvider = () => localStorage.getItem(LAST)
 
 /** Remembers the page to return to after sign-in. A path starting with two slashes would name another host. */
-export function noteWanted(): void {
+export function rememberReturnPath(): void {
   if (!/^\/(\/|signin)/.test(location.pathname)) sessionStorage.setItem(WANTED, location.pathname + location.search)
 }
 
@@ -23,7 +23,7 @@ export async function begin(provider: string): Promise<void> {
 }
 
 /** Whether the current URL is a provider's redirect response. */
-export const hasAnswer = () => /[?&](code|error)=/.test(location.search)
+export const hasProviderResponse = () => /[?&](code|error)=/.test(location.search)
 
 /** Removes the response from the address bar and history, signs in with it, and returns the page to open. */
 export async function finish(name: string): Promise<string> {

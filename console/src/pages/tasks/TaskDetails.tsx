@@ -6,14 +6,14 @@ import { useEvents } from '../../api/queries'
 import type { Balance, LogLine, Task } from '../../api/types'
 import { dateTime } from '../../components/format'
 import { useNow } from '../../components/hooks'
-import { Facts } from '../../components/Page'
+import { DetailList } from '../../components/Page'
 import { ProblemBox, sentence } from '../../components/Problem'
 import { EventList } from '../events/EventList'
 import { Moves } from '../placement/Moves'
 import { taskMark, TaskProgress, took } from './parts'
-import { eventsDuring, passage, taskLog } from './story'
+import { eventsDuring, formatMigrationStats, taskLog } from './progress'
 
-type Fact = [string, ReactNode]
+type Detail = [string, ReactNode]
 
 export function TaskDetails({ task }: { task: Task }) {
   const now = useNow()
@@ -22,14 +22,14 @@ export function TaskDetails({ task }: { task: Task }) {
   return (
     <div className="grid gap-x-6 gap-y-3 py-3 md:grid-cols-[22rem_minmax(0,1fr)]">
       <div className="space-y-3">
-        <Facts
-          facts={[
+        <DetailList
+          details={[
             ['State', taskMark(task)],
             ...when(state === 'running', ['Step', live ? <TaskProgress task={task} whole /> : 'none reported yet']),
             ['Requested by', `${task.meta.owner}, ${dateTime(task.meta.created)}`],
             ...when(outcome, ['Finished', outcome && dateTime(outcome.finished)]),
             [outcome ? 'Duration' : 'Elapsed', took(task, now)],
-            ...passages(task),
+            ...migrationDetails(task),
           ]}
         />
         {error && <ProblemBox compact error={new Problem({ status: 0, code: error.code, message: error.message, field: error.field ?? undefined, hint: error.hint ?? undefined })} />}
@@ -37,24 +37,24 @@ export function TaskDetails({ task }: { task: Task }) {
       </div>
       <div className="min-w-0 space-y-3">
         <Log lines={taskLog(task)} />
-        {balance ? <Balanced balance={balance} /> : <Story task={task} />}
+        {balance ? <Balanced balance={balance} /> : <TargetEvents task={task} />}
       </div>
     </div>
   )
 }
 
 /** A migration's method, forecast and measured statistics. */
-function passages(task: Task): Fact[] {
+function migrationDetails(task: Task): Detail[] {
   const { method, forecast, measured } = task.status.migration ?? {}
   const channels = method && method.channels > 1 ? ` on ${method.channels} channels` : ''
   return [
     ...when(method, ['Method', method?.post_copy ? 'post-copy' : `pre-copy${channels}${method?.compressed ? ', compressed' : ''}`]),
-    ...when(forecast, ['Expected', forecast && passage(forecast)]),
-    ...when(measured, ['Measured', measured && passage(measured)]),
+    ...when(forecast, ['Expected', forecast && formatMigrationStats(forecast)]),
+    ...when(measured, ['Measured', measured && formatMigrationStats(measured)]),
   ]
 }
 
-function when(holds: unknown, fact: Fact): Fact[] {
+function when(holds: unknown, fact: Detail): Detail[] {
   return holds ? [fact] : []
 }
 
@@ -101,7 +101,7 @@ function Balanced({ balance }: { balance: Balance }) {
   )
 }
 
-function Story({ task }: { task: Task }) {
+function TargetEvents({ task }: { task: Task }) {
   const { target } = task.spec
   const query = useEvents(task.meta.project ?? 'default', `${target.kind}/${target.name}`)
   const events = eventsDuring(task, query.data ?? [])

@@ -8,7 +8,7 @@ import { useNow } from '../../components/hooks'
 import { notifyError } from '../../components/notices'
 import { StateMark } from '../../components/StateMark'
 import { refHref } from './href'
-import { timeLeft } from './story'
+import { timeLeft } from './progress'
 
 export function taskMark(task: Task) {
   const state = task.status.state

@@ -13,7 +13,7 @@ import { reportPath } from './report'
 
 /** The length of the timestamp prefix that identifies each period. */
 const PERIODS: Record<string, number> = { hour: 16, day: 10, month: 7 }
-const FIGURES: [keyof Consumption, string][] = [['vcpu_hours', 'vCPU hours'], ['memory_gib_hours', 'Memory GiB hours'], ['storage_gib_hours', 'Storage GiB hours']]
+const METRICS: [keyof Consumption, string][] = [['vcpu_hours', 'vCPU hours'], ['memory_gib_hours', 'Memory GiB hours'], ['storage_gib_hours', 'Storage GiB hours']]
 const ROWS_MAX = 1000
 
 export function UsagePage() {
@@ -46,7 +46,7 @@ export function UsagePage() {
 }
 
 function Report({ report: { since, rows, total }, by }: { report: UsageReport; by: string }) {
-  const cells = (used: Consumption) => FIGURES.map(([figure]) => <td key={figure} className="text-right">{used[figure].toFixed(2)}</td>)
+  const cells = (used: Consumption) => METRICS.map(([metric]) => <td key={metric} className="text-right">{used[metric].toFixed(2)}</td>)
   return (
     <div className="panel">
       <table className="w-full text-left max-md:text-xs [&_tr>*]:px-1 [&_tr>*]:py-2 md:[&_tr>*]:px-3" aria-label="Usage">
@@ -54,7 +54,7 @@ function Report({ report: { since, rows, total }, by }: { report: UsageReport; b
           <tr className="*:font-medium">
             <th>Time (UTC)</th>
             <th>Project</th>
-            {FIGURES.map(([figure, title]) => <th key={figure} className="text-right">{title}</th>)}
+            {METRICS.map(([metric, title]) => <th key={metric} className="text-right">{title}</th>)}
           </tr>
         </thead>
         <tbody className="*:border-t *:border-line">

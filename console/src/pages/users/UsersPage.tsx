@@ -25,7 +25,7 @@ function stateOf({ spec, status }: User): State {
   if (status.lock && Date.parse(status.lock.until) > Date.now()) return 'locked'
   return spec.kind === 'person' && !status.password && !status.identity ? 'invited' : 'enabled'
 }
-const LOOKS: Record<State, string> = { disabled: 'stopped', locked: 'suspect', invited: 'pending', enabled: 'ready' }
+const STYLES: Record<State, string> = { disabled: 'stopped', locked: 'suspect', invited: 'pending', enabled: 'ready' }
 
 const kindOf = ({ spec, status }: User) => (status.identity ? `by ${status.identity.provider}` : spec.kind)
 
@@ -34,7 +34,7 @@ const COLUMNS: Column<User>[] = [
   { id: 'full_name', title: 'Full name', width: '9rem', sort: (user) => user.spec.full_name, cell: (user) => user.spec.full_name || <Dash /> },
   { id: 'email', title: 'E-mail', width: '11rem', choice: 'shown', sort: (user) => user.spec.email, cell: (user) => user.spec.email || <Dash /> },
   { id: 'kind', title: 'Kind', width: '6rem', sort: kindOf, cell: kindOf },
-  { id: 'state', title: 'State', width: '6.5rem', narrow: true, sort: stateOf, cell: (user) => <StateMark state={LOOKS[stateOf(user)]} word={stateOf(user)} /> },
+  { id: 'state', title: 'State', width: '6.5rem', narrow: true, sort: stateOf, cell: (user) => <StateMark state={STYLES[stateOf(user)]} word={stateOf(user)} /> },
   { id: 'factor', title: '2FA', width: '4rem', choice: 'shown', sort: (user) => user.status.second_factor ?? '', cell: (user) => (user.status.identity ? <Dash /> : user.status.second_factor ? 'yes' : 'no') },
   {
     id: 'sign_in', title: 'Last sign-in', width: '7rem', right: true, choice: 'shown', sort: (user) => user.status.sign_in?.at ?? '',

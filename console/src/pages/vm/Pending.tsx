@@ -1,7 +1,7 @@
 // Changes that take effect at the VM's next start.
 import { RotateCcw, Undo2 } from 'lucide-react'
 import { revertVm } from '../../api/actions'
-import { noteObject } from '../../api/cache'
+import { cacheObject } from '../../api/cache'
 import type { Vm } from '../../api/types'
 import { notifyError } from '../../components/notices'
 import { runVerb } from '../vms/actions'
@@ -11,7 +11,7 @@ export function Pending({ vm }: { vm: Vm }) {
   if (pending.length === 0) return null
   const revert = () => {
     revertVm(vm)
-      .then((now) => noteObject('vm', now))
+      .then((now) => cacheObject('vm', now))
       .catch((error: unknown) => notifyError(`Cannot revert ${vm.meta.name}`, error))
   }
   return (

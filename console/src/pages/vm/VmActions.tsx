@@ -6,7 +6,7 @@ import type { Vm } from '../../api/types'
 import { Menu } from '../../components/Menu'
 import { verbsFor } from '../../components/state'
 import { runVerb } from '../vms/actions'
-import { HarshDialog, type Harsh } from '../vms/HarshDialog'
+import { ForcePowerDialog, type ForceAction } from '../vms/ForcePowerDialog'
 import { powerItems } from '../vms/powerItems'
 import { VmMenu } from '../vms/VmMenu'
 
@@ -28,7 +28,7 @@ export function VmActions({ vm, onDeleted }: { vm: Vm; onDeleted: () => void }) 
 
 /** The main power action for the current state, with the others in a menu. */
 function PowerButton({ vm }: { vm: Vm }) {
-  const [asked, setAsked] = useState<Harsh>()
+  const [asked, setAsked] = useState<ForceAction>()
   const verbs = verbsFor(vm)
   const run = (verb: 'start' | 'resume' | 'stop') => () => void runVerb([vm], verb)
   const main = 'btn rounded-r-none'
@@ -49,7 +49,7 @@ function PowerButton({ vm }: { vm: Vm }) {
         button={<ChevronDown size={14} aria-hidden="true" />}
         items={powerItems(vm, setAsked)}
       />
-      {asked && <HarshDialog vm={vm} verb={asked} onClose={() => setAsked(undefined)} />}
+      {asked && <ForcePowerDialog vm={vm} verb={asked} onClose={() => setAsked(undefined)} />}
     </span>
   )
 }

@@ -5,8 +5,8 @@ import type { Task, Vm } from '../../api/types'
 import { CommandLine, CopyText } from '../../components/Copy'
 import { bytes, dateTime, span, words } from '../../components/format'
 import { useNow } from '../../components/hooks'
-import { HourCharts } from '../../components/figures/HourCharts'
-import { Facts, Panel } from '../../components/Page'
+import { MetricCharts } from '../../components/metrics/MetricCharts'
+import { DetailList, Panel } from '../../components/Page'
 import { StateMark } from '../../components/StateMark'
 import { newestFirst } from '../../app/frame/drawerTasks'
 import { taskMark, took } from '../tasks/parts'
@@ -16,8 +16,8 @@ import { Notes } from './Notes'
 export function VmOverview({ vm }: { vm: Vm }) {
   return (
     <div className="grid gap-4 lg:grid-cols-2">
-      <HourCharts path={`/v1/projects/${vm.meta.project ?? 'default'}/vms/${vm.meta.name}`} unknown={UNKNOWN} />
-      <FactsPanel vm={vm} />
+      <MetricCharts path={`/v1/projects/${vm.meta.project ?? 'default'}/vms/${vm.meta.name}`} unknown={UNKNOWN} />
+      <DetailsPanel vm={vm} />
       <Connect vm={vm} />
       <Disks vm={vm} />
       <LastTasks vm={vm} />
@@ -29,12 +29,12 @@ export function VmOverview({ vm }: { vm: Vm }) {
 const UNKNOWN = { Network: 'Traffic on user networks is not measured.' }
 const CAUSES = { guest: 'guest shutdown', requested: 'stop requested', crash: 'crash', host_boot: 'host reboot', lease: 'node lease expired' }
 
-function FactsPanel({ vm }: { vm: Vm }) {
+function DetailsPanel({ vm }: { vm: Vm }) {
   const now = useNow()
   const { runtime } = vm.status
   const agent = runtime?.agent
   const up = runtime?.started && ['running', 'paused', 'stopping'].includes(vm.status.state)
-  const facts: [string, React.ReactNode][] = [
+  const details: [string, React.ReactNode][] = [
     ['CPUs', vm.spec.cpus],
     ['Memory', bytes(vm.spec.memory)],
     ['Image', vm.spec.image ?? '–'],
@@ -45,13 +45,13 @@ function FactsPanel({ vm }: { vm: Vm }) {
     ['Created', `${dateTime(vm.meta.created)}${vm.meta.owner ? ` by ${vm.meta.owner}` : ''}`],
     ['UID', <CopyText key="uid" text={vm.meta.uid} />],
   ]
-  if (runtime?.pid) facts.splice(6, 0, ['Process', runtime.pid])
-  if (runtime?.restarts) facts.push(['Restarts', runtime.restarts])
-  if (runtime?.exit) facts.push(['Last exit', `${dateTime(runtime.exit.time)}, ${CAUSES[runtime.exit.cause]}`])
-  if (runtime?.exit?.detail) facts.push(['Exit detail', <code key="detail" className="font-mono text-[13px]">{runtime.exit.detail}</code>])
+  if (runtime?.pid) details.splice(6, 0, ['Process', runtime.pid])
+  if (runtime?.restarts) details.push(['Restarts', runtime.restarts])
+  if (runtime?.exit) details.push(['Last exit', `${dateTime(runtime.exit.time)}, ${CAUSES[runtime.exit.cause]}`])
+  if (runtime?.exit?.detail) details.push(['Exit detail', <code key="detail" className="font-mono text-[13px]">{runtime.exit.detail}</code>])
   return (
     <Panel title="Details">
-      <Facts facts={facts} />
+      <DetailList details={details} />
     </Panel>
   )
 }

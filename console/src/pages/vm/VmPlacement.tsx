@@ -9,14 +9,14 @@ import { sentence } from '../../components/Problem'
 import { VmGroups } from './VmGroups'
 
 /** The watch stream does not cover this result, so the page polls. */
-const EVERY_MS = 5000
+const POLL_MS = 5000
 
 export function VmPlacement({ vm }: { vm: Vm }) {
   const path = `${objectPath('vm', vm.meta.project ?? 'default', vm.meta.name)}/explain`
   const query = useQuery({
     queryKey: ['explain', path, vm.meta.revision, vm.status.placement?.epoch],
     queryFn: ({ signal }) => request<Explanation>('GET', path, { signal }),
-    refetchInterval: EVERY_MS,
+    refetchInterval: POLL_MS,
   })
   return (
     <div className="space-y-4">

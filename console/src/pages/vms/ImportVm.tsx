@@ -2,13 +2,13 @@
 import { useNavigate } from '@tanstack/react-router'
 import { useEffect, useRef, useState } from 'react'
 import { useList } from '../../api/queries'
-import type { Sending } from '../../api/upload'
+import type { UploadState } from '../../api/upload'
 import { CommandLine } from '../../components/Copy'
 import { TextField } from '../../components/Field'
 import { errorAt, FormDialog } from '../../components/FormDialog'
 import { FileField, UploadProgress } from '../images/FileParts'
 import { nameFromFile } from '../images/names'
-import { bringVm, fetchVm, makeVm } from './importVm'
+import { uploadVmExport, fetchVmExport, createVmFromImage } from './importVm'
 
 export function ImportVm({ project, onClose }: { project: string; onClose: () => void }) {
   const navigate = useNavigate()
@@ -17,7 +17,7 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
   const [url, setUrl] = useState('')
   const [name, setName] = useState('')
   const [start, setStart] = useState(false)
-  const [sending, setSending] = useState<Sending>()
+  const [sending, setSending] = useState<UploadState>()
   const abort = useRef<AbortController>(undefined)
   // The server keeps a partial upload for a day, so uploading the same file again resumes it.
   useEffect(() => () => abort.current?.abort(), [])
@@ -29,9 +29,9 @@ export function ImportVm({ project, onClose }: { project: string; onClose: () =>
   const submit = async () => {
     abort.current = new AbortController()
     const { signal } = abort.current
-    const { status } = file ? await bringVm(project, image, file, setSending, signal) : await fetchVm(project, image, source, signal)
+    const { status } = file ? await uploadVmExport(project, image, file, setSending, signal) : await fetchVmExport(project, image, source, signal)
     signal.throwIfAborted()
-    const vm = await makeVm(project, image, name || (status.content?.machine?.name ?? image), start, crypto.randomUUID())
+    const vm = await createVmFromImage(project, image, name || (status.content?.machine?.name ?? image), start, crypto.randomUUID())
     await navigate({ to: '/p/$project/vms/$name', params: { project, name: vm.meta.name } })
   }
   return (

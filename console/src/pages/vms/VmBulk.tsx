@@ -9,10 +9,10 @@ import { TakeSnapshot } from '../vm/snapshots/TakeSnapshot'
 import { runVerb } from './actions'
 import { LabelDialog } from './LabelDialog'
 
-type Over = 'snapshot' | 'label' | 'delete' | undefined
+type Overlay = 'snapshot' | 'label' | 'delete' | undefined
 
 export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
-  const [over, setOver] = useState<Over>()
+  const [over, setOverlay] = useState<Overlay>()
   const can = (verb: 'start' | 'stop' | 'restart') => vms.filter((vm) => verbsFor(vm)[verb])
   const free = vms.filter((vm) => !vm.spec.protected)
   const run = (verb: 'start' | 'stop' | 'restart') => () => void runVerb(can(verb), verb)
@@ -27,22 +27,22 @@ export function VmBulk({ vms, onDone }: { vms: Vm[]; onDone: () => void }) {
       <button type="button" className="btn" disabled={can('restart').length === 0} onClick={run('restart')}>
         <RotateCcw size={14} aria-hidden="true" /> Restart
       </button>
-      <button type="button" className="btn" onClick={() => setOver('snapshot')}>
+      <button type="button" className="btn" onClick={() => setOverlay('snapshot')}>
         <Camera size={14} aria-hidden="true" /> Snapshot
       </button>
-      <button type="button" className="btn" onClick={() => setOver('label')}>
+      <button type="button" className="btn" onClick={() => setOverlay('label')}>
         <Tag size={14} aria-hidden="true" /> Label
       </button>
-      <button type="button" className="btn btn-danger" disabled={free.length === 0} title={free.length === 0 ? 'All of them are protected' : undefined} onClick={() => setOver('delete')}>
+      <button type="button" className="btn btn-danger" disabled={free.length === 0} title={free.length === 0 ? 'All of them are protected' : undefined} onClick={() => setOverlay('delete')}>
         <Trash2 size={14} aria-hidden="true" /> Delete
       </button>
-      {over === 'snapshot' && <TakeSnapshot vms={vms} onClose={() => setOver(undefined)} />}
-      {over === 'label' && <LabelDialog vms={vms} onClose={() => setOver(undefined)} />}
+      {over === 'snapshot' && <TakeSnapshot vms={vms} onClose={() => setOverlay(undefined)} />}
+      {over === 'label' && <LabelDialog vms={vms} onClose={() => setOverlay(undefined)} />}
       {over === 'delete' && (
         <DeleteDialog
           targets={free.map((vm) => refOf('vm', vm))} running={can('stop').filter((vm) => !vm.spec.protected).map((vm) => vm.meta.name)}
           kept={vms.filter((vm) => vm.spec.protected).map((vm) => vm.meta.name)}
-          onClose={() => setOver(undefined)} onDone={onDone}
+          onClose={() => setOverlay(undefined)} onDone={onDone}
         />
       )}
     </>

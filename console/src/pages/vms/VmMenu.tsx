@@ -10,7 +10,7 @@ import { ExportVm } from '../exports/ExportVm'
 import { TakeSnapshot } from '../vm/snapshots/TakeSnapshot'
 import { protect } from './actions'
 import { CloneVm } from './CloneVm'
-import { HarshDialog, type Harsh } from './HarshDialog'
+import { ForcePowerDialog, type ForceAction } from './ForcePowerDialog'
 import { LabelDialog } from './LabelDialog'
 import { MigrateVm } from './MigrateVm'
 import { powerItems } from './powerItems'
@@ -24,8 +24,8 @@ interface Props {
 }
 
 export function VmMenu({ vm, className, rest, onDeleted }: Props) {
-  const [over, setOver] = useState<'snapshot' | 'clone' | 'migrate' | 'label' | 'export' | 'delete' | Harsh>()
-  const close = () => setOver(undefined)
+  const [over, setOverlay] = useState<'snapshot' | 'clone' | 'migrate' | 'label' | 'export' | 'delete' | ForceAction>()
+  const close = () => setOverlay(undefined)
   const verbs = verbsFor(vm)
   const size = 14
   return (
@@ -33,14 +33,14 @@ export function VmMenu({ vm, className, rest, onDeleted }: Props) {
       <Menu
         label={`More for ${vm.meta.name}`} className={className} button={<Ellipsis size={16} aria-hidden="true" />}
         items={[
-          ...(rest ? [] : powerItems(vm, setOver)),
-          { label: 'Take a snapshot …', icon: <Camera size={size} />, onSelect: () => setOver('snapshot') },
-          { label: 'Clone …', icon: <Copy size={size} />, onSelect: () => setOver('clone') },
-          { label: 'Migrate …', icon: <MoveRight size={size} />, onSelect: () => setOver('migrate') },
-          { label: 'Label …', icon: <Tag size={size} />, onSelect: () => setOver('label') },
+          ...(rest ? [] : powerItems(vm, setOverlay)),
+          { label: 'Take a snapshot …', icon: <Camera size={size} />, onSelect: () => setOverlay('snapshot') },
+          { label: 'Clone …', icon: <Copy size={size} />, onSelect: () => setOverlay('clone') },
+          { label: 'Migrate …', icon: <MoveRight size={size} />, onSelect: () => setOverlay('migrate') },
+          { label: 'Label …', icon: <Tag size={size} />, onSelect: () => setOverlay('label') },
           { label: vm.spec.protected ? 'Unprotect' : 'Protect', icon: vm.spec.protected ? <ShieldOff size={size} /> : <Shield size={size} />, onSelect: () => void protect(vm, !vm.spec.protected) },
-          { label: 'Export …', icon: <Download size={size} />, onSelect: () => setOver('export') },
-          { label: 'Delete …', icon: <Trash2 size={size} />, onSelect: () => setOver('delete'), danger: true },
+          { label: 'Export …', icon: <Download size={size} />, onSelect: () => setOverlay('export') },
+          { label: 'Delete …', icon: <Trash2 size={size} />, onSelect: () => setOverlay('delete'), danger: true },
         ]}
       />
       {over === 'snapshot' && <TakeSnapshot vms={[vm]} onClose={close} />}
@@ -48,7 +48,7 @@ export function VmMenu({ vm, className, rest, onDeleted }: Props) {
       {over === 'migrate' && <MigrateVm vm={vm} onClose={close} />}
       {over === 'label' && <LabelDialog vms={[vm]} onClose={close} />}
       {over === 'export' && <ExportVm vm={vm} onClose={close} />}
-      {(over === 'reset' || over === 'cut') && <HarshDialog vm={vm} verb={over} onClose={close} />}
+      {(over === 'reset' || over === 'cut') && <ForcePowerDialog vm={vm} verb={over} onClose={close} />}
       {over === 'delete' && (
         <DeleteDialog
           targets={[refOf('vm', vm)]} running={verbs.stop ? [vm.meta.name] : []} onClose={close} onDone={onDeleted}

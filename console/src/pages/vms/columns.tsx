@@ -4,7 +4,7 @@ import { Play, Square, SquareTerminal } from 'lucide-react'
 import type { PortForward, Vm } from '../../api/types'
 import { ageColumn, Dash, Labels } from '../../components/cells'
 import { CopyText } from '../../components/Copy'
-import { VmCpu, VmMemory } from '../../components/figures/VmCells'
+import { VmCpu, VmMemory } from '../../components/metrics/VmCells'
 import { StateMark } from '../../components/StateMark'
 import { urgency, verbsFor } from '../../components/state'
 import type { Column } from '../../components/table/columns'
@@ -51,7 +51,7 @@ function NameCell({ vm }: { vm: Vm }) {
   )
 }
 
-function Reach({ vm }: { vm: Vm }) {
+function AddressCell({ vm }: { vm: Vm }) {
   const [first, ...rest] = endpoints(vm, location.hostname)
   if (!first) {
     return addressUnknown(vm) ? <span className="text-dim" title={UNKNOWN_ADDRESS}>{UNKNOWN_ADDRESS}</span> : <Dash />
@@ -111,7 +111,7 @@ export const VM_COLUMNS: Column<Vm>[] = [
     id: 'memory', title: 'Memory', width: '8rem', right: true, choice: 'shown', sort: (vm) => vm.spec.memory,
     cell: (vm) => <VmMemory vm={vm} />,
   },
-  { id: 'reach', title: 'Address', width: '10rem', choice: 'shown', cell: (vm) => <Reach vm={vm} /> },
+  { id: 'reach', title: 'Address', width: '10rem', choice: 'shown', cell: (vm) => <AddressCell vm={vm} /> },
   {
     id: 'image', title: 'Image', width: '6.5rem', choice: 'shown', sort: (vm) => vm.spec.image ?? '',
     cell: (vm) => vm.spec.image ?? <Dash />,

@@ -3,37 +3,37 @@ import { createImage, createVm } from '../../api/actions'
 import { fetchList, fetchObject } from '../../api/cache'
 import { asProblem, Problem } from '../../api/client'
 import type { Image, Vm } from '../../api/types'
-import { formerUpload, type Sending } from '../../api/upload'
+import { previousUploadState, type UploadState } from '../../api/upload'
 import { sendImage } from '../images/sendImage'
 
 /** The server fills omitted fields from the image. `key` is the idempotency key. */
-export function makeVm(project: string, image: string, name: string, start: boolean, key: string): Promise<Vm> {
+export function createVmFromImage(project: string, image: string, name: string, start: boolean, key: string): Promise<Vm> {
   return createVm(project, { meta: { name }, spec: { image, run: start ? 'running' : 'stopped' } }, key)
 }
 
 /** Imports a URL as an image and checks that it contains a VM. */
-export async function fetchVm(project: string, image: string, url: string, signal: AbortSignal): Promise<Image> {
+export async function fetchVmExport(project: string, image: string, url: string, signal: AbortSignal): Promise<Image> {
   await createImage(project, { meta: { name: image }, spec: { source: { url } } })
-  return holdingVm(await untilReady(project, image, signal), url)
+  return requireVmExport(await untilReady(project, image, signal), url)
 }
 
 /** Uploads a file as an image and checks that it contains a VM. Reuses the image of an earlier attempt. */
-export async function bringVm(project: string, image: string, file: File, tell: (sending: Sending) => void, signal: AbortSignal): Promise<Image> {
+export async function uploadVmExport(project: string, image: string, file: File, notify: (sending: UploadState) => void, signal: AbortSignal): Promise<Image> {
   try {
-    await sendImage(project, image, file, {}, tell, signal)
+    await sendImage(project, image, file, {}, notify, signal)
   } catch (error) {
-    if (asProblem(error).code !== 'conflict' || (await formerUpload(project, image, file, undefined)) !== 'ready') throw error
+    if (asProblem(error).code !== 'conflict' || (await previousUploadState(project, image, file, undefined)) !== 'ready') throw error
   }
-  return holdingVm(await untilReady(project, image, signal), file.name)
+  return requireVmExport(await untilReady(project, image, signal), file.name)
 }
 
-function holdingVm(image: Image, source: string): Image {
+function requireVmExport(image: Image, source: string): Image {
   if (image.status.content?.machine) return image
   const message = `${source} contains no VM; it was imported as image "${image.meta.name}"`
   throw new Problem({ status: 0, code: 'invalid', message, hint: 'launch a VM from it on the Launch page, or delete it' })
 }
 
-const LOOK_MS = 500
+const POLL_MS = 500
 
 async function untilReady(project: string, name: string, signal: AbortSignal): Promise<Image> {
   for (;;) {
@@ -45,7 +45,7 @@ async function untilReady(project: string, name: string, signal: AbortSignal): P
     if (image && state === 'ready') return image
     // A failed image is deleted immediately unless something is waiting for it.
     if (state !== 'importing') throw await whyFailed(project, name, image, signal)
-    await new Promise((resolve) => setTimeout(resolve, LOOK_MS))
+    await new Promise((resolve) => setTimeout(resolve, POLL_MS))
     signal.throwIfAborted()
   }
 }

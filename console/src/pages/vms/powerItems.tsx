@@ -4,12 +4,12 @@ import type { Vm } from '../../api/types'
 import type { MenuItem } from '../../components/Menu'
 import { verbsFor } from '../../components/state'
 import { runVerb } from './actions'
-import type { Harsh } from './HarshDialog'
+import type { ForceAction } from './ForcePowerDialog'
 
 const ICON = 14
 
 /** `ask` opens the confirmation for a hard reset or forced power-off. */
-export function powerItems(vm: Vm, ask: (verb: Harsh) => void): MenuItem[] {
+export function powerItems(vm: Vm, ask: (verb: ForceAction) => void): MenuItem[] {
   const verbs = verbsFor(vm)
   const run = (verb: Parameters<typeof runVerb>[1]) => () => void runVerb([vm], verb)
   return [

@@ -2,7 +2,7 @@
 import type { CpuModel, Firmware, Preset, Vm } from '../../../api/types'
 import { SelectField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
-import { Facts } from '../../../components/Page'
+import { DetailList } from '../../../components/Page'
 import { Section, type FormProps } from './Section'
 
 interface MachineForm {
@@ -36,8 +36,8 @@ export function Machine({ vm }: { vm: Vm }) {
       begin={({ spec }) => ({ preset: spec.preset, firmware: spec.firmware, cpu_model: spec.cpu_model, tpm: spec.tpm })}
       read={(form: MachineForm) => ({ spec: form })} fields={(props) => <Fields {...props} />}
     >
-      <Facts
-        facts={[
+      <DetailList
+        details={[
           ['OS preset', PRESETS.find((each) => each.value === preset)?.label ?? preset],
           ['Firmware', FIRMWARES.find((each) => each.value === firmware)?.label ?? firmware],
           ['CPU', CPU_MODELS.find((each) => each.value === cpu_model)?.label ?? cpu_model],

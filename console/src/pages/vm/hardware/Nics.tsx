@@ -7,7 +7,7 @@ import { SelectField, TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
 import { readPorts } from '../../launch/draft'
 import { portText } from '../../vms/columns'
-import { mistake, Section, type FormProps } from './Section'
+import { validationError, Section, type FormProps } from './Section'
 
 interface NicForm {
   network: string
@@ -21,7 +21,7 @@ interface NicsForm {
 }
 
 const NICS_MAX = 8
-const FIRST = 'user'
+const DEFAULT_NAME = 'user'
 
 export function Nics({ vm }: { vm: Vm }) {
   const nics = vm.spec.nics ?? []
@@ -31,7 +31,7 @@ export function Nics({ vm }: { vm: Vm }) {
         {nics.map((nic, index) => (
           <li key={index} className="flex flex-wrap gap-x-3">
             <span className="w-14 shrink-0 text-dim">NIC {index + 1}</span>
-            <span>network {nic.network ?? FIRST}</span>
+            <span>network {nic.network ?? DEFAULT_NAME}</span>
             {vm.status.runtime?.nics[index] && <CopyText text={vm.status.runtime.nics[index].mac} />}
             <span className="min-w-0 basis-full pl-17 text-dim empty:hidden">{nic.ports.length > 0 && `ports ${nic.ports.map(portText).join(', ')}`}</span>
           </li>
@@ -43,14 +43,14 @@ export function Nics({ vm }: { vm: Vm }) {
 }
 
 function begin(vm: Vm): NicsForm {
-  return { nics: (vm.spec.nics ?? []).map((was) => ({ network: was.network ?? FIRST, ports: was.ports.map(portText).join(' '), was })) }
+  return { nics: (vm.spec.nics ?? []).map((was) => ({ network: was.network ?? DEFAULT_NAME, ports: was.ports.map(portText).join(' '), was })) }
 }
 
 function read(form: NicsForm) {
   const nics: Nic[] = []
   for (const [index, nic] of form.nics.entries()) {
     const ports = readPorts(nic.ports)
-    if (typeof ports === 'string') return mistake(`spec.nics.${index}.ports`, ports)
+    if (typeof ports === 'string') return validationError(`spec.nics.${index}.ports`, ports)
     nics.push({ ...nic.was, network: nic.network, ports })
   }
   return { spec: { nics } }
@@ -58,7 +58,7 @@ function read(form: NicsForm) {
 
 function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
-  const names = [...new Set([FIRST, ...networks.map((each) => each.meta.name), ...form.nics.map((nic) => nic.network)])]
+  const names = [...new Set([DEFAULT_NAME, ...networks.map((each) => each.meta.name), ...form.nics.map((nic) => nic.network)])]
   const bridge = (name: string) => networks.find((each) => each.meta.name === name)?.spec.bridge
   const label = (name: string) => (bridge(name) ? `${name} (bridge ${bridge(name)})` : name)
   const change = (index: number, part: Partial<NicForm>) => set({ nics: form.nics.map((nic, at) => (at === index ? { ...nic, ...part } : nic)) })
@@ -87,7 +87,7 @@ function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project
       ))}
       <button
         type="button" className="btn" disabled={form.nics.length >= NICS_MAX}
-        onClick={() => set({ nics: [...form.nics, { network: FIRST, ports: '', was: {} }] })}
+        onClick={() => set({ nics: [...form.nics, { network: DEFAULT_NAME, ports: '', was: {} }] })}
       >
         <Plus size={14} aria-hidden="true" /> Add a NIC
       </button>

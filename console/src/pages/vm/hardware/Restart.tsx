@@ -2,9 +2,9 @@
 import type { Ha, RestartPolicy, Vm } from '../../../api/types'
 import { SelectField, TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
-import { Facts } from '../../../components/Page'
-import { HAS, PORTS_STAY, RESTARTS } from '../../launch/More'
-import { mistake, Section, type FormProps } from './Section'
+import { DetailList } from '../../../components/Page'
+import { HA_OPTIONS, HA_PORTS_HINT, RESTART_POLICIES } from '../../launch/AdvancedOptions'
+import { validationError, Section, type FormProps } from './Section'
 
 interface RestartForm {
   restart: RestartPolicy
@@ -16,14 +16,14 @@ interface RestartForm {
 
 export function Restart({ vm }: { vm: Vm }) {
   const { restart, ha, restart_order: order } = vm.spec
-  const facts: [string, React.ReactNode][] = [
-    ['Restart policy', RESTARTS.find((each) => each.value === restart)?.label ?? restart],
-    ['High availability', HAS.find((each) => each.value === ha)?.label ?? ha],
+  const details: [string, React.ReactNode][] = [
+    ['Restart policy', RESTART_POLICIES.find((each) => each.value === restart)?.label ?? restart],
+    ['High availability', HA_OPTIONS.find((each) => each.value === ha)?.label ?? ha],
   ]
-  if (ha === 'restart') facts.push(['Restart order', order])
+  if (ha === 'restart') details.push(['Restart order', order])
   return (
     <Section title="Restart" vm={vm} begin={begin} read={read} fields={(props) => <Fields {...props} />}>
-      <Facts facts={facts} />
+      <DetailList details={details} />
     </Section>
   )
 }
@@ -35,7 +35,7 @@ function begin({ spec }: Vm): RestartForm {
 
 function read({ restart, ha, order }: RestartForm) {
   const number = Number(order)
-  if (!order.trim() || !Number.isInteger(number)) return mistake('spec.restart_order', `“${order}” is not a whole number`, 'the lowest is started first')
+  if (!order.trim() || !Number.isInteger(number)) return validationError('spec.restart_order', `“${order}” is not a whole number`, 'the lowest is started first')
   return { spec: { restart, ha, restart_order: number } }
 }
 
@@ -43,12 +43,12 @@ function Fields({ form, set, problem }: FormProps<RestartForm>) {
   return (
     <div className="grid gap-3 sm:grid-cols-2">
       <SelectField
-        label="Restart policy" value={form.restart} options={RESTARTS} error={errorAt(problem, 'spec.restart')}
+        label="Restart policy" value={form.restart} options={RESTART_POLICIES} error={errorAt(problem, 'spec.restart')}
         onChange={(event) => set({ restart: event.target.value as RestartPolicy })}
       />
       <SelectField
-        label="High availability" value={form.ha} options={HAS} error={errorAt(problem, 'spec.ha')}
-        hint={form.ha === 'restart' && form.ports ? PORTS_STAY : undefined}
+        label="High availability" value={form.ha} options={HA_OPTIONS} error={errorAt(problem, 'spec.ha')}
+        hint={form.ha === 'restart' && form.ports ? HA_PORTS_HINT : undefined}
         onChange={(event) => set({ ha: event.target.value as Ha })}
       />
       {form.ha === 'restart' && (

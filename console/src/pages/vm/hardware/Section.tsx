@@ -3,7 +3,7 @@
 import { Pencil } from 'lucide-react'
 import { useEffect, useRef, useState, type ReactNode } from 'react'
 import { patchVm } from '../../../api/actions'
-import { noteObject } from '../../../api/cache'
+import { cacheObject } from '../../../api/cache'
 import { asProblem, Problem } from '../../../api/client'
 import type { Vm, VmPatch } from '../../../api/types'
 import { Panel } from '../../../components/Page'
@@ -82,14 +82,14 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
     setBusy(true)
     setProblem(undefined)
     try {
-      noteObject('vm', await patchVm(base, patch))
+      cacheObject('vm', await patchVm(base, patch))
       onClose()
     } catch (error) {
       setProblem(asProblem(error))
       setBusy(false)
     }
   }
-  const overtaken = problem?.code === 'precondition_failed'
+  const conflict = problem?.code === 'precondition_failed'
   return (
     // Esc cancels from anywhere in the form.
     // eslint-disable-next-line jsx-a11y/no-noninteractive-element-interactions
@@ -106,7 +106,7 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
       }}
     >
       {problem && <ProblemBox error={problem} compact />}
-      {overtaken && (
+      {conflict && (
         <button
           type="button" className="btn"
           onClick={() => {
@@ -119,7 +119,7 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
       )}
       {fields({ form, problem, set: (change) => onChange({ ...form, ...change }) })}
       <div className="flex gap-2">
-        <button type="submit" className="btn btn-primary" disabled={busy || overtaken}>
+        <button type="submit" className="btn btn-primary" disabled={busy || conflict}>
           Save
         </button>
         <button type="button" className="btn" onClick={onClose}>
@@ -131,6 +131,6 @@ function SectionForm<F extends object>({ title, base, form, read, fields, onChan
 }
 
 /** A client-side validation error. */
-export function mistake(field: string, message: string, hint?: string): Problem {
+export function validationError(field: string, message: string, hint?: string): Problem {
   return new Problem({ status: 0, code: 'invalid', message, field, hint })
 }

@@ -3,8 +3,8 @@ import type { Vm } from '../../../api/types'
 import { TextField } from '../../../components/Field'
 import { errorAt } from '../../../components/FormDialog'
 import { bytes, bytesFlag, parseBytes } from '../../../components/format'
-import { Facts } from '../../../components/Page'
-import { mistake, Section, type FormProps } from './Section'
+import { DetailList } from '../../../components/Page'
+import { validationError, Section, type FormProps } from './Section'
 
 interface SizeForm {
   cpus: string
@@ -14,7 +14,7 @@ interface SizeForm {
 export function Size({ vm }: { vm: Vm }) {
   return (
     <Section title="CPU and memory" vm={vm} begin={begin} read={read} fields={(props) => <Fields {...props} />}>
-      <Facts facts={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)]]} />
+      <DetailList details={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)]]} />
     </Section>
   )
 }
@@ -23,9 +23,9 @@ const begin = (vm: Vm): SizeForm => ({ cpus: String(vm.spec.cpus), memory: bytes
 
 function read(form: SizeForm) {
   const cpus = Number(form.cpus)
-  if (!Number.isInteger(cpus) || cpus < 1) return mistake('spec.cpus', `“${form.cpus}” is not a number of CPUs`, 'write a whole number from 1 to 1024')
+  if (!Number.isInteger(cpus) || cpus < 1) return validationError('spec.cpus', `“${form.cpus}” is not a number of CPUs`, 'write a whole number from 1 to 1024')
   const memory = parseBytes(form.memory, 'GiB')
-  if (!memory) return mistake('spec.memory', `“${form.memory}” is not a size`, 'write a number with a unit, such as 4GiB')
+  if (!memory) return validationError('spec.memory', `“${form.memory}” is not a size`, 'write a number with a unit, such as 4GiB')
   return { spec: { cpus, memory } }
 }
 

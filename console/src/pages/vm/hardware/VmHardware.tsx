@@ -2,7 +2,7 @@
 import type { Vm } from '../../../api/types'
 import { Boot } from './Boot'
 import { Cdroms } from './Cdroms'
-import { Cells } from './Cells'
+import { Numa } from './Numa'
 import { Disks } from './Disks'
 import { Machine } from './Machine'
 import { Nics } from './Nics'
@@ -14,7 +14,7 @@ export function VmHardware({ vm }: { vm: Vm }) {
     <div className="grid items-start gap-4 lg:grid-cols-2">
       <Size vm={vm} />
       <Machine vm={vm} />
-      <Cells vm={vm} />
+      <Numa vm={vm} />
       <Disks vm={vm} />
       <Nics vm={vm} />
       <Cdroms vm={vm} />

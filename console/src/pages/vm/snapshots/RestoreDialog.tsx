@@ -9,7 +9,7 @@ import { dateTime, span } from '../../../components/format'
 import { useNow } from '../../../components/hooks'
 import { ProblemBox } from '../../../components/Problem'
 import { verbsFor } from '../../../components/state'
-import { ownName, takenAt } from './names'
+import { shortName, takenAt } from './names'
 
 interface Props {
   vm: Vm
@@ -22,7 +22,7 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
   const [stop, setStop] = useState(false)
   const [busy, setBusy] = useState(false)
   const [problem, setProblem] = useState<Problem>()
-  const name = ownName(snapshot)
+  const name = shortName(snapshot)
   const go = () => {
     setBusy(true)
     setProblem(undefined)

@@ -5,7 +5,7 @@ import type { Vm } from '../../../api/types'
 import { CommandLine } from '../../../components/Copy'
 import { TextField } from '../../../components/Field'
 import { errorAt, FormDialog } from '../../../components/FormDialog'
-import { CADENCES, commandLine, fieldsOf, scheduleOf, wrongField, type Cadence } from './schedule'
+import { CADENCES, commandLine, fieldsOf, scheduleOf, invalidField, type Cadence } from './schedule'
 
 const WHEN: Record<Cadence, string> = {
   hourly: 'every hour', daily: 'every day', weekly: 'every Monday', monthly: 'on the first of a month',
@@ -14,7 +14,7 @@ const WHEN: Record<Cadence, string> = {
 export function ScheduleDialog({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [fields, setFields] = useState(() => fieldsOf(vm.spec.snapshots))
   const schedule = scheduleOf(fields)
-  const wrong = wrongField(fields)
+  const wrong = invalidField(fields)
   const set = (name: keyof typeof fields, text: string) => setFields({ ...fields, [name]: text })
   return (
     <FormDialog title={`Snapshot schedule for ${vm.meta.name}`} submit="Save" disabled={wrong !== undefined} onSubmit={() => patchVm(vm, { spec: { snapshots: schedule } })} onClose={onClose}>

@@ -9,14 +9,14 @@ import { TextField } from '../../../components/Field'
 import { count } from '../../../components/format'
 import { errorAt, FormDialog } from '../../../components/FormDialog'
 import { notify, notifyError } from '../../../components/notices'
-import { ownName, proposeSnapshotName, snapshotsOf } from './names'
+import { shortName, proposeSnapshotName, snapshotsOf } from './names'
 
 export function TakeSnapshot({ vms, onClose }: { vms: Vm[]; onClose: () => void }) {
   const [first] = vms
   const known = useList('snapshot', first?.meta.project ?? 'default').data?.items ?? []
   const [opened] = useState(() => new Date())
   const [typed, setTyped] = useState('')
-  const name = typed.trim() || proposeSnapshotName(opened, vms.flatMap((vm) => snapshotsOf(vm, known).map(ownName)))
+  const name = typed.trim() || proposeSnapshotName(opened, vms.flatMap((vm) => snapshotsOf(vm, known).map(shortName)))
   const running = vms.filter((vm) => vm.status.state === 'running').length
   const what = vms.length === 1 ? (first?.meta.name ?? '') : count(vms.length, 'VM')
 

@@ -10,7 +10,7 @@ import { bytes, count, dateTime } from '../../../components/format'
 import { Empty, Loaded } from '../../../components/Page'
 import { RowDelete } from '../../../components/RowDelete'
 import { StateMark } from '../../../components/StateMark'
-import { ownName, shows, snapshotsOf, takenAt } from './names'
+import { shortName, consistencyText, snapshotsOf, takenAt } from './names'
 import { RestoreDialog } from './RestoreDialog'
 import { Schedule } from './Schedule'
 import { TakeSnapshot } from './TakeSnapshot'
@@ -46,7 +46,7 @@ export function VmSnapshots({ vm }: { vm: Vm }) {
               </div>
               <ul className="panel divide-y divide-line" aria-label="Snapshots">
                 {treeOf(snapshots).map((branch) => (
-                  <Line key={branch.snapshot.meta.uid} vm={vm} branch={branch} current={branch.snapshot.meta.name === current} />
+                  <SnapshotRow key={branch.snapshot.meta.uid} vm={vm} branch={branch} current={branch.snapshot.meta.name === current} />
                 ))}
               </ul>
             </>
@@ -61,10 +61,10 @@ export function VmSnapshots({ vm }: { vm: Vm }) {
 /** The maximum indentation, so that a long chain stays readable on a phone. */
 const DEPTH_SHOWN = 8
 
-function Line({ vm, branch, current }: { vm: Vm; branch: Branch; current: boolean }) {
+function SnapshotRow({ vm, branch, current }: { vm: Vm; branch: Branch; current: boolean }) {
   const { snapshot, depth, lost } = branch
   const [restoring, setRestoring] = useState(false)
-  const name = ownName(snapshot)
+  const name = shortName(snapshot)
   const { state, reason, data } = snapshot.status
   return (
     <li
@@ -84,7 +84,7 @@ function Line({ vm, branch, current }: { vm: Vm; branch: Branch; current: boolea
         <Labels labels={snapshot.meta.labels} />
         {reason && <span className="block text-bad">{reason}</span>}
         <span className="block text-dim" data-consistency={data?.consistency ?? ''}>
-          {shows(snapshot)}
+          {consistencyText(snapshot)}
         </span>
       </span>
       <span className="flex gap-x-4 text-dim max-md:order-last max-md:basis-full" title={(data?.volumes ?? []).join(', ')}>

@@ -2,7 +2,7 @@
 import type { Snapshot, Vm } from '../../../api/types'
 
 /** In the API a snapshot is called `VM.SNAPSHOT`. */
-export function ownName(snapshot: Snapshot): string {
+export function shortName(snapshot: Snapshot): string {
   return snapshot.meta.name.slice(snapshot.meta.name.indexOf('.') + 1)
 }
 
@@ -19,7 +19,7 @@ export function snapshotsOf(vm: Vm, all: readonly Snapshot[]): Snapshot[] {
 /** Short names of the snapshots that can be restored or cloned, newest first. */
 export function readyOf(vm: string | undefined, all: readonly Snapshot[]): string[] {
   const ready = all.filter((snapshot) => snapshot.spec.vm === vm && snapshot.status.state === 'ready')
-  return ready.sort((a, b) => takenAt(b).localeCompare(takenAt(a))).map(ownName)
+  return ready.sort((a, b) => takenAt(b).localeCompare(takenAt(a))).map(shortName)
 }
 
 /** `2026-01-31-0915`, and `-2` after it when that is taken: names that sort by time. */
@@ -31,7 +31,7 @@ export function proposeSnapshotName(now: Date, taken: readonly string[]): string
 }
 
 /** Describes the snapshot's consistency, or returns `undefined` if it is unknown. */
-export function shows(snapshot: Snapshot): string | undefined {
+export function consistencyText(snapshot: Snapshot): string | undefined {
   const data = snapshot.status.data
   if (data?.consistency === 'filesystem') return 'File-system consistent'
   if (data?.consistency === 'crash') return `Crash-consistent: ${data.crash_reason ?? 'not frozen'}`

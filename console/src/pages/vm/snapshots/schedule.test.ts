@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { commandLine, fieldsOf, inWords, scheduleOf, whenInWords, wrongField } from './schedule'
+import { commandLine, fieldsOf, inWords, scheduleOf, whenInWords, invalidField } from './schedule'
 
 test('fields become a schedule and come back', () => {
   const schedule = { hourly: 0, daily: 7, weekly: 4, monthly: 0, at: '02:00' }
@@ -24,7 +24,7 @@ test('nothing kept is no schedule', () => {
 
 test('only counts are taken', () => {
   const fields = fieldsOf(null)
-  expect(wrongField(fields)).toBeUndefined()
-  expect(wrongField({ ...fields, daily: '1000' })).toBeUndefined()
-  for (const text of ['x', '-1', '1.5', '1001']) expect(wrongField({ ...fields, weekly: text })).toBe('weekly')
+  expect(invalidField(fields)).toBeUndefined()
+  expect(invalidField({ ...fields, daily: '1000' })).toBeUndefined()
+  for (const text of ['x', '-1', '1.5', '1001']) expect(invalidField({ ...fields, weekly: text })).toBe('weekly')
 })

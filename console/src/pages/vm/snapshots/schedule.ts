@@ -20,7 +20,7 @@ export function scheduleOf(fields: Fields): Schedule | null {
 }
 
 /** The first field that is not a valid count. */
-export function wrongField(fields: Fields): Cadence | undefined {
+export function invalidField(fields: Fields): Cadence | undefined {
   return CADENCES.find((cadence) => !/^\d{0,4}$/.test(fields[cadence].trim()) || Number(fields[cadence]) > 1000)
 }
 

@@ -1,0 +1,23 @@
+// The form that grants a role to a user.
+import { useState } from 'react'
+import { createGrant } from '../../api/actions'
+import { TextField } from '../../components/Field'
+import { errorAt, FormDialog } from '../../components/FormDialog'
+import { parseScope } from './scope'
+import { RoleFields } from './RoleFields'
+
+export function GrantRole({ project, onClose }: { project: string; onClose: () => void }) {
+  const [user, setUser] = useState('')
+  const [choice, setChoice] = useState({ role: 'member', place: `project ${project}` })
+  const submit = () => createGrant({ role: choice.role, user: { name: user }, ...parseScope(choice.place) })
+  return (
+    <FormDialog title="Grant a role" submit="Grant" onSubmit={submit} onClose={onClose} disabled={!user}>
+      {(problem) => (
+        <>
+          <TextField label="User" data-autofocus="" value={user} placeholder="ana" error={errorAt(problem, 'spec.user')} onChange={(event) => setUser(event.target.value)} />
+          <RoleFields value={choice} onChange={setChoice} problem={problem} />
+        </>
+      )}
+    </FormDialog>
+  )
+}

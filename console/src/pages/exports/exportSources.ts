@@ -1,0 +1,18 @@
+// The points in time that can be exported: the current state if no guest is writing, and the snapshots.
+import type { Snapshot, Vm } from '../../api/types'
+import { shortName, takenAt } from '../vm/snapshots/names'
+
+export interface ExportSource {
+  label: string
+  /** `VM.SNAPSHOT`, or absent for the current state. */
+  snapshot?: string
+}
+
+/** `vm` is the one that may be writing; the newest snapshot comes first. */
+export function exportSources(vm: Vm | undefined, snapshots: readonly Snapshot[]): ExportSource[] {
+  const rests = !vm || ['stopped', 'failed', 'pending'].includes(vm.status.state)
+  const ready = snapshots.filter((each) => each.status.state === 'ready')
+  const newest = [...ready].sort((a, b) => takenAt(b).localeCompare(takenAt(a)))
+  const past = newest.map((each) => ({ label: `Snapshot ${shortName(each)}`, snapshot: each.meta.name }))
+  return rests ? [{ label: 'Now' }, ...past] : past
+}

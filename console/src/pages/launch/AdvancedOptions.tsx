@@ -1,0 +1,86 @@
+// Advanced options of a new VM: pool, machine, boot order, restart policy, high availability, labels.
+import { useList } from '../../api/queries'
+import type { CpuModel, Firmware, Ha, NumaPolicy, Preset, RestartPolicy } from '../../api/types'
+import { SelectField, TextField } from '../../components/Field'
+import { NUMA_POLICIES, PINNING_LABEL } from '../vm/hardware/Numa'
+import { CPU_MODELS, FIRMWARES, PRESETS } from '../vm/hardware/Machine'
+import type { LaunchForm } from './draft'
+import type { PartProps } from './LaunchPage'
+
+export const RESTART_POLICIES: { value: RestartPolicy; label: string }[] = [
+  { value: 'on_failure', label: 'On failure' },
+  { value: 'always', label: 'Always, even after a guest shutdown' },
+  { value: 'never', label: 'Never' },
+]
+
+export const HA_OPTIONS: { value: Ha; label: string }[] = [
+  { value: 'none', label: 'Off' },
+  { value: 'restart', label: 'Restart on another node' },
+]
+
+/** Shown when a VM with forwarded ports enables high availability. */
+export const HA_PORTS_HINT = 'After a failover, forwarded ports are at the new node’s address.'
+
+const ORDERS: { value: LaunchForm['boot']; label: string }[] = [
+  { value: '', label: 'Disk, then CD-ROM' },
+  { value: 'cdrom', label: 'CD-ROM, then disk' },
+]
+
+/** `iso`: there is a CD-ROM drive beside the disk. */
+export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: boolean }) {
+  const pools = useList('pool', '').data?.items ?? []
+  return (
+    <details>
+      <summary className="text-base font-semibold">Advanced: pool, machine, high availability, labels</summary>
+      <div className="mt-3 grid max-w-2xl gap-3 sm:grid-cols-2">
+        <SelectField
+          label="Storage pool" value={form.pool} onChange={(event) => set({ pool: event.target.value })}
+          options={[{ value: '', label: 'default' }, ...pools.filter((each) => each.meta.name !== 'default').map((each) => ({ value: each.meta.name, label: each.meta.name }))]}
+        />
+        <SelectField label="Restart policy" value={form.restart} options={RESTART_POLICIES} onChange={(event) => set({ restart: event.target.value as RestartPolicy })} />
+        <SelectField
+          label="High availability" value={form.ha} options={HA_OPTIONS} error={errors['spec.ha']}
+          hint={form.ha === 'restart' && form.ports.trim() ? HA_PORTS_HINT : undefined}
+          onChange={(event) => set({ ha: event.target.value as Ha })}
+        />
+        <SelectField
+          label="OS preset" value={form.preset} options={PRESETS} error={errors['spec.preset']}
+          onChange={(event) => set({ preset: event.target.value as Preset })}
+        />
+        <SelectField
+          label="Firmware" value={form.firmware} options={FIRMWARES} error={errors['spec.firmware']}
+          onChange={(event) => set({ firmware: event.target.value as Firmware })}
+        />
+        <SelectField
+          label="CPU" value={form.cpuModel} options={CPU_MODELS} error={errors['spec.cpu_model']}
+          onChange={(event) => set({ cpuModel: event.target.value as CpuModel })}
+        />
+        {iso && (
+          <SelectField
+            label="Boot order" value={form.boot} options={ORDERS} error={errors['spec.boot']}
+            onChange={(event) => set({ boot: event.target.value as LaunchForm['boot'] })}
+          />
+        )}
+        <SelectField
+          label="NUMA policy" value={form.numa} options={NUMA_POLICIES} error={errors['spec.numa']}
+          onChange={(event) => set({ numa: event.target.value as NumaPolicy })}
+        />
+        <TextField
+          label="Labels" value={form.labels} placeholder="tier=web stage=test" error={errors['meta.labels']}
+          onChange={(event) => set({ labels: event.target.value })}
+        />
+        <label className="flex items-center gap-2 self-end pb-2">
+          <input type="checkbox" className="size-4 accent-accent" checked={form.tpm} onChange={(event) => set({ tpm: event.target.checked })} />
+          TPM 2.0
+        </label>
+        <div className="self-end pb-2">
+          <label className="flex items-center gap-2">
+            <input type="checkbox" className="size-4 accent-accent" checked={form.pinned} onChange={(event) => set({ pinned: event.target.checked })} />
+            {PINNING_LABEL}
+          </label>
+          {errors['spec.pinned'] && <p className="mt-1 text-xs text-bad">{errors['spec.pinned']}</p>}
+        </div>
+      </div>
+    </details>
+  )
+}

@@ -1,0 +1,35 @@
+// Derives a task's log, related events and estimated remaining time.
+import type { ClusterEvent, Live, LogLine, MigrationStats, Task } from '../../api/types'
+import { bytes } from '../../components/format'
+
+/** Keeps the input order. Matches the target by UID, because a name can be reused. */
+export function eventsDuring(task: Task, events: readonly ClusterEvent[]): ClusterEvent[] {
+  const from = Date.parse(task.meta.created)
+  const finished = task.status.outcome?.finished
+  const until = finished ? Date.parse(finished) : Infinity
+  return events.filter((event) => {
+    const at = Date.parse(event.time)
+    return event.object?.uid === task.spec.target.uid && at >= from && at <= until
+  })
+}
+
+/** Oldest first. The log is stored at the end; until then it comes with the progress. */
+export function taskLog(task: Task): LogLine[] {
+  return task.status.log.length > 0 ? task.status.log : (task.status.live?.log ?? [])
+}
+
+/** `182 MiB in 2.1 s, downtime 41 ms`. The downtime is omitted for an offline migration. */
+export function formatMigrationStats({ bytes: sent, total_ms, downtime_ms }: MigrationStats): string {
+  const took = `${bytes(sent)} in ${(Math.ceil(total_ms / 100) / 10).toFixed(1)} s`
+  return downtime_ms > 0 ? `${took}, downtime ${downtime_ms} ms` : took
+}
+
+const TRUSTED_AFTER = 3_000
+
+/** Estimated milliseconds left in the current step at its average rate, or `undefined` if it is too early to estimate. */
+export function timeLeft(live: Live, now: number): number | undefined {
+  const begun = live.log.findLast((line) => line.text === live.step)
+  if (!begun || live.done <= 0 || live.total <= live.done) return undefined
+  const spent = now - Date.parse(begun.time)
+  return spent < TRUSTED_AFTER ? undefined : (spent * (live.total - live.done)) / live.done
+}

@@ -1,0 +1,65 @@
+// A VM's NUMA policy and CPU pinning.
+import type { NumaPolicy, Vm } from '../../../api/types'
+import { SelectField } from '../../../components/Field'
+import { errorAt } from '../../../components/FormDialog'
+import { bytes, count } from '../../../components/format'
+import { DetailList } from '../../../components/Page'
+import { Section, type FormProps } from './Section'
+
+interface CellsForm {
+  numa: NumaPolicy
+  pinned: boolean
+}
+
+export const NUMA_POLICIES: { value: NumaPolicy; label: string }[] = [
+  { value: 'preferred', label: 'Preferred: one cell if it fits' },
+  { value: 'strict', label: 'Strict: one cell only' },
+  { value: 'interleave', label: 'Interleave: all cells' },
+]
+
+export const PINNING_LABEL = 'Pin each vCPU to a physical CPU'
+
+export function Numa({ vm }: { vm: Vm }) {
+  const { numa, pinned } = vm.spec
+  return (
+    <Section
+      title="NUMA cells" vm={vm} begin={({ spec }) => ({ numa: spec.numa, pinned: spec.pinned })}
+      read={(form: CellsForm) => ({ spec: form })} fields={(props) => <Fields {...props} />}
+    >
+      <DetailList
+        details={[
+          ['Policy', NUMA_POLICIES.find((each) => each.value === numa)?.label ?? numa],
+          ['CPUs', pinned ? 'pinned to physical CPUs' : 'shared with other VMs'],
+          ...(vm.status.placement?.cells ?? []).map((share): [string, string] => [`Cell ${share.cell}`, shareText(share)]),
+        ]}
+      />
+    </Section>
+  )
+}
+
+interface Share {
+  cpus: number
+  memory: number
+  pinned: string
+}
+
+/** `4 CPUs (2-5), 8 GiB`. */
+export function shareText({ cpus, memory, pinned }: Share): string {
+  return `${count(cpus, 'CPU')}${pinned ? ` (${pinned})` : ''}, ${bytes(memory)}`
+}
+
+function Fields({ form, set, problem }: FormProps<CellsForm>) {
+  return (
+    <div className="space-y-3">
+      <SelectField
+        label="NUMA policy" value={form.numa} options={NUMA_POLICIES} error={errorAt(problem, 'spec.numa')}
+        hint="Applies on nodes with several NUMA cells. Stop the VM to change it."
+        onChange={(event) => set({ numa: event.target.value as NumaPolicy })}
+      />
+      <label className="flex items-center gap-2">
+        <input type="checkbox" className="size-4 accent-accent" checked={form.pinned} onChange={(event) => set({ pinned: event.target.checked })} />
+        {PINNING_LABEL}
+      </label>
+    </div>
+  )
+}

@@ -1,0 +1,58 @@
+// Confirms a hard reset or forced power-off, as the CLI does.
+import { useState } from 'react'
+import type { Vm } from '../../api/types'
+import { CommandLine } from '../../components/Copy'
+import { Dialog } from '../../components/Dialog'
+import { runVerb } from './actions'
+
+export type ForceAction = 'reset' | 'cut'
+
+const WORDS: Record<ForceAction, { button: string; title: (name: string) => string; text: string; command: (name: string) => string }> = {
+  reset: {
+    button: 'Reset', title: (name) => `Reset ${name}?`, command: (name) => `novacron reset ${name}`,
+    text: 'This is a hard reset: the guest restarts without shutting down.',
+  },
+  cut: {
+    button: 'Force off', title: (name) => `Force off ${name}?`, command: (name) => `novacron stop ${name} --force --timeout 0s`,
+    text: 'The VM is powered off without a guest shutdown.',
+  },
+}
+
+interface Props {
+  vm: Vm
+  verb: ForceAction
+  onClose: () => void
+}
+
+export function ForcePowerDialog({ vm, verb, onClose }: Props) {
+  const [busy, setBusy] = useState(false)
+  const { button, title, text, command } = WORDS[verb]
+  const { name } = vm.meta
+  const go = () => {
+    setBusy(true)
+    const asked = verb === 'reset' ? runVerb([vm], 'reset') : runVerb([vm], 'stop', { force: true, timeout: 0 })
+    void asked.finally(onClose)
+  }
+  return (
+    <Dialog
+      title={title(name)} onClose={onClose}
+      footer={
+        <>
+          <button type="button" className="btn" data-autofocus="" onClick={onClose}>
+            Cancel
+          </button>
+          <button type="button" className="btn btn-danger" disabled={busy} onClick={go}>
+            {button}
+          </button>
+        </>
+      }
+    >
+      <div className="space-y-3">
+        <p>
+          {text} <strong>Unsaved data is lost.</strong>
+        </p>
+        <CommandLine text={command(name)} stacked />
+      </div>
+    </Dialog>
+  )
+}
