@@ -3,7 +3,7 @@ import { allOf } from './batch'
 
 const numbers = Array.from({ length: 100 }, (_, n) => n)
 
-test('all are asked, a few at a time, and answer in order', async () => {
+test('requests run with limited concurrency and results keep their order', async () => {
   let now = 0
   let most = 0
   const answers = await allOf(numbers, async (n) => {
@@ -16,7 +16,7 @@ test('all are asked, a few at a time, and answer in order', async () => {
   expect(most).toBeLessThanOrEqual(8)
 })
 
-test('a failure ends the asking', async () => {
+test('a failure stops further requests', async () => {
   let asked = 0
   const ask = (n: number) => {
     asked += 1

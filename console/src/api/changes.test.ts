@@ -11,7 +11,7 @@ function put(name: string, spec?: unknown): Change {
   return { type: 'object', kind: 'vm', scope: 'default', object: object(name, spec) }
 }
 
-test('a change replaces, adds and takes away by name', () => {
+test('changes replace, add and remove items by name', () => {
   const list = { items: [object('a'), object('b')] }
   const gone: Change = { type: 'gone', kind: 'vm', scope: 'default', name: 'b' }
   const next = applyToList(list, [put('a', { cpus: 4 }), gone, put('c')])
@@ -19,19 +19,19 @@ test('a change replaces, adds and takes away by name', () => {
   expect(next.items[0]?.spec).toEqual({ cpus: 4 })
 })
 
-test('a list without changes stays the same object, so that nothing is drawn anew', () => {
+test('an unchanged list keeps its identity, so nothing re-renders', () => {
   const list = { items: [object('a')] }
   expect(applyToList(list, [{ type: 'reset' }])).toBe(list)
 })
 
-test('the stream speaks of kinds in the singular or the plural', () => {
+test('stream messages may use singular or plural kind names', () => {
   const data = JSON.stringify({ kind: 'vms', object: object('a') })
   expect(readChange({ event: 'object', data })).toMatchObject({ type: 'object', kind: 'vm', scope: 'default' })
   const gone = JSON.stringify({ kind: 'node', project: 'default', name: 'n1' })
   expect(readChange({ event: 'gone', data: gone })).toEqual({ type: 'gone', kind: 'node', scope: '-', name: 'n1' })
 })
 
-test('what the console does not know is passed over', () => {
+test('unknown messages and kinds are ignored', () => {
   expect(readChange({ event: 'synced', data: '{"revision":3}' })).toBeUndefined()
   expect(readChange({ event: 'object', data: '{"kind":"comet","object":{}}' })).toBeUndefined()
 })
@@ -45,7 +45,7 @@ test('progress reaches only a task that still runs', () => {
   expect(applyLive(list, 't2', live)).toBe(list)
 })
 
-test('events stand newest first, each once', () => {
+test('events are ordered newest first, without duplicates', () => {
   const event = (sequence: number) => ({ sequence, text: '' }) as ClusterEvent
   const events = applyEvent([event(5), event(3)], event(4))
   expect(events.map((each) => each.sequence)).toEqual([5, 4, 3])

@@ -10,7 +10,7 @@ test('a message is read however its text is cut', () => {
   }
 })
 
-test('comments and empty messages are passed over', () => {
+test('comments and empty messages are ignored', () => {
   expect(new SseParser().push(': keep-alive\n\nevent: x\n\n')).toEqual([])
 })
 

@@ -4,7 +4,7 @@ import { isRetryable } from './upload'
 
 const problem = (code: string, status = 0, field?: string) => new Problem({ status, code, message: 'x', field })
 
-test('an upload goes on after what passes, and ends with what does not', () => {
+test('an upload retries only after temporary errors', () => {
   expect(isRetryable(problem('unreachable'))).toBe(true)
   expect(isRetryable(problem('unavailable', 503))).toBe(true)
   expect(isRetryable(problem('http_502', 502))).toBe(true)

@@ -11,7 +11,7 @@ import { readLabels } from './vms/labels'
 import { snapshotCounts } from './volumes/snapshots'
 import { provisionedBytes } from './pools/provisioned'
 
-test('labels are set and taken away in one line', () => {
+test('labels are set and removed in one line', () => {
   expect(readLabels('tier=web, old- a/b=1')).toEqual({ tier: 'web', old: null, 'a/b': '1' })
   for (const bad of ['', '=x', 'a=b=c', 'a b=c d=é']) expect(typeof readLabels(bad), bad).toBe('string')
 })
@@ -36,14 +36,14 @@ test('a volume is held by the snapshots that cover it', () => {
   expect(['web-root', 'data', 'other'].map(held)).toEqual([2, 1, 0])
 })
 
-test('a level lets through itself and what is worse', () => {
+test('a level filter matches that level and higher', () => {
   const event = { level: 'warning', text: 'VM paused', kind: 'vm.paused', actor: 'node n1' } as ClusterEvent
   expect(eventMatches(event, '', 'warning')).toBe(true)
   expect(eventMatches(event, 'paused n1', '')).toBe(true)
   expect(eventMatches(event, '', 'error')).toBe(false)
 })
 
-test('a task’s story is what happened to its target, and not to another of its name, while it ran', () => {
+test('a task shows the events of its target, matched by UID, while it ran', () => {
   const task = (finished?: string) =>
     ({
       meta: { created: '2026-01-01T10:00:00Z' }, spec: { target: { kind: 'vm', name: 'web', uid: 'a' } }, status: { outcome: finished && { finished } },
@@ -62,7 +62,7 @@ test('a task’s log comes with its progress until it is stored', () => {
   expect(taskLog(task([]))).toEqual([])
 })
 
-test('the time that is left follows from the pace of the running step', () => {
+test('the remaining time follows from the rate of the current step', () => {
   const begun = '2026-01-01T10:00:00Z'
   const live = { step: 'downloading', number: 1, of: 3, done: 25, total: 100, log: [{ time: begun, text: 'downloading' }] }
   const at = (seconds: number) => Date.parse(begun) + seconds * 1000
@@ -72,7 +72,7 @@ test('the time that is left follows from the pace of the running step', () => {
   expect(timeLeft({ ...live, log: [] }, at(10))).toBeUndefined()
 })
 
-test('a node promises its memory less what the host keeps', () => {
+test('allocatable memory excludes the host reserve', () => {
   const node = {
     spec: { cpu_overcommit: 4, memory_overcommit: 1, memory_reserved: 2 ** 30 },
     status: { report: { cpus: 2, memory: 4 * 2 ** 30 } },
@@ -80,7 +80,7 @@ test('a node promises its memory less what the host keeps', () => {
   expect(capacityOf(node)).toEqual({ cpu: 8000, memory: 3 * 2 ** 30 })
 })
 
-test('a node has room until its memory or its CPUs are promised', () => {
+test('a node has capacity until its memory or CPUs are allocated', () => {
   const node = {
     spec: { cpu_overcommit: 1, memory_overcommit: 1, memory_reserved: 0 },
     status: { state: 'ready', report: { cpus: 2, memory: 4 * 2 ** 30 }, allocated: { cpu: 1000, memory: 2 ** 30 } },
@@ -90,7 +90,7 @@ test('a node has room until its memory or its CPUs are promised', () => {
   expect(capacityShortfall(node, 2000, 2 ** 30)).toBe('1 CPUs free')
 })
 
-test('a change tells both sides, and of what is new or gone only that', () => {
+test('a change shows both values, or only the one added or removed', () => {
   const cpus = { field: 'spec.cpus', before: 2, after: 4 }
   expect([changeText(cpus), difference(cpus)]).toEqual(['cpus 2 → 4', '2 → 4'])
   expect(changeText({ field: 'spec.os', after: 'linux' })).toBe('os linux')

@@ -4,7 +4,7 @@ import { rank } from './rank'
 const hits = ['my-web', 'web-2', 'web', 'db', 'Stop web'].map((name) => ({ id: name, what: name.includes(' ') ? 'action' : 'VM', name, to: `/${name}` }))
 const names = (text: string) => rank(hits, text).map((hit) => hit.name)
 
-test('whole names come before beginnings, and these before the rest', () => {
+test('exact matches rank above prefixes, and prefixes above substrings', () => {
   expect(names('WEB ')).toEqual(['web', 'web-2', 'my-web', 'Stop web'])
 })
 

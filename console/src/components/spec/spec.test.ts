@@ -3,7 +3,7 @@ import { diffLines, shownLines } from './diff'
 import { difference, patched, type Json } from './patch'
 import { readText, toText } from './text'
 
-test('a difference put on the old value gives the new one', () => {
+test('applying a computed patch gives the new value', () => {
   const old: Json = { spec: { cpus: 2, nics: [{ ports: [] }], image: 'debian' }, meta: { labels: { a: '1', b: '2' } } }
   const now: Json = { spec: { cpus: 4, nics: [{ ports: [{ host: 1, guest: 2 }] }] }, meta: { labels: { b: '2', c: '' } } }
   const patch = difference(old, now)
@@ -17,7 +17,7 @@ test('text is read as it was written', () => {
   expect(readText(toText(value))).toEqual({ ok: true, value })
 })
 
-test('what is no object of two parts is told, with its line where there is one', () => {
+test('an invalid document is reported, with its line number if known', () => {
   for (const [text, words] of [['', 'meta and spec'], ['a: 1', '“a”'], ['meta: {}', 'spec is missing'], ['meta: {}\nspec: {}\nx: 1', '“x”']] as const)
     expect(readText(text), text).toMatchObject({ ok: false, message: expect.stringContaining(words) as string })
   expect(readText('meta: {}\nspec:\n  cpus: [1')).toMatchObject({ ok: false, message: expect.stringMatching(/^Line \d+: /) as string })

@@ -30,7 +30,7 @@ test('labels are offered by how many have them', () => {
   expect(labelsInUse(all)).toEqual(['x=2', 'x=1'])
 })
 
-test('names with numbers sort as people count', () => {
+test('names with numbers sort naturally', () => {
   const rows = ['vm-10', 'vm-2', 'vm-1'].map((name) => object(name))
   expect(names(sortRows(rows, [], 'name'))).toEqual(['vm-1', 'vm-2', 'vm-10'])
   expect(names(sortRows(rows, [], '-name'))).toEqual(['vm-10', 'vm-2', 'vm-1'])
@@ -65,6 +65,6 @@ test('a row that comes back under the pointer is no longer marked gone', () => {
   expect(stableRows(gone, ['a'], true, id)).toEqual([{ item: 'a', gone: false }])
 })
 
-test('the query of the URL keeps only what says something', () => {
+test('empty and non-text query parameters are dropped', () => {
   expect(readListSearch({ q: '', sort: '-age', label: 5, junk: { a: 1 } })).toEqual({ sort: '-age', label: '5' })
 })

@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { scopeLabel, parseScope } from './scope'
 
-test('a place is read as it is written', () => {
+test('a scope round-trips between its form value and its label', () => {
   for (const text of ['project acme:web', 'organization acme']) {
     expect(scopeLabel({ spec: parseScope(text) })).toBe(text)
   }

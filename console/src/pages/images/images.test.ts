@@ -5,7 +5,7 @@ import { checkedAgainst } from './checksum'
 const image = (source: object, sha256?: string, state = 'ready') =>
   ({ spec: { source, sha256 }, status: { state, content: { kind: 'disk', sha256: 'ab' } } }) as unknown as Image
 
-test('a tick is for content that somebody vouched for', () => {
+test('only verified content gets a check mark', () => {
   expect(checkedAgainst(image({ upload: {} }, 'ab'))).toBe('Matches the given checksum')
   expect(checkedAgainst(image({ catalogue: 'debian/12' }))).toContain('publisher')
   expect(checkedAgainst(image({ url: 'http://x' }))).toBeUndefined()

@@ -15,13 +15,13 @@ test('restart policies are spelled as the command line does', () => {
   expect(cliLine(form, true)).not.toContain('--restart')
 })
 
-test('what happens when its node is lost is said only where it is not as usual', () => {
+test('high availability is sent only when enabled', () => {
   expect(cliLine({ ...form, ha: 'restart' }, true)).toContain('--ha restart')
   expect(readForm({ ...form, ha: 'restart' }, true).draft.spec.ha).toBe('restart')
   expect(readForm(form, true).draft.spec.ha).toBeUndefined()
 })
 
-test('where memory and CPUs lie is said only where it is not as usual', () => {
+test('NUMA policy and pinning are sent only when not the default', () => {
   const strict = { ...form, numa: 'strict' as const, pinned: true }
   expect(cliLine(strict, true)).toContain('--numa strict --pinned')
   expect(readForm(strict, true).draft.spec).toMatchObject({ numa: 'strict', pinned: true })
@@ -34,7 +34,7 @@ test('an image without a disk gets none', () => {
   expect(readForm(form, false).draft.spec.disks).toBeUndefined()
 })
 
-test('without an image a VM gets an empty disk, and nothing for a guest to read', () => {
+test('without an image a VM gets an empty disk and no cloud-init', () => {
   const empty = { ...form, image: '', empty: true, sshKey: 'ssh-ed25519 AAAA me', password: 'hunter2' }
   const { draft, errors } = readForm(empty, true)
   expect(errors).toEqual({})
@@ -54,14 +54,14 @@ test('no image is chosen only on purpose', () => {
   expect(readForm({ ...form, image: '' }, true).errors['spec.image']).toBe('Choose an image')
 })
 
-test('no secret stands in the command line', () => {
+test('the command line contains no secrets', () => {
   const line = cliLine({ ...form, password: 'hunter2', sshKey: 'ssh-ed25519 AAAA me' }, true)
   expect(line).not.toContain('hunter2')
   expect(line).toContain('--password-stdin')
   expect(line).toContain('--ssh-key KEY.pub')
 })
 
-test('what a shell would read otherwise is quoted', () => {
+test('shell metacharacters are quoted', () => {
   expect(cliLine({ ...form, name: 'a; reboot' }, true)).toContain("'a; reboot'")
   expect(cliLine({ ...form, labels: "x=it's" }, true)).toContain(`'x=it'\\''s'`)
 })
@@ -80,7 +80,7 @@ test('the form becomes the draft of a running VM', () => {
   })
 })
 
-test('what is wrong is named by its field', () => {
+test('validation errors are keyed by field', () => {
   const { errors } = readForm({ ...form, name: 'Web!', cpus: '0', memory: 'lots', disk: 'x', ports: '80', sshKey: 'mykey', labels: 'tier' }, true)
   expect(Object.keys(errors).sort()).toEqual([
     'meta.labels', 'meta.name', 'spec.cloud_init.ssh_keys', 'spec.cpus', 'spec.disks', 'spec.memory', 'spec.nics',
@@ -96,14 +96,14 @@ test('the proposed name is free', () => {
   expect(proposeName('debian-12', ['debian-1', 'debian-2'])).toBe('debian-3')
 })
 
-test('an entry of the catalogue is asked for as it is named', () => {
+test('a catalogue entry is requested by its name', () => {
   const published = { ...form, image: 'debian/12' }
   expect(readForm(published, true).draft.spec.image).toBe('debian/12')
   expect(cliLine(published, true)).toContain('novacron launch debian/12 web')
   expect(proposeName('debian/12', [])).toBe('debian-1')
 })
 
-test('the machine is told only where it is another than the usual one', () => {
+test('machine settings are sent only when not the default', () => {
   const windows = { ...form, image: 'win11', preset: 'windows' as const, firmware: 'uefi_secure' as const, cpuModel: 'host' as const, tpm: true, boot: 'cdrom' as const }
   const { spec } = readForm(windows, true, true).draft
   expect(spec).toMatchObject({ preset: 'windows', firmware: 'uefi_secure', cpu_model: 'host', tpm: true, boot: ['cd0', 'root'] })

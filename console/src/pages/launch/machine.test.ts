@@ -16,7 +16,7 @@ const image = {
   },
 } as unknown as Image
 
-test('an image of a whole VM fills the form with its machine', () => {
+test('an exported VM prefills the form', () => {
   const form = { ...EMPTY_FORM, image: 'web', name: 'web2', ...machineFields(image) }
   const { spec } = readForm(form, false).draft
   expect(spec).toMatchObject({ image: 'web', cpus: 3, memory: 3 << 28, firmware: 'uefi', tpm: true, preset: 'linux' })

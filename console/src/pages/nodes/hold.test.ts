@@ -4,7 +4,7 @@ import { holdOf } from './hold'
 
 const node = (hold: object | undefined, boot = 'b1') => ({ status: { hold, report: { boot_id: boot } } }) as unknown as Node
 
-test('a hold ends with the boot it is for, or when guests may start again', () => {
+test('a hold ends on reboot or when it is released', () => {
   const hold = { number: 1, boot_id: 'b1', since: '2026-01-01T10:00:00Z' }
   expect(holdOf(node(hold))).toBe(hold)
   expect(holdOf(node(hold, 'b2'))).toBeUndefined()

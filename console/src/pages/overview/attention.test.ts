@@ -11,28 +11,28 @@ function items(parts: { vms?: Vm[]; tasks?: unknown[]; pools?: unknown[]; nodes?
   return needsAttention(world).map((item) => item.what)
 }
 
-test('a VM that runs or was stopped needs nobody', () => {
+test('running and stopped VMs need no attention', () => {
   expect(items({ vms: [vm('a', 'running'), vm('b', 'stopped')] })).toEqual([])
 })
 
-test('failed and waiting VMs do, and one that a full disk paused', () => {
+test('failed, pending and involuntarily paused VMs need attention', () => {
   const vms = [vm('a', 'failed'), vm('b', 'pending', 'no room'), vm('c', 'paused', 'the pool is full'), vm('d', 'paused', undefined, 'paused')]
   expect(items({ vms })).toEqual(['VM a', 'VM b', 'VM c'])
 })
 
-test('a failed task does for a day', () => {
+test('a failed task needs attention for a day', () => {
   const task = (name: string, finished: string) => ({
     meta: meta(name), spec: { action: 'stop', target: { kind: 'vm', name, uid: name } }, status: { state: 'failed', outcome: { finished } },
   })
   expect(items({ tasks: [task('new', '2026-01-01T12:00:00Z'), task('old', '2025-12-30T12:00:00Z')] })).toEqual(['stop new'])
 })
 
-test('a node does that does not answer', () => {
+test('an unresponsive node needs attention', () => {
   const node = (name: string, state: string) => ({ meta: meta(name), status: { state } })
   expect(items({ nodes: [node('a', 'ready'), node('b', 'suspect'), node('c', 'lost')] })).toEqual(['Node b', 'Node c'])
 })
 
-test('a pool does when it is nearly full', () => {
+test('a nearly full pool needs attention', () => {
   const pool = (name: string, free: number) => ({ meta: meta(name), status: { state: 'ready', usage: { total: 100, free } } })
   expect(items({ pools: [pool('full', 5), pool('fine', 50)] })).toEqual(['Pool full'])
 })

@@ -8,7 +8,7 @@ const IDS = Object.keys(LAYOUTS) as LayoutId[]
 const words = (text: string, id: LayoutId) =>
   pressesOf(text, id).presses.map(({ code, shift, altgr }) => [shift && 'Shift', altgr && 'AltGr', code].filter(Boolean).join('+'))
 
-test('a layout has a place for each character, and no row is longer than its keys', () => {
+test('every layout row matches its row of physical keys', () => {
   for (const id of IDS) {
     const { plain, shift, altgr, both }: Layout = LAYOUTS[id]
     for (const rows of [plain, shift, altgr, both]) rows?.forEach((row, index) => expect(Array.from(row).length, `${id}: ${row}`).toBeLessThanOrEqual(CODES[index]?.length ?? 0))
@@ -30,7 +30,7 @@ test('the same text is other keys on another layout', () => {
   expect(words('{@', 'it')).toEqual(['Shift+AltGr+BracketLeft', 'AltGr+Semicolon'])
 })
 
-test('a key that waits for the next one gets a space, or the letter it is to mark', () => {
+test('a dead key is followed by a space or by its base letter', () => {
   expect(words('^', 'de')).toEqual(['Backquote', 'Space'])
   expect(words('é', 'de')).toEqual(['Equal', 'KeyE'])
   expect(words('é', 'fr')).toEqual(['Digit2'])
@@ -38,13 +38,13 @@ test('a key that waits for the next one gets a space, or the letter it is to mar
   expect(words('É', 'es')).toEqual(['Quote', 'Shift+KeyE'])
 })
 
-test('lines end with Enter, however the clipboard ends them, and what has no key is told', () => {
+test('any line ending becomes Enter, and untypable characters are reported', () => {
   expect(words('a\r\nb', 'us')).toEqual(['KeyA', 'Enter', 'KeyB'])
   expect(pressesOf('naïve €', 'us').missing).toEqual(['ï', '€'])
   expect(pressesOf('€', 'de').presses[0]?.keysym).toBe(0x010020ac)
 })
 
-test('what is held goes down before the key and up after it; nothing more is pressed once it is given up', async () => {
+test('modifiers surround the key press, and typing stops on abort', async () => {
   const sent: string[] = []
   const rfb = { sendKey: (_: number, code: string, down?: boolean) => sent.push(`${code}${down === undefined ? '' : down ? ' down' : ' up'}`) } as unknown as RFB
   const abort = new AbortController()

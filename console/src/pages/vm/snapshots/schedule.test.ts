@@ -10,19 +10,19 @@ test('fields become a schedule and come back', () => {
   expect(commandLine('web', schedule)).toBe('novacron snapshot schedule web --daily 7 --weekly 4 --at 02:00')
 })
 
-test('of hourly snapshots only the minute is told', () => {
+test('an hourly schedule shows only the minute', () => {
   const schedule = { hourly: 24, daily: 0, weekly: 0, monthly: 0, at: '02:30' }
   expect(whenInWords(schedule)).toBe('at minute 30 of every hour')
   expect(whenInWords({ ...schedule, daily: 1 })).toBe('at 02:30 UTC')
 })
 
-test('nothing kept is no schedule', () => {
+test('all-zero counts mean no schedule', () => {
   const schedule = scheduleOf(fieldsOf(null))
   expect(schedule).toBeNull()
   expect(commandLine('web', schedule)).toBe('novacron snapshot schedule web --none')
 })
 
-test('only counts are taken', () => {
+test('only valid counts are accepted', () => {
   const fields = fieldsOf(null)
   expect(invalidField(fields)).toBeUndefined()
   expect(invalidField({ ...fields, daily: '1000' })).toBeUndefined()

@@ -8,20 +8,20 @@ const snapshot = (name: string, minute: number, parent?: string) =>
   }) as unknown as Snapshot
 const lines = (all: Snapshot[]) => treeOf(all).map(({ snapshot, depth, lost }) => `${'>'.repeat(depth)}${snapshot.meta.name.slice(4)}${lost ? ` (${lost})` : ''}`)
 
-test('each stands below the one that it goes on from, whatever the order they come in', () => {
+test('each snapshot is nested under its parent, whatever the input order', () => {
   const all = [snapshot('c', 3, 'a'), snapshot('d', 4, 'b'), snapshot('a', 1), snapshot('b', 2, 'a')]
   expect(lines(all)).toEqual(['a', '>b', '>>d', '>c'])
 })
 
-test('one whose parent is gone begins a tree, and says what it went on from', () => {
+test('a snapshot whose parent was deleted is a root and names that parent', () => {
   expect(lines([snapshot('b', 2, 'a'), snapshot('c', 3, 'b')])).toEqual(['b (a)', '>c'])
 })
 
-test('a younger one that got the name of a parent is not the parent', () => {
+test('a newer snapshot that reuses a parent’s name is not the parent', () => {
   expect(lines([snapshot('a', 5, 'b'), snapshot('b', 2, 'a')])).toEqual(['b (a)', '>a'])
 })
 
-test('the disks go on from the newest, or from what they went back to since', () => {
+test('the current snapshot is the newest, or the one restored since', () => {
   const all = [snapshot('b', 2, 'a'), snapshot('a', 1)]
   const vm = (orders: object) => ({ status: { orders } }) as unknown as Vm
   expect(currentOf(vm({}), all)).toBe('web.b')
