@@ -11,7 +11,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** The certificate of the server's own CA, where it serves with TLS. */
+        /** The certificate of the server's own CA, if it serves TLS with it. */
         get: operations["ca"];
         put?: never;
         post?: never;
@@ -28,7 +28,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Says that the process lives. */
+        /** Liveness probe. */
         get: operations["healthz"];
         put?: never;
         post?: never;
@@ -62,7 +62,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Says whether the store is ready. */
+        /** Readiness probe: reports whether the store is ready. */
         get: operations["readyz"];
         put?: never;
         post?: never;
@@ -100,8 +100,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Shows who belongs to the cluster and who leads it.
-         * @description As the node that answers sees it now. `summary` says in a sentence what may be lost, and what to do about it.
+         * Shows the cluster's members, leader and quorum.
+         * @description The responding node's current view. `summary` describes the failure tolerance and the recommended action.
          */
         get: operations["get_cluster"];
         put?: never;
@@ -122,8 +122,8 @@ export interface paths {
         get?: never;
         put?: never;
         /**
-         * Activates the newest version of the cluster.
-         * @description Refused until every member knows it. Older programs take no part from then on.
+         * Activates the newest cluster version.
+         * @description Fails until every member supports it. Older binaries can no longer take part.
          */
         post: operations["activate_cluster"];
         delete?: never;
@@ -140,12 +140,12 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Proposes moves that bring nodes closer together.
-         * @description The fewest that gain what is asked for. Nothing is changed.
+         * Proposes migrations that even out node load.
+         * @description The fewest migrations that achieve the requested gain. Nothing is changed.
          */
         get: operations["propose_balance"];
         put?: never;
-        /** Moves VMs so that nodes are closer together. */
+        /** Migrates VMs to even out node load. */
         post: operations["apply_balance"];
         delete?: never;
         options?: never;
@@ -160,7 +160,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Says which key seals secrets, and since when. */
+        /** Shows the id of the active data key and when it was activated. */
         get: operations["get_data_key"];
         put?: never;
         post?: never;
@@ -180,8 +180,8 @@ export interface paths {
         get?: never;
         put?: never;
         /**
-         * Seals all secrets under a new key; everybody signs in again.
-         * @description Every member with a copy of the state must answer. Tokens stay valid.
+         * Re-encrypts all secrets with a new key and ends all sessions.
+         * @description Every member with a replica must be reachable. API tokens stay valid.
          */
         post: operations["rotate_data_key"];
         delete?: never;
@@ -215,8 +215,9 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Shows what nodes use now, and their last quarter of an hour.
-         * @description Measured by the node and kept in its memory: after a restart of the daemon the hour begins anew. What is not known is absent, as the traffic of `user` networks.
+         * Deprecated: use `/v1/node-metrics`.
+         * @deprecated
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_nodes_figures"];
         put?: never;
@@ -272,7 +273,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Lists who changed what, newest first. */
+        /** Lists audit log entries, newest first. */
         get: operations["list_audit_history"];
         put?: never;
         post?: never;
@@ -290,8 +291,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Sends all entries as lines of JSON, oldest first.
-         * @description Each has `sequence`, `entry`, its `hash` and `former`, that of the entry before: `hash` is SHA-256 over the 32 bytes of `former` and the text of `entry` as it stands there.
+         * Exports all entries as JSON Lines, oldest first.
+         * @description Each line has `sequence`, `entry`, `hash` and `former` (the previous hash). `hash` is the SHA-256 of the 32 bytes of `former` followed by the exact text of `entry`.
          */
         get: operations["export_audit_history"];
         put?: never;
@@ -310,8 +311,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Follows the chain of hashes from the oldest to the newest entry.
-         * @description Names what is missing, altered or moved. The newest is compared with the cluster's state.
+         * Verifies the hash chain from the oldest to the newest entry.
+         * @description Reports missing, altered or moved entries. Compares the newest with the cluster state.
          */
         get: operations["verify_audit_history"];
         put?: never;
@@ -329,7 +330,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Lists events, newest first, also those that `/v1/events` has no more. */
+        /** Lists events, newest first, including those too old for `/v1/events`. */
         get: operations["list_events_history"];
         put?: never;
         post?: never;
@@ -347,8 +348,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Sends all entries as lines of JSON, oldest first.
-         * @description Each has `sequence`, `entry`, its `hash` and `former`, that of the entry before: `hash` is SHA-256 over the 32 bytes of `former` and the text of `entry` as it stands there.
+         * Exports all entries as JSON Lines, oldest first.
+         * @description Each line has `sequence`, `entry`, `hash` and `former` (the previous hash). `hash` is the SHA-256 of the 32 bytes of `former` followed by the exact text of `entry`.
          */
         get: operations["export_events_history"];
         put?: never;
@@ -367,8 +368,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Follows the chain of hashes from the oldest to the newest entry.
-         * @description Names what is missing, altered or moved. The newest is compared with the cluster's state.
+         * Verifies the hash chain from the oldest to the newest entry.
+         * @description Reports missing, altered or moved entries. Compares the newest with the cluster state.
          */
         get: operations["verify_events_history"];
         put?: never;
@@ -386,7 +387,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Lists what projects have used in each hour that is over, newest first. */
+        /** Lists the usage of projects for each completed hour, newest first. */
         get: operations["list_metering_history"];
         put?: never;
         post?: never;
@@ -404,8 +405,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Sends all entries as lines of JSON, oldest first.
-         * @description Each has `sequence`, `entry`, its `hash` and `former`, that of the entry before: `hash` is SHA-256 over the 32 bytes of `former` and the text of `entry` as it stands there.
+         * Exports all entries as JSON Lines, oldest first.
+         * @description Each line has `sequence`, `entry`, `hash` and `former` (the previous hash). `hash` is the SHA-256 of the 32 bytes of `former` followed by the exact text of `entry`.
          */
         get: operations["export_metering_history"];
         put?: never;
@@ -424,8 +425,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Follows the chain of hashes from the oldest to the newest entry.
-         * @description Names what is missing, altered or moved. The newest is compared with the cluster's state.
+         * Verifies the hash chain from the oldest to the newest entry.
+         * @description Reports missing, altered or moved entries. Compares the newest with the cluster state.
          */
         get: operations["verify_metering_history"];
         put?: never;
@@ -443,7 +444,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Lists tasks that have ended, newest first, also those that were pruned. */
+        /** Lists finished tasks, newest first, including pruned ones. */
         get: operations["list_tasks_history"];
         put?: never;
         post?: never;
@@ -461,8 +462,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Sends all entries as lines of JSON, oldest first.
-         * @description Each has `sequence`, `entry`, its `hash` and `former`, that of the entry before: `hash` is SHA-256 over the 32 bytes of `former` and the text of `entry` as it stands there.
+         * Exports all entries as JSON Lines, oldest first.
+         * @description Each line has `sequence`, `entry`, `hash` and `former` (the previous hash). `hash` is the SHA-256 of the 32 bytes of `former` followed by the exact text of `entry`.
          */
         get: operations["export_tasks_history"];
         put?: never;
@@ -481,8 +482,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Follows the chain of hashes from the oldest to the newest entry.
-         * @description Names what is missing, altered or moved. The newest is compared with the cluster's state.
+         * Verifies the hash chain from the oldest to the newest entry.
+         * @description Reports missing, altered or moved entries. Compares the newest with the cluster state.
          */
         get: operations["verify_tasks_history"];
         put?: never;
@@ -566,8 +567,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a member.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a member.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_member"];
         trace?: never;
@@ -583,7 +584,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Takes the member's vote. */
+        /** Makes the member a non-voter. */
         post: operations["demote_member"];
         delete?: never;
         options?: never;
@@ -602,8 +603,28 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Lets the member vote whatever the others do. */
+        /** Makes the member a permanent voter. */
         post: operations["promote_member"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/node-metrics": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * Gets the current metrics of nodes, with a 15-minute trend.
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         */
+        get: operations["get_nodes_metrics"];
+        put?: never;
+        post?: never;
         delete?: never;
         options?: never;
         head?: never;
@@ -644,8 +665,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a node.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a node.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_node"];
         trace?: never;
@@ -661,7 +682,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Has all VMs leave for other nodes, and keeps the node empty. */
+        /** Migrates all VMs to other nodes and puts the node into maintenance. */
         post: operations["drain_node"];
         delete?: never;
         options?: never;
@@ -680,7 +701,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Says that the machine of a lost node is off, so that its VMs can start elsewhere. */
+        /** Confirms that a lost node is powered off, so that its VMs can start elsewhere. */
         post: operations["fence_node"];
         delete?: never;
         options?: never;
@@ -698,8 +719,9 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Shows what a node has used in the last hour.
-         * @description Measured by the node and kept in its memory: after a restart of the daemon the hour begins anew. What is not known is absent, as the traffic of `user` networks.
+         * Deprecated: use `/v1/nodes/{name}/metrics`.
+         * @deprecated
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_node_figures"];
         put?: never;
@@ -732,6 +754,28 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/nodes/{name}/metrics": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Gets a node's metrics for the last hour.
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         */
+        get: operations["get_node_metrics"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/nodes/{name}/restore": {
         parameters: {
             query?: never;
@@ -743,7 +787,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Takes VMs again, and brings back those that left. */
+        /** Ends maintenance and migrates the drained VMs back. */
         post: operations["restore_node"];
         delete?: never;
         options?: never;
@@ -762,7 +806,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Lets guests start that were kept down. */
+        /** Starts the guests that `stop-guests` stopped. */
         post: operations["start_guests_node"];
         delete?: never;
         options?: never;
@@ -781,7 +825,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Shuts all guests down until the host's next boot; what their VMs should do stays. */
+        /** Shuts down all guests until the next host boot, without changing their desired state. */
         post: operations["stop_guests_node"];
         delete?: never;
         options?: never;
@@ -799,8 +843,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Says where a node's VMs would go without it.
-         * @description A rehearsal: nothing is changed.
+         * Shows where a node's VMs would go if it failed.
+         * @description A dry run: nothing is changed.
          */
         get: operations["what_if_node_down"];
         put?: never;
@@ -821,8 +865,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Says where a node's VMs would go if it were drained, and which could not leave.
-         * @description A rehearsal: nothing is changed. Of a node in maintenance: who is left.
+         * Shows where a node's VMs would go if it were drained, and which cannot move.
+         * @description A dry run: nothing is changed. For a node in maintenance, lists the VMs left.
          */
         get: operations["what_if_node_drained"];
         put?: never;
@@ -886,8 +930,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes an organization.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates an organization.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_organization"];
         trace?: never;
@@ -928,8 +972,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a pool.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a pool.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_pool"];
         trace?: never;
@@ -970,8 +1014,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a project.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a project.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_project"];
         trace?: never;
@@ -1005,8 +1049,9 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Shows what VMs use now, and their last quarter of an hour.
-         * @description Measured by the node and kept in its memory: after a restart of the daemon the hour begins anew. What is not known is absent, as the traffic of `user` networks.
+         * Deprecated: use `/v1/projects/{project}/vm-metrics`.
+         * @deprecated
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_vms_figures"];
         put?: never;
@@ -1056,8 +1101,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a group.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a group.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_group"];
         trace?: never;
@@ -1071,7 +1116,7 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Lists who changed what, newest first. */
+        /** Lists audit log entries, newest first. */
         get: operations["list_project_audit_history"];
         put?: never;
         post?: never;
@@ -1090,7 +1135,7 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Lists events, newest first, also those that `/v1/events` has no more. */
+        /** Lists events, newest first, including those too old for `/v1/events`. */
         get: operations["list_project_events_history"];
         put?: never;
         post?: never;
@@ -1109,7 +1154,7 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Lists what projects have used in each hour that is over, newest first. */
+        /** Lists the usage of projects for each completed hour, newest first. */
         get: operations["list_project_metering_history"];
         put?: never;
         post?: never;
@@ -1128,7 +1173,7 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Lists tasks that have ended, newest first, also those that were pruned. */
+        /** Lists finished tasks, newest first, including pruned ones. */
         get: operations["list_project_tasks_history"];
         put?: never;
         post?: never;
@@ -1177,8 +1222,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes an image.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates an image.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_image"];
         trace?: never;
@@ -1246,8 +1291,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a network.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a network.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_network"];
         trace?: never;
@@ -1291,8 +1336,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a snapshot.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a snapshot.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_snapshot"];
         trace?: never;
@@ -1349,7 +1394,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Asks the task to end early. */
+        /** Cancels the task. */
         post: operations["cancel_task"];
         delete?: never;
         options?: never;
@@ -1366,8 +1411,30 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Adds up hours of vCPUs, memory and storage, by project. */
+        /** Reports vCPU, memory and storage hours by project. */
         get: operations["get_project_usage"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/projects/{project}/vm-metrics": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Gets the current metrics of VMs, with a 15-minute trend.
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         */
+        get: operations["get_vms_metrics"];
         put?: never;
         post?: never;
         delete?: never;
@@ -1415,8 +1482,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a VM.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a VM.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_vm"];
         trace?: never;
@@ -1453,7 +1520,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes a VM like this one, with copies of its disks. */
+        /** Clones the VM, with copies of its disks. */
         post: operations["clone_vm"];
         delete?: never;
         options?: never;
@@ -1512,8 +1579,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Explains why a VM is where it is, or nowhere.
-         * @description Every node with what speaks against it, or with its points. Also for a VM that has a node: as if it were to be given one now.
+         * Explains a VM's placement, or why it has no node.
+         * @description Lists every node with its scores or the reasons why it is ineligible. A VM that is already placed is evaluated as if it were scheduled now.
          */
         get: operations["explain_vm"];
         put?: never;
@@ -1558,8 +1625,9 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Shows what a VM has used in the last hour.
-         * @description Measured by the node and kept in its memory: after a restart of the daemon the hour begins anew. What is not known is absent, as the traffic of `user` networks.
+         * Deprecated: use `/v1/projects/{project}/vms/{name}/metrics`.
+         * @deprecated
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
          */
         get: operations["get_vm_figures"];
         put?: never;
@@ -1580,9 +1648,9 @@ export interface paths {
             };
             cookie?: never;
         };
-        /** Reads a file of the guest. */
+        /** Reads a file from the guest. */
         get: operations["pull_file"];
-        /** Writes a file in the guest, whole. */
+        /** Creates or replaces a file in the guest. */
         put: operations["push_file"];
         post?: never;
         delete?: never;
@@ -1611,6 +1679,29 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/projects/{project}/vms/{name}/metrics": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        /**
+         * Gets a VM's metrics for the last hour.
+         * @description The node keeps metrics in memory, so they are reset when its daemon restarts. Unknown values, such as the traffic of `user` networks, are absent.
+         */
+        get: operations["get_vm_metrics"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/projects/{project}/vms/{name}/migrate": {
         parameters: {
             query?: never;
@@ -1623,7 +1714,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Brings the VM to another node, while it runs if it does. */
+        /** Migrates the VM to another node, live if it is running. */
         post: operations["migrate_vm"];
         delete?: never;
         options?: never;
@@ -1643,7 +1734,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Halts the guest's CPUs. */
+        /** Pauses the guest's CPUs. */
         post: operations["pause_vm"];
         delete?: never;
         options?: never;
@@ -1703,7 +1794,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Goes back to a snapshot. */
+        /** Restores a snapshot. */
         post: operations["restore_vm"];
         delete?: never;
         options?: never;
@@ -1723,7 +1814,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Lets a paused guest go on. */
+        /** Resumes a paused guest. */
         post: operations["resume_vm"];
         delete?: never;
         options?: never;
@@ -1743,7 +1834,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Takes back the changes that wait for a restart. */
+        /** Discards the changes that are pending a restart. */
         post: operations["revert_vm"];
         delete?: never;
         options?: never;
@@ -1896,8 +1987,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a volume.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a volume.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_volume"];
         trace?: never;
@@ -1961,8 +2052,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a provider.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a provider.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_provider"];
         trace?: never;
@@ -2003,8 +2094,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a quota.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a quota.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_quota"];
         trace?: never;
@@ -2045,8 +2136,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a role.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a role.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_role"];
         trace?: never;
@@ -2058,12 +2149,12 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Says who is asking. */
+        /** Shows the caller's session. */
         get: operations["get_session"];
         put?: never;
         /**
          * Opens a session.
-         * @description With `user` and `password`, and `second_factor` where the account has one; or with the `code` of a sign-in link; or with that of an invitation and the `password` that is chosen; or with `provider`, which for a device is answered with 409 until the user has agreed. Browsers get cookies. With `tokens` the answer holds what is to be shown instead.
+         * @description Send `user` and `password`, plus `second_factor` if the account has one; or the `code` of a sign-in link; or the `code` of an invitation and a new `password`; or `provider` (a device gets 409 until the user approves). Browsers get cookies. With `tokens`, the response contains access and refresh tokens instead.
          */
         post: operations["sign_in"];
         /** Ends the session. */
@@ -2082,7 +2173,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Begins a sign-in at an identity provider. */
+        /** Starts a sign-in at an identity provider. */
         post: operations["begin_sign_in"];
         delete?: never;
         options?: never;
@@ -2099,7 +2190,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Sets another password for who asks; other sessions end. */
+        /** Changes the caller's password and ends their other sessions. */
         post: operations["change_password"];
         delete?: never;
         options?: never;
@@ -2114,7 +2205,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Names the identity providers that are for everybody. */
+        /** Lists the public identity providers. */
         get: operations["list_sign_in_providers"];
         put?: never;
         post?: never;
@@ -2134,8 +2225,8 @@ export interface paths {
         get?: never;
         put?: never;
         /**
-         * Gives what shows the session for another 15 minutes.
-         * @description Browsers send their cookie and no body. Each token is good once; one that is shown again later than half a minute after ends the session.
+         * Refreshes the session's access token for 15 minutes.
+         * @description Browsers send their cookie and no body. A refresh token is single-use; reusing it after more than 30 seconds revokes the session.
          */
         post: operations["renew_session"];
         delete?: never;
@@ -2151,9 +2242,9 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Offers a secret for a program that shows codes. */
+        /** Generates a TOTP secret for an authenticator app. */
         get: operations["offer_second_factor"];
-        /** Signs in with a second factor from now on, or without one. */
+        /** Enables or disables two-factor authentication. */
         put: operations["choose_second_factor"];
         post?: never;
         delete?: never;
@@ -2171,7 +2262,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Makes a link that signs a browser in, once, within 5 minutes. */
+        /** Creates a one-time browser sign-in link, valid for 5 minutes. */
         post: operations["create_sign_in_link"];
         delete?: never;
         options?: never;
@@ -2186,7 +2277,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Shows what answers here. */
+        /** Shows the server's status. */
         get: operations["get_system"];
         put?: never;
         post?: never;
@@ -2204,8 +2295,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * Sends the whole state, with the key that opens its secrets.
-         * @description One file, checked and versioned, for `novacron state restore`. Keep it safe.
+         * Downloads a backup of the cluster state, including the data key.
+         * @description One checksummed, versioned file for `novacron state restore`. Keep it safe.
          */
         get: operations["back_up_state"];
         put?: never;
@@ -2252,8 +2343,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a token.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a token.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_token"];
         trace?: never;
@@ -2265,7 +2356,7 @@ export interface paths {
             path?: never;
             cookie?: never;
         };
-        /** Adds up hours of vCPUs, memory and storage, by project. */
+        /** Reports vCPU, memory and storage hours by project. */
         get: operations["get_usage"];
         put?: never;
         post?: never;
@@ -2311,8 +2402,8 @@ export interface paths {
         options?: never;
         head?: never;
         /**
-         * Changes a user.
-         * @description The body is a JSON merge patch (RFC 7396): what it leaves out stays.
+         * Updates a user.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are unchanged.
          */
         patch: operations["patch_user"];
         trace?: never;
@@ -2328,7 +2419,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Takes the user's password away, ends its sessions, and makes a link for choosing another. */
+        /** Removes the user's password, ends their sessions, and returns a link to set a new one. */
         post: operations["reset_password_user"];
         delete?: never;
         options?: never;
@@ -2347,7 +2438,7 @@ export interface paths {
         };
         get?: never;
         put?: never;
-        /** Forgets the user's wrong passwords. */
+        /** Clears the user's sign-in lockout. */
         post: operations["unlock_user"];
         delete?: never;
         options?: never;
@@ -2380,14 +2471,14 @@ export type webhooks = Record<string, never>;
 export interface components {
     schemas: {
         /**
-         * @description The daemon of a node has ended and will be back. Until then its guests keep their rights, and
-         *     nobody calls the node lost.
+         * @description A planned restart of a node's daemon. Meanwhile its guests keep running and the node is not
+         *     marked lost.
          */
         Absence: {
-            /** @description At most this long. */
+            /** @description Maximum duration. */
             seconds: components["schemas"]["Seconds"];
         };
-        /** @description The user whose rights count. */
+        /** @description The user whose permissions apply. */
         Account: {
             full_name: string;
             kind: components["schemas"]["UserKind"];
@@ -2415,16 +2506,16 @@ export interface components {
             volume: components["schemas"]["Name"];
         };
         Attachment: {
-            /** @description The VM gives it up; it is free once the running guest has let go of it, or has ended. */
+            /** @description The volume is being detached; it is free once the guest has released it or has stopped. */
             leaving?: boolean;
             vm: components["schemas"]["Name"];
             /** Format: uuid */
             vm_uid: string;
         };
         AuditChange: {
-            /** @description Absent: it is gone. */
+            /** @description The new value; absent if the field was removed. */
             after?: unknown;
-            /** @description Absent: it was not there. */
+            /** @description The old value; absent if the field was added. */
             before?: unknown;
             /** @description `spec.memory`, `meta.labels.tier` */
             field: string;
@@ -2434,18 +2525,18 @@ export interface components {
             action: string;
             /** @description `root`, `ana`, `token ci`, as in events. */
             actor: string;
-            /** @description Where the request came from; absent: from a machine of the cluster itself, over the daemon's socket. */
+            /** @description Source address of the request. Absent for local requests over the daemon's unix socket. */
             address?: string | null;
-            /** @description Other objects that were made, changed or deleted with it: `volume/web-root`. */
+            /** @description Other objects that the request created, changed or deleted: `volume/web-root`. */
             also?: string[];
-            /** @description What differs in spec, labels and annotations; secrets are shown as set. */
+            /** @description Changes to the spec, labels and annotations. Secrets are masked. */
             changes?: components["schemas"]["AuditChange"][];
             /**
              * Format: int64
-             * @description How many such requests this entry stands for: those that are denied are counted.
+             * @description Number of identical requests in this entry; denied requests are aggregated.
              */
             count?: number;
-            /** @description The node that took the request. */
+            /** @description The node that received the request. */
             node: string;
             object?: components["schemas"]["ObjectRef"] | null;
             result: components["schemas"]["AuditResult"];
@@ -2456,11 +2547,11 @@ export interface components {
             sequence?: number;
             /**
              * Format: uuid
-             * @description The task that carries it out.
+             * @description The task that executes the request.
              */
             task?: string | null;
             time: components["schemas"]["Time"];
-            /** @description Id of the request, as its answer (`Novacron-Trace`) and the log have it. */
+            /** @description Request id, as in the `Novacron-Trace` response header and in the log. */
             trace?: string | null;
             user?: components["schemas"]["UserRef"] | null;
         };
@@ -2473,33 +2564,33 @@ export interface components {
         };
         /** @enum {string} */
         AuditResult: "done" | "denied";
-        /** @description As long as a member is awaited, no VM of the cluster starts. */
+        /** @description Marks a member that has not rejoined after a recovery. No VM starts while any member is awaited. */
         Awaited: {
             /** @description When the cluster was recovered. */
             since: components["schemas"]["Time"];
         };
-        /** @description What the maintenance of a node has asked of a VM, and what is made up for afterwards. */
+        /** @description What a node drain did to a VM, recorded so that it can be reverted. */
         Away: {
             /**
              * Format: int64
-             * @description The VM's epoch when it has gone where it was sent. With a later one somebody else has moved it
-             *     since, and it stays.
+             * @description The VM's epoch after the drain moved it. A later epoch means that it was moved again since,
+             *     and it does not return.
              */
             epoch: number;
-            /** @description The node to which it comes back. */
+            /** @description The node that the VM returns to. */
             home: components["schemas"]["Name"];
-            /** @description Its guest was shut down for it and is started again. */
+            /** @description The guest was shut down for the maintenance and will be started again. */
             stopped?: boolean;
             /**
              * Format: uuid
-             * @description Its last migration for this.
+             * @description The latest migration task for this maintenance.
              */
             task?: string | null;
         };
         /**
-         * @description Moves that bring nodes closer together. How full a node is, is the larger of the shares of its CPUs
-         *     and of its memory that are promised; the imbalance is by how much nodes differ from their mean, on
-         *     average. All in thousandths.
+         * @description A plan of migrations that evens out node load. A node's load is the larger of its allocated CPU
+         *     and memory fractions; the imbalance is the mean absolute deviation of the loads. All values are
+         *     in thousandths.
          */
         Balance: {
             /**
@@ -2509,42 +2600,43 @@ export interface components {
             before: number;
             /**
              * Format: int32
-             * @description The imbalance when the last move was over.
+             * @description The measured imbalance after the last move.
              */
             measured?: number | null;
-            /** @description In the order in which they are made. */
+            /** @description The moves, in execution order. */
             moves: components["schemas"]["Move"][];
             /**
              * Format: int32
-             * @description The imbalance after all moves, as it was to be expected.
+             * @description The predicted imbalance after all moves.
              */
             predicted: number;
-            /** @description In a sentence. */
+            /** @description One-sentence summary. */
             summary: string;
         };
-        /** @description Which balance between nodes is wanted. */
+        /** @description The goal of a balancing run. */
         BalanceRequest: {
             /**
              * Format: int32
-             * @description Percentage points by which the imbalance is to go down; as far as it is worth it unless said.
+             * @description Percentage points by which to reduce the imbalance. By default, as far as moves are
+             *     worthwhile.
              */
             gain?: number | null;
         };
         /** @description Body of `POST /v1/session/attempts`. */
         BeginSignIn: {
-            /** @description For a client that is no browser (RFC 8628). */
+            /** @description Use the device flow (RFC 8628), for clients other than browsers. */
             device?: boolean;
             provider: components["schemas"]["Name"];
         };
         /**
-         * @description A change of a medium or of forwards that was begun under a live guest, noted so that whoever did
-         *     not see its end makes sure of what it touched.
+         * @description An in-progress change of a medium or of port forwards, recorded so that an agent that missed its
+         *     completion can reconcile the affected device.
          */
         BegunChange: {
-            /** @description Either medium may lie in the drive with this name. */
+            /** @description The named drive may hold either the old or the new medium. */
             medium: string;
         } | {
-            /** @description Each of these forwards may be there or not. */
+            /** @description Each of these forwards may or may not exist. */
             ports: {
                 begins: components["schemas"]["PortForward"][];
                 ends: components["schemas"]["PortForward"][];
@@ -2559,7 +2651,7 @@ export interface components {
         Bytes: number;
         /** @enum {string} */
         Cadence: "hourly" | "daily" | "weekly" | "monthly";
-        /** @description What `GET /v1/catalogue` answers. */
+        /** @description Response of `GET /v1/catalogue`. */
         Catalogue: {
             items: components["schemas"]["CatalogueEntry"][];
         };
@@ -2568,11 +2660,11 @@ export interface components {
             name: string;
             /** @description Free text such as `Debian 12`. */
             os?: string;
-            /** @description Its checksum, for an image that never changes. */
+            /** @description Fixed checksum, for an image that never changes. */
             sha256?: string | null;
-            /** @description Where its publisher's checksums lie: lines as `sha256sum` and `sha512sum` write them. */
+            /** @description URL of the publisher's checksum file, in `sha256sum` or `sha512sum` format. */
             sums?: string | null;
-            /** @description Where the image lies. */
+            /** @description URL of the image. */
             url: string;
         };
         /** @description A CD-ROM drive; without an image it is empty. */
@@ -2581,27 +2673,27 @@ export interface components {
             /** @description Unique in the VM, also among its disks. */
             name: components["schemas"]["Name"];
         };
-        /** @description CPUs and the memory that is near to them. */
+        /** @description A NUMA cell: CPUs and their local memory. */
         Cell: {
             /**
              * Format: int32
-             * @description As the kernel counts NUMA nodes.
+             * @description The kernel's NUMA node number.
              */
             cell: number;
-            /** @description Those that guests may use. */
+            /** @description CPUs available to guests. */
             cpus: components["schemas"]["CpuSet"];
-            /** @description How far the memory of each cell is, in the cells' order: 10 is its own, 20 takes twice as long. */
+            /** @description NUMA distance to each cell, in cell order: 10 is local, 20 is twice the latency. */
             distances?: number[];
             memory: components["schemas"]["Bytes"];
         };
-        /** @description What a VM holds of one NUMA cell of its node. */
+        /** @description A VM's reservation in one NUMA cell of its node. */
         CellShare: {
             /**
              * Format: int32
              * @description The cell's number.
              */
             cell: number;
-            /** @description What the cell's counters hold for this VM. */
+            /** @description CPU reserved for this VM in the cell. */
             cpu: components["schemas"]["MilliCpu"];
             /**
              * Format: int32
@@ -2609,10 +2701,10 @@ export interface components {
              */
             cpus: number;
             memory: components["schemas"]["Bytes"];
-            /** @description Physical CPUs that no other VM runs on: as many as `cpus`, for a VM that is `pinned`. */
+            /** @description Dedicated physical CPUs of a `pinned` VM, one per virtual CPU in `cpus`. */
             pinned?: components["schemas"]["CpuSet"];
         };
-        /** @description What VMs hold of a NUMA cell. */
+        /** @description Resource allocation of a NUMA cell. */
         CellUse: {
             /**
              * Format: int32
@@ -2620,33 +2712,33 @@ export interface components {
              */
             cell: number;
             cpu: components["schemas"]["MilliCpu"];
-            /** @description The most that VMs may hold. */
+            /** @description Allocatable CPU. */
             cpu_max: components["schemas"]["MilliCpu"];
             memory: components["schemas"]["Bytes"];
             memory_max: components["schemas"]["Bytes"];
-            /** @description CPUs that belong to one VM each. */
+            /** @description CPUs that are each pinned to one VM. */
             pinned: components["schemas"]["CpuSet"];
         };
         /** @description Body of `POST /v1/session/password`. */
         ChangePassword: {
             new_password: string;
-            /** @description The present one. */
+            /** @description The current password. */
             password: string;
         };
         /** @description Body of `clone`. */
         CloneRequest: {
-            /** @description Of the new VM. */
+            /** @description Name of the new VM. */
             name: components["schemas"]["Name"];
-            /** @description What the new VM is to do: `stopped` unless said. */
+            /** @description Desired run state of the new VM. Defaults to `stopped`. */
             run?: components["schemas"]["Run"];
             snapshot?: components["schemas"]["Name"] | null;
         };
         /**
-         * @description Contents of the `cidata` disk. `user_data` as given wins over the other fields where both
-         *     speak of the same thing.
+         * @description Contents of the `cidata` disk. `user_data` takes precedence where it conflicts with other
+         *     fields.
          */
         CloudInit: {
-            /** @description Absent: the VM's name. */
+            /** @description Defaults to the VM's name. */
             hostname?: string | null;
             /** @description Additional lines of `meta-data` (YAML). */
             meta_data?: string | null;
@@ -2659,8 +2751,8 @@ export interface components {
             user_data?: string | null;
         };
         /**
-         * @description Contents of the `cidata` disk. `user_data` as given wins over the other fields where both
-         *     speak of the same thing.
+         * @description Contents of the `cidata` disk. `user_data` takes precedence where it conflicts with other
+         *     fields.
          */
         CloudInitPatch: {
             hostname?: (string | null) | null;
@@ -2670,100 +2762,100 @@ export interface components {
             ssh_keys?: string[] | null;
             user_data?: (string | null) | null;
         };
-        /** @description The version of what members write and say to each other. */
+        /** @description The cluster version: the format of stored data and of messages between members. */
         ClusterVersion: {
             /**
              * Format: int32
-             * @description In use: a program that does not know it takes no part.
+             * @description The version in use. A binary that does not support it cannot participate.
              */
             active: number;
-            /** @description Members that have to be upgraded before that can be activated. */
+            /** @description Members that must be upgraded before `newest` can be activated. */
             behind: string[];
             /**
              * Format: int32
-             * @description The newest that any member knows.
+             * @description The newest version that any member supports.
              */
             newest: number;
-            /** @description All of this in a sentence. */
+            /** @description One-sentence summary. */
             summary: string;
         };
-        /** @description `GET /v1/cluster`, as the node that answers sees it. */
+        /** @description Response of `GET /v1/cluster`: the cluster as the responding node sees it. */
         ClusterView: {
             /**
              * Format: uuid
-             * @description Never changes; absent as long as the cluster has none.
+             * @description Immutable cluster id; absent until one is assigned.
              */
             id?: string | null;
-            /** @description The node that leads; absent while there is none or it is not known. */
+            /** @description The leader node; absent if there is none or it is unknown. */
             leader?: string | null;
-            /** @description In the order of their numbers. */
+            /** @description Sorted by member number. */
             members: components["schemas"]["MemberView"][];
-            /** @description What may be lost and what to do about it, in a sentence. */
+            /** @description One sentence on quorum health and the recommended action. */
             summary: string;
             /**
              * Format: int64
-             * @description Raised with every election.
+             * @description The Raft term; increases with every election.
              */
             term: number;
             /**
              * Format: int64
-             * @description How many more voters may be lost before the cluster stops.
+             * @description Number of further voter failures that the cluster tolerates without losing quorum.
              */
             tolerates: number;
             version?: components["schemas"]["ClusterVersion"] | null;
             /**
              * Format: int64
-             * @description How many vote.
+             * @description Number of voters.
              */
             voters: number;
         };
         /**
-         * @description What kind of failure this is; stable, meant for programs.
+         * @description The error category; stable and machine-readable.
          * @enum {string}
          */
         Code: "invalid" | "unauthenticated" | "denied" | "not_found" | "conflict" | "precondition_failed" | "too_many" | "exhausted" | "too_large" | "unsupported" | "timeout" | "storage_full" | "unavailable" | "internal";
         /**
-         * @description In what order a guest finds its disks after a restore.
+         * @description The consistency of the disks after a restore.
          * @enum {string}
          */
         Consistency: "filesystem" | "crash";
         Consumption: {
             /**
              * Format: double
-             * @description Likewise: what they were given, not what they touch.
+             * @description GiB hours of memory allocated to running and paused guests, whether or not they use it.
              */
             memory_gib_hours: number;
             /**
              * Format: double
-             * @description Sizes of volumes as guests see them, attached or not.
+             * @description GiB hours of provisioned volume size, attached or not.
              */
             storage_gib_hours: number;
             /**
              * Format: double
-             * @description Of guests that are up, paused ones included.
+             * @description Virtual CPU hours of running and paused guests.
              */
             vcpu_hours: number;
         };
-        /** @description The originals of a copy in the making. */
+        /** @description The source of a copy in progress. */
         Copying: {
             /** Format: uuid */
             snapshot_uid?: string | null;
             /** Format: uuid */
             volume_uid: string;
         };
-        /**
-         * @description What an x86-64 CPU offers to programs. A set of features: a level stands for those that nearly
-         *     always come together, so that the rest is short.
-         */
+        /** @description The feature set of an x86-64 CPU: a microarchitecture level plus additional features. */
         Cpu: {
-            /** @description What there is beyond it, in QEMU's words and in their order. */
+            /** @description Features beyond the level, by their QEMU names, sorted. */
             features?: string[];
             /**
              * Format: int32
-             * @description The level of x86-64, from 1 to 4, as its ABI defines them.
+             * @description The x86-64 microarchitecture level, 1 to 4, as defined by the ABI.
              */
             level: number;
-            /** @description As the CPU tells it: `GenuineIntel`. Kernels choose by it how they call and what they mend. */
+            /**
+             * @description The CPUID vendor, such as `GenuineIntel`. Kernels choose system call instructions and errata
+             *     workarounds by it.
+             */
             vendor: string;
         };
         /**
@@ -2772,11 +2864,11 @@ export interface components {
          */
         CpuModel: "baseline" | "host";
         /**
-         * @description CPUs by their numbers, written as the kernel does: `0-3,8`.
+         * @description A set of CPU numbers in the kernel's list format: `0-3,8`.
          * @example 0-3,8
          */
         CpuSet: string;
-        /** @description What a deletion takes along and what it leaves. */
+        /** @description The objects that a deletion removes and those that it keeps. */
         DeletePreview: {
             goes: components["schemas"]["ObjectRef"][];
             stays: components["schemas"]["ObjectRef"][];
@@ -2786,15 +2878,15 @@ export interface components {
             volume: components["schemas"]["Name"];
         };
         /**
-         * @description A disk of a VM. When `volume` is absent on creation, a volume named `VM-DISK` is made from
-         *     `size`, `pool` and `image`, and goes when the VM goes.
+         * @description A disk of a VM. If `volume` is absent on creation, a volume named `VM-DISK` is created from
+         *     `size`, `pool` and `image`, and is deleted with the VM.
          */
         Disk: {
             bus?: components["schemas"]["DiskBus"] | null;
             image?: components["schemas"]["ImageName"] | null;
             /** @description Unique in the VM; also the disk's serial number in the guest. */
             name: components["schemas"]["Name"];
-            /** @description The volume was made with the VM and goes with it. */
+            /** @description The volume was created with the VM and is deleted with it. */
             owned?: boolean;
             pool?: components["schemas"]["Name"] | null;
             size?: components["schemas"]["Bytes"] | null;
@@ -2817,22 +2909,25 @@ export interface components {
         DrainRequest: {
             /**
              * Format: int32
-             * @description How many VMs may be on their way at the same time; 2 unless said.
+             * @description Maximum number of concurrent migrations. Defaults to 2.
              */
             at_once?: number | null;
-            /** @description Cut the power of those that are not down in time. */
+            /** @description Force off guests that do not shut down in time. */
             force?: boolean;
-            /** @description Shut guests down that cannot leave; otherwise they run on, and the task waits for them. */
+            /**
+             * @description Shut down guests that cannot migrate. Otherwise they keep running and the task waits for
+             *     them.
+             */
             stop?: boolean;
         };
-        /** @description What went wrong, with what, and what to do. */
+        /** @description An error with its category, the offending field and a hint. */
         Error: {
             code: components["schemas"]["Code"];
-            /** @description JSON path of the input at fault (`spec.memory`), where there is one. */
+            /** @description JSON path of the offending input (`spec.memory`), if any. */
             field?: string | null;
-            /** @description What to do about it. */
+            /** @description How to fix the problem. */
             hint?: string | null;
-            /** @description One sentence without a full stop, naming the thing at fault. */
+            /** @description One sentence without a full stop that names the affected object. */
             message: string;
         };
         Event: {
@@ -2847,7 +2942,7 @@ export interface components {
              * @description Position in the stream; assigned by the store.
              */
             sequence?: number;
-            /** @description One sentence for people. */
+            /** @description One human-readable sentence. */
             text: string;
             time: components["schemas"]["Time"];
         };
@@ -2864,7 +2959,7 @@ export interface components {
             argv: string[];
             /** @description `NAME=value`. */
             env?: string[];
-            /** @description Base64; what the program reads. */
+            /** @description Standard input of the program, in base64. */
             stdin?: string | null;
             timeout?: components["schemas"]["Seconds"] | null;
         };
@@ -2883,7 +2978,7 @@ export interface components {
         };
         Exit: {
             cause: components["schemas"]["ExitCause"];
-            /** @description Last words of the hypervisor, where there are any. */
+            /** @description The hypervisor's last output, if any. */
             detail?: string | null;
             /**
              * Format: int64
@@ -2895,35 +2990,35 @@ export interface components {
         };
         /** @enum {string} */
         ExitCause: "guest" | "requested" | "crash" | "host_boot" | "lease";
-        /** @description Every node as the scheduler sees it for one VM. */
+        /** @description The scheduler's evaluation of every node for one VM. */
         Explanation: {
             choice?: components["schemas"]["Name"] | null;
             node?: components["schemas"]["Name"] | null;
-            /** @description The best first, then those on which it cannot run. */
+            /** @description Eligible nodes, best first, then ineligible nodes. */
             nodes: components["schemas"]["NodeFit"][];
-            /** @description Both in a sentence. */
+            /** @description One-sentence summary. */
             summary: string;
         };
         /**
-         * @description Why a verb was given up: a guest that did not stop in time, a snapshot that is gone. For tasks
-         *     to report; a start that failed is told by `state` and `exit` instead.
+         * @description Why a verb failed, such as a stop timeout or a missing snapshot. Tasks report it. A failed start
+         *     is reported through `state` and `exit` instead.
          */
         Failure: {
             action: components["schemas"]["Action"];
             error: components["schemas"]["Error"];
             /**
              * Format: int64
-             * @description The generation that asked for it.
+             * @description The generation that requested it.
              */
             generation: number;
             /**
              * Format: int64
-             * @description The order's number, for restart, reset and restore; the hold's, for a stop of all guests of
-             *     a node; else zero.
+             * @description The request number for restart, reset and restore; the hold number for `stop-guests`;
+             *     otherwise zero.
              */
             order?: number;
         };
-        /** @description What is wrong with some entries that follow each other. */
+        /** @description A defect in a range of consecutive entries. */
         Fault: {
             /** Format: int64 */
             first: number;
@@ -2931,17 +3026,17 @@ export interface components {
             /** Format: int64 */
             last: number;
         };
-        /** @description An operator knows that the machine of a lost node is off: nobody need wait for it. */
+        /** @description An operator's confirmation that a lost node is powered off, so the cluster need not wait for it. */
         Fence: {
             /**
              * Format: int64
-             * @description The loss (`health.losses`) that it was said of. Of a machine that has answered since, nobody
-             *     knows.
+             * @description The loss (`health.losses`) that the confirmation applies to. It is void once the node has
+             *     responded again.
              */
             loss: number;
             since: components["schemas"]["Time"];
         };
-        /** @description What was used at a moment, or on average since. */
+        /** @description A metrics sample: current usage, or the mean over one step. */
         Figure: {
             cpu?: components["schemas"]["MilliCpu"] | null;
             disk_read?: components["schemas"]["Bytes"] | null;
@@ -2959,41 +3054,38 @@ export interface components {
             memory?: components["schemas"]["Bytes"] | null;
             network_received?: components["schemas"]["Bytes"] | null;
             network_sent?: components["schemas"]["Bytes"] | null;
-            /** @description In a list of points: when the step began that this is the mean of. */
+            /** @description Time of the sample. In a series, the start of the averaged step. */
             time: components["schemas"]["Time"];
         };
-        /** @description The newest figures of many VMs, or of all nodes. */
+        /** @description The latest metrics of several VMs, or of all nodes. */
         FigureList: {
             items: components["schemas"]["FigureSummary"][];
-            /** @description How far the numbers of a trend lie apart. */
+            /** @description Interval between the values of a trend. */
             step: components["schemas"]["Seconds"];
         };
-        /** @description One VM or node in a list of many. */
+        /** @description Summary metrics of one VM or node in a list. */
         FigureSummary: {
             /** Format: int32 */
             cpus: number;
             memory_max: components["schemas"]["Bytes"];
             name: components["schemas"]["Name"];
             now?: components["schemas"]["Figure"] | null;
-            /**
-             * @description `cpu` of the last quarter of an hour, a number for each step, oldest first; empty if none is
-             *     known.
-             */
+            /** @description CPU usage over the last 15 minutes, one value per step, oldest first; empty if unknown. */
             trend: (number | null)[];
         };
-        /** @description The last hour of one VM or node. */
+        /** @description Metrics of one VM or node for the last hour. */
         Figures: {
             /**
              * Format: int32
-             * @description Of the VM or the node.
+             * @description Number of CPUs of the VM or node.
              */
             cpus: number;
-            /** @description What `memory` is out of. */
+            /** @description Total memory, the upper bound of `memory`. */
             memory_max: components["schemas"]["Bytes"];
             now?: components["schemas"]["Figure"] | null;
             /** @description Oldest first. The last one may still change. */
             points: components["schemas"]["Figure"][];
-            /** @description How far points lie apart; where nothing was measured there is none. */
+            /** @description Interval between points. Steps without a measurement have no point. */
             step: components["schemas"]["Seconds"];
         };
         /**
@@ -3004,11 +3096,11 @@ export interface components {
         /** @enum {string} */
         Flaw: "missing" | "altered" | "unlinked" | "replaced";
         /**
-         * @description The node that puts the pool's marker into its directory. Once it has, no other does: a node that
-         *     finds none there does not look at the pool's files.
+         * @description The node that writes the marker file into a shared pool's directory. No other node writes one: a
+         *     node that finds no marker does not have the shared storage mounted.
          */
         Founder: {
-            /** @description The marker is there. */
+            /** @description The marker has been written. */
             done?: boolean;
             node: components["schemas"]["Name"];
         };
@@ -3070,23 +3162,23 @@ export interface components {
         GroupPlace: "node" | "zone";
         /** @enum {string} */
         GroupPolicy: "affinity" | "anti_affinity";
-        /** @description A role that those in a group have. */
+        /** @description Maps a provider group to a role. */
         GroupRole: {
-            /** @description As the provider writes it; `*`: everybody whom it knows. */
+            /** @description The group name at the provider; `*` matches all its users. */
             group: string;
             organization?: components["schemas"]["Name"] | null;
             project?: components["schemas"]["ProjectName"] | null;
             role: components["schemas"]["Name"];
         };
-        /** @description Looked at when a VM of the group is given a node: one that has a node stays there. */
+        /** @description The rule of a placement group. It applies when a VM is scheduled; a placed VM is not moved. */
         GroupSpec: {
-            /** @description What counts as one place. */
+            /** @description The topology domain that the rule applies to. */
             over?: components["schemas"]["GroupPlace"];
             policy: components["schemas"]["GroupPolicy"];
-            /** @description Break the rule rather than let a VM wait. */
+            /** @description Soft rule: violate it rather than leave a VM pending. */
             preferred?: boolean;
         };
-        /** @description Looked at when a VM of the group is given a node: one that has a node stays there. */
+        /** @description The rule of a placement group. It applies when a VM is scheduled; a placed VM is not moved. */
         GroupSpecPatch: {
             over?: components["schemas"]["GroupPlace"] | null;
             policy?: components["schemas"]["GroupPolicy"];
@@ -3094,17 +3186,17 @@ export interface components {
         };
         /** @description Derived when read. */
         GroupStatus: {
-            /** @description Where its rule does not hold now. */
+            /** @description Describes a current violation of the rule. */
             reason?: string | null;
             /**
              * Format: int64
-             * @description How many VMs name the group.
+             * @description Number of VMs in the group.
              */
             vms?: number;
         };
-        /** @description What the guest agent tells. */
+        /** @description Information reported by the guest agent. */
         GuestAgent: {
-            /** @description Without loopback and link-local ones. */
+            /** @description IP addresses, excluding loopback and link-local. */
             addresses?: string[];
             hostname?: string;
             /** @description `PRETTY_NAME` of the guest's os-release. */
@@ -3114,13 +3206,13 @@ export interface components {
         /** @enum {string} */
         GuestStream: "serial" | "screen";
         /**
-         * @description What happens to a VM when its node is lost.
+         * @description High availability policy: what happens to a VM when its node is lost.
          * @enum {string}
          */
         Ha: "none" | "restart";
         /**
-         * @description The part of a spec that makes the machine. The agent keeps it for a running guest, because the
-         *     spec may go ahead.
+         * @description The virtual hardware part of a spec. The agent records it for a running guest, because the spec
+         *     can change meanwhile.
          */
         Hardware: {
             boot?: string[];
@@ -3137,36 +3229,39 @@ export interface components {
             tpm?: boolean;
         };
         /**
-         * @description SHA-256 over an entry and its whole past; hex on the wire.
+         * @description SHA-256 over an entry and all earlier entries, in hex.
          * @example e3b0c44298fc1c149afbf4c8996fb92427ae41e4649b934ca495991b7852b855
          */
         Hash: string;
-        /** @description An entry by its place: whoever has noted it can tell later whether all up to there is as it was. */
+        /** @description A checkpoint of the chain. Record it to verify later that no entry up to it has changed. */
         Head: {
             hash: components["schemas"]["Hash"];
             /** Format: int64 */
             sequence: number;
         };
-        /** @description Whether a node answers the one that leads the cluster. */
+        /** @description Node health as observed by the cluster leader. */
         Health: {
             /**
              * Format: int64
-             * @description How often the node was lost so far. A right that it had before the last time is void.
+             * @description Number of times the node was lost. A lease from before the latest loss is invalid.
              */
             losses?: number;
             since: components["schemas"]["Time"];
             state: components["schemas"]["NodeState"];
         };
-        /** @description The node's guests are to be down, whatever their VMs' specs say: its host is about to go. */
+        /**
+         * @description A request to keep all guests of a node stopped, regardless of their specs, before the host shuts
+         *     down.
+         */
         Hold: {
-            /** @description The boot of the host that it is for; after the next one guests start again. */
+            /** @description The host boot that the hold applies to; guests start again after the next boot. */
             boot_id: string;
             /**
              * Format: int64
-             * @description Raised with every request.
+             * @description Incremented with every request.
              */
             number: number;
-            /** @description `start-guests` has ended it. */
+            /** @description The hold was released by `start-guests`. */
             released?: boolean;
             since: components["schemas"]["Time"];
             /** @description How guests are shut down. */
@@ -3178,23 +3273,23 @@ export interface components {
             cpu?: components["schemas"]["Cpu"] | null;
             /** @description `qemu` or `sim`. */
             driver: string;
-            /** @description What machines cannot have there, for want of other programs: `uefi`, `uefi_secure`, `tpm`. */
+            /** @description Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`. */
             lacks?: string[];
             /**
-             * @description Names of the optional powers: `control`, `serial`, `screen`, `guest_agent`, `snapshots`,
-             *     `bridges`, `affinity`.
+             * @description Optional capabilities: `control`, `serial`, `screen`, `guest_agent`, `snapshots`, `bridges`,
+             *     `affinity`.
              */
             powers: string[];
-            /** @description The evidence for the choice of accelerator, as a sentence. */
+            /** @description Why this accelerator was chosen. */
             reason: string;
             version: string;
         };
-        /** @description Who a user is to a provider. */
+        /** @description A user's identity at a provider. */
         Identity: {
-            /** @description Those that had a role at the last sign-in. */
+            /** @description The user's groups that mapped to a role at the last sign-in. */
             groups: string[];
             provider: components["schemas"]["Name"];
-            /** @description What it knows the user by, whatever name and address become. */
+            /** @description The provider's stable user id, which survives changes of name and email address. */
             subject: string;
         };
         Image: {
@@ -3202,35 +3297,29 @@ export interface components {
             spec: components["schemas"]["ImageSpec"];
             status: components["schemas"]["ImageStatus"];
         };
-        /** @description What the import found; complete when `ready` is set. */
+        /** @description The result of the import; complete when `ready` is set. */
         ImageContent: {
             error?: components["schemas"]["Error"] | null;
             format?: components["schemas"]["ImageFormat"] | null;
             kind: components["schemas"]["ImageKind"];
             machine?: components["schemas"]["ImageMachine"] | null;
             ready?: components["schemas"]["Time"] | null;
-            /**
-             * @description SHA-256 of the source as it arrived. It may follow a moment after `ready`: absent until it is
-             *     known.
-             */
+            /** @description SHA-256 of the source as received. It may be set shortly after `ready`. */
             sha256?: string;
-            /** @description Bytes of the source as it arrived. */
+            /** @description Size of the source as received, in bytes. */
             size?: components["schemas"]["Bytes"];
             stored?: components["schemas"]["Bytes"] | null;
-            /**
-             * @description Size of the disk that a guest sees, of several the first; zero for a bundle without disk and
-             *     for an ISO.
-             */
+            /** @description Guest-visible size of the (first) disk; zero for an ISO and for a bundle without a disk. */
             virtual_size?: components["schemas"]["Bytes"];
         };
         /** @description An image's files on a node that did not import it. */
         ImageCopy: {
-            /** @description Why they have not come. It is tried again as long as somebody there needs them. */
+            /** @description Why the copy failed. It is retried as long as the node needs the image. */
             error?: string | null;
             node: components["schemas"]["Name"];
             ready?: components["schemas"]["Time"] | null;
         };
-        /** @description A disk of an image that has several. */
+        /** @description One disk of a multi-disk image. */
         ImageDisk: {
             bus?: components["schemas"]["DiskBus"] | null;
             name: components["schemas"]["Name"];
@@ -3242,13 +3331,13 @@ export interface components {
             spec: components["schemas"]["ImageSpec"];
         };
         /**
-         * @description What a source can be, by its first bytes.
+         * @description Format of the source, detected from its first bytes.
          * @enum {string}
          */
         ImageFormat: "raw" | "qcow2" | "vmdk" | "vhdx" | "iso" | "bundle";
         /** @enum {string} */
         ImageKind: "disk" | "bundle" | "iso";
-        /** @description A VM as it was when it was exported, without secrets and without the media in its drives. */
+        /** @description The definition of an exported VM, without secrets and CD-ROM media. */
         ImageMachine: {
             /** @description As in a VM's spec. */
             boot?: string[];
@@ -3263,7 +3352,7 @@ export interface components {
                 [key: string]: string;
             };
             memory: components["schemas"]["Bytes"];
-            /** @description Of the VM that was exported. */
+            /** @description Name of the exported VM. */
             name: components["schemas"]["Name"];
             nics?: components["schemas"]["Nic"][];
             notes?: string;
@@ -3272,8 +3361,8 @@ export interface components {
             tpm?: boolean;
         };
         /**
-         * @description What a request names an image by: an image's name, or an entry of the catalogue such as
-         *     `debian/12`, which is imported as `debian-12` unless that is there. Stored is always a name.
+         * @description An image reference in a request: an image name, or a catalogue entry such as `debian/12`, which
+         *     is imported as `debian-12` unless that image exists. Stored objects always hold the image name.
          * @example debian/12
          */
         ImageName: string;
@@ -3298,16 +3387,16 @@ export interface components {
             spec?: components["schemas"]["ImageSpecPatch"];
         };
         ImageSource: {
-            /** @description The node fetches it: `http` or `https`. */
+            /** @description The node downloads it over `http` or `https`. */
             url: string;
         } | {
             /**
-             * @description An entry of the catalogue, such as `debian/12`: the node fetches it, and its publisher's
+             * @description A catalogue entry such as `debian/12`. The node downloads the image and its publisher's
              *     checksum.
              */
             catalogue: string;
         } | {
-            /** @description A client sends it: `PUT …/images/{name}/content`. */
+            /** @description A client uploads it: `PUT …/images/{name}/content`. */
             upload: Record<string, never>;
         };
         ImageSpec: {
@@ -3329,16 +3418,16 @@ export interface components {
         ImageStatus: {
             content?: components["schemas"]["ImageContent"] | null;
             /**
-             * @description On other nodes, which fetch it when a VM or a volume there needs it. A section for each; writer:
-             *     that node's agent. An image on a shared pool needs none.
+             * @description Copies on other nodes, which fetch the image when a VM or volume there needs it. One section
+             *     per node; writer: that node's agent. An image in a shared pool needs no copies.
              */
             copies?: components["schemas"]["ImageCopy"][];
             location?: components["schemas"]["Location"] | null;
             reason?: string | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["ImageState"];
         };
-        /** @description At most this much in a second, reading and writing together. */
+        /** @description I/O limits for reads and writes combined. */
         IoLimits: {
             bandwidth?: components["schemas"]["Bytes"] | null;
             /**
@@ -3347,7 +3436,7 @@ export interface components {
              */
             iops?: number | null;
         };
-        /** @description At most this much in a second, reading and writing together. */
+        /** @description I/O limits for reads and writes combined. */
         IoLimitsPatch: {
             bandwidth?: components["schemas"]["Bytes"] | null;
             iops?: (number | null) | null;
@@ -3373,34 +3462,42 @@ export interface components {
         JoinTokenSpec: {
             description?: string;
             expires?: components["schemas"]["Time"] | null;
-            /** @description It may lead to a loopback address, which only processes of the same machine reach. */
+            /** @description Allows a loopback address in the token, for clusters on one machine. */
             loopback?: boolean;
-            /** @description What the new member's role will be. */
+            /** @description The role of the nodes that join. */
             role?: components["schemas"]["MemberRole"];
+            /**
+             * Format: int32
+             * @description How many nodes can join with it. Default: 1.
+             */
+            uses?: number | null;
         };
         JoinTokenStatus: {
+            /** @description The uses after the first, oldest first. Writer: admission of the join. */
+            reused?: components["schemas"]["JoinUse"][];
             used?: components["schemas"]["JoinUse"] | null;
         };
-        /** @description The one use of a join token. */
+        /** @description One use of a join token. */
         JoinUse: {
             at: components["schemas"]["Time"];
-            /** @description Hex SHA-256 of the new member's public key: who asks again with it gets the same answer. */
+            /** @description Hex SHA-256 of the new member's public key: a retry with the same key gets the same response. */
             key: string;
             member: components["schemas"]["Name"];
         };
-        /** @description What may be told of the data key. */
+        /** @description Non-secret information about the data key. */
         KeyStatus: {
-            /** @description Names the key, and tells nothing of it. */
+            /** @description Identifies the key without revealing it. */
             id: string;
             /**
              * Format: int64
-             * @description How many secrets the state holds.
+             * @description Number of secrets in the cluster state.
              */
             secrets: number;
             since?: components["schemas"]["Time"] | null;
             /**
              * Format: int64
-             * @description How many of them are sealed under a former key, because a rotation was cut short. The next one takes them along.
+             * @description Number of secrets still encrypted with an earlier key because a rotation was interrupted.
+             *     The next rotation re-encrypts them.
              */
             stale: number;
         };
@@ -3409,42 +3506,45 @@ export interface components {
             at: components["schemas"]["Time"];
         };
         /**
-         * @description A node that the VM has left, and that has yet to clean up after it. Writer: the migration
-         *     controller; the node's agent takes its own away.
+         * @description A node that still has to clean up after a migration of the VM. Writer: the migration controller;
+         *     the node's agent removes its own entry.
          */
         Left: {
-            /** @description Disks that have gone with the VM, or were to come with it. */
+            /**
+             * @description Leftover files of disks that were migrated away, or whose migration to this node was rolled
+             *     back.
+             */
             files?: components["schemas"]["LeftFile"][];
             node: components["schemas"]["Name"];
         };
-        /** @description What a node still has of a volume that is another's. */
+        /** @description A leftover file of a volume that belongs to another node. */
         LeftFile: {
             pool: components["schemas"]["Name"];
             /**
              * Format: uuid
-             * @description Its uid.
+             * @description The volume's uid.
              */
             volume: string;
         };
         /** @enum {string} */
         Level: "info" | "warning" | "error";
-        /** @description How far a running task has come. */
+        /** @description Progress of a running task. */
         Live: {
             /**
              * Format: int64
-             * @description Units done and in all (bytes, mostly); both zero when unknown.
+             * @description Units completed out of `total` (usually bytes); both are zero when unknown.
              */
             done?: number;
-            /** @description What was done up to now, oldest first, at most 64 lines. */
+            /** @description The log so far, oldest first, at most 64 lines. */
             log?: components["schemas"]["LogLine"][];
             /**
              * Format: int32
-             * @description Which of the `of` steps of such a task this is, from 1; both zero when it is none of them.
+             * @description Position of the current step among `of` steps, from 1. Both are zero for an unnumbered step.
              */
             number?: number;
             /** Format: int32 */
             of?: number;
-            /** @description What happens now: `downloading`, `converting`, `waiting for the guest to stop`. */
+            /** @description The current step: `downloading`, `converting`, `waiting for the guest to stop`. */
             step: string;
             /** Format: int64 */
             total?: number;
@@ -3457,20 +3557,20 @@ export interface components {
             text: string;
             time: components["schemas"]["Time"];
         };
-        /** @description The node gives its VMs to others, or gets them back. */
+        /** @description A drain of the node, or the return of its VMs afterwards. */
         Maintenance: {
             /**
              * Format: int32
-             * @description VMs that are on their way at the same time.
+             * @description Maximum number of concurrent migrations.
              */
             at_once: number;
-            /** @description It is over: the node takes VMs, and those that left for it come back. */
+            /** @description Maintenance has ended: the node accepts VMs, and the drained VMs migrate back. */
             returning?: boolean;
             since: components["schemas"]["Time"];
             stop?: components["schemas"]["StopOrder"] | null;
             /**
              * Format: uuid
-             * @description The task that follows it.
+             * @description The task that tracks it.
              */
             task: string;
         };
@@ -3500,19 +3600,22 @@ export interface components {
             spec?: components["schemas"]["MemberSpecPatch"];
         };
         /**
-         * @description How a member takes part. Voters decide together; more than half of them must be there.
+         * @description The role of a member. A majority of the voters must be reachable for quorum.
          * @enum {string}
          */
         MemberRole: "auto" | "voter" | "worker" | "witness";
         MemberSpec: {
-            /** @description Where the other nodes reach it, `HOST:PORT`; may be empty as long as it is alone. */
+            /** @description `HOST:PORT` at which other nodes reach it; may be empty in a single-node cluster. */
             address?: string;
             /**
              * Format: int64
-             * @description The node's id in Raft. Fixed, and never given to another.
+             * @description The node's Raft id; immutable and never reused.
              */
             number: number;
-            /** @description It has a copy of the state, and the cluster's keys. Who has none is given them when it is to vote. */
+            /**
+             * @description The member has a replica of the state and the cluster's keys. A member without them receives
+             *     them before it becomes a voter.
+             */
             replica?: boolean;
             role?: components["schemas"]["MemberRole"];
         };
@@ -3520,39 +3623,39 @@ export interface components {
             address?: string | null;
             /**
              * Format: int64
-             * @description The node's id in Raft. Fixed, and never given to another.
+             * @description The node's Raft id; immutable and never reused.
              */
             number?: number;
             replica?: boolean | null;
             role?: components["schemas"]["MemberRole"] | null;
         };
-        /** @description What is live stands in [`crate::cluster::ClusterView`]. */
+        /** @description Stored status of a member; live status is in [`crate::cluster::ClusterView`]. */
         MemberStatus: {
             awaited?: components["schemas"]["Awaited"] | null;
             /**
              * Format: int32
-             * @description The newest version of the cluster that its program knows; absent: the first. Writer: the member when it
-             *     starts, a worker through its voter.
+             * @description The newest cluster version that its binary supports; absent means the first version. Writer:
+             *     the member at startup; a worker writes it through its voter.
              */
             version?: number | null;
         };
         MemberView: {
             address?: string;
-            /** @description Since the cluster was recovered it has not come back, and so no VM starts. */
+            /** @description The member has not rejoined since the cluster was recovered, which blocks all VM starts. */
             awaited?: boolean;
             /**
              * Format: int64
-             * @description Entries of the log that it has yet to receive; known to the leader.
+             * @description Number of log entries that the member has yet to receive. Only the leader knows it.
              */
             lag?: number | null;
             leader: boolean;
             name: string;
             /** Format: int64 */
             number: number;
-            /** @description Absent: not known here. */
+            /** @description Absent if this node does not know. */
             reachable?: boolean | null;
             role: components["schemas"]["MemberRole"];
-            /** @description It votes now. */
+            /** @description Whether the member currently votes. */
             voter: boolean;
         };
         /** @description Identity and history of an object. */
@@ -3577,7 +3680,8 @@ export interface components {
             project?: components["schemas"]["ProjectName"] | null;
             /**
              * Format: int64
-             * @description The store's revision of the spec's last write: the `ETag`. Not stored in the record itself.
+             * @description Store revision of the last write to the spec, used as the `ETag`. Not stored in the record
+             *     itself.
              */
             revision?: number;
             /**
@@ -3586,7 +3690,7 @@ export interface components {
              */
             uid: string;
         };
-        /** @description What a project has used in one hour. An hour in which that is nothing has no entry. */
+        /** @description A project's usage during one hour. Hours without usage have no entry. */
         MeterEntry: {
             project: components["schemas"]["ProjectName"];
             /**
@@ -3594,11 +3698,11 @@ export interface components {
              * @description Position in the stream; assigned by the store.
              */
             sequence?: number;
-            /** @description The beginning of the hour, or the moment in it from which there was something to count. */
+            /** @description The start of the hour, or the time within it at which usage began. */
             time: components["schemas"]["Time"];
             /**
              * Format: uuid
-             * @description The project's: another one may have had its name.
+             * @description The project's uid, since project names can be reused.
              */
             uid: string;
             used: components["schemas"]["Consumption"];
@@ -3616,14 +3720,14 @@ export interface components {
             deadline?: components["schemas"]["Seconds"] | null;
             /**
              * Format: int64
-             * @description For how long the guest may stand still; 300 unless said.
+             * @description Maximum downtime in milliseconds. Defaults to 300.
              */
             max_downtime_ms?: number | null;
             mode?: components["schemas"]["MigrationMode"] | null;
             pool?: components["schemas"]["Name"] | null;
             to?: components["schemas"]["Name"] | null;
         };
-        /** @description Where a VM went, and what that took beside what was expected. */
+        /** @description Source, target, and the forecast and measured statistics of a migration. */
         Migrated: {
             forecast?: components["schemas"]["Passage"] | null;
             from: components["schemas"]["Name"];
@@ -3631,69 +3735,72 @@ export interface components {
             method?: components["schemas"]["MigrationMethod"] | null;
             to: components["schemas"]["Name"];
         };
-        /** @description There as long as a migration is under way. Writer: the migration controller; admission begins it. */
+        /** @description A migration in progress. Writer: the migration controller; admission creates it. */
         Migration: {
             bandwidth?: components["schemas"]["Bytes"] | null;
             began: components["schemas"]["Time"];
-            /** @description The guest changes so little that it need not be slowed down for the copy to come to an end. */
+            /** @description The guest's dirty rate is low enough for the copy to converge without throttling. */
             calm?: boolean;
-            /** @description How this is divided over the NUMA cells of `to`. */
+            /** @description The reservation per NUMA cell of the target. */
             cells?: components["schemas"]["CellShare"][];
-            /** @description What the counters of `to` hold for it until it is placed there. */
+            /** @description CPU reserved on the target until the VM is placed there. */
             cpu: components["schemas"]["MilliCpu"];
-            /** @description Undone if the guest has not arrived by then, counted from `began`. */
+            /** @description Timeout, counted from `began`. The migration is rolled back when it expires. */
             deadline: components["schemas"]["Seconds"];
-            /** @description What lies on pools that `to` does not reach, and comes along. */
+            /** @description Disks to copy because the target has no access to their pools. */
             disks?: components["schemas"]["MovingDisk"][];
             failure?: components["schemas"]["Error"] | null;
             forecast?: components["schemas"]["Passage"] | null;
             from: components["schemas"]["Name"];
             /**
              * Format: int64
-             * @description The guest may stand still for this long.
+             * @description Maximum downtime in milliseconds.
              */
             max_downtime_ms: number;
             memory: components["schemas"]["Bytes"];
             /** @description Chosen with the forecast. */
             method?: components["schemas"]["MigrationMethod"];
-            /** @description What was wished for, as far as both nodes can do it. */
+            /** @description The requested mode, as far as both nodes support it. */
             mode?: components["schemas"]["MigrationMode"];
             /**
              * Format: int64
-             * @description For how long the guest is to stand still for the last of its memory; longer only if that does not suffice.
+             * @description Target downtime for the final memory transfer; raised only if it is not enough.
              */
             pause_ms?: number | null;
             pool?: components["schemas"]["Name"] | null;
-            /** @description It has come to step `post_copy`: the guest may need both nodes, and is lost with either. */
+            /**
+             * @description Step `post_copy` was reached: the guest may depend on both nodes and is lost if either
+             *     fails.
+             */
             split?: boolean;
             step: components["schemas"]["MigrationStep"];
-            /** @description No guest runs: its disks go alone, and nothing else takes time. */
+            /** @description Offline migration: no guest is running, so only disks are copied. */
             still?: boolean;
             /**
              * Format: uuid
-             * @description Names all that is done for it, on both nodes.
+             * @description The task that identifies this migration on both nodes.
              */
             task: string;
             to: components["schemas"]["Name"];
         };
-        /** @description How a guest's memory travels. */
+        /** @description How guest memory is transferred. */
         MigrationMethod: {
             /**
              * Format: int32
-             * @description Connections that carry pages side by side (multifd); with none, pages go with the rest of the guest.
+             * @description Number of parallel multifd connections. With 0, pages use the main migration stream.
              */
             channels: number;
             /** @description Channels are compressed with zstd. */
             compressed: boolean;
-            /** @description The guest goes on at the target, which fetches what it lacks. */
+            /** @description The guest resumes on the target, which fetches missing pages on demand. */
             post_copy: boolean;
         };
         /**
-         * @description Whether a guest may go on before all of its memory has arrived.
+         * @description Whether the guest may resume on the target before all of its memory has been copied.
          * @enum {string}
          */
         MigrationMode: "auto" | "pre_copy" | "post_copy";
-        /** @description How far one side has come. Writer: the agent of that side's node. */
+        /** @description Migration progress of the source or the target. Writer: the agent of that node. */
         MigrationSide: {
             error?: components["schemas"]["Error"] | null;
             pace?: components["schemas"]["Pace"] | null;
@@ -3701,7 +3808,7 @@ export interface components {
             state: components["schemas"]["SideState"];
             /**
              * Format: uuid
-             * @description Of another task it says nothing of this one.
+             * @description The migration that this report belongs to; reports for other tasks are stale.
              */
             task: string;
         };
@@ -3713,33 +3820,36 @@ export interface components {
          * @example 2000
          */
         MilliCpu: number;
-        /** @description A VM that goes to another node for the sake of balance. */
+        /** @description One migration of a balancing plan. */
         Move: {
             from: components["schemas"]["Name"];
             /**
              * Format: int32
-             * @description The imbalance after it.
+             * @description The predicted imbalance after this move.
              */
             predicted: number;
             refused?: components["schemas"]["Error"] | null;
             /**
              * Format: uuid
-             * @description The migration, once it has begun.
+             * @description The migration task, once it has started.
              */
             task?: string | null;
             to: components["schemas"]["Name"];
             vm: components["schemas"]["ObjectRef"];
         };
-        /** @description A volume that goes with its VM from a pool of one node into a pool of another. */
+        /** @description A volume that is copied from a source pool to a target pool during a migration. */
         MovingDisk: {
             /**
              * Format: uuid
-             * @description Uid of the image that it lies over, which `to` has to have first.
+             * @description Uid of its backing image, which the target must fetch first.
              */
             image?: string | null;
-            /** @description Where it lies on `from`. */
+            /** @description Its pool on the source. */
             pool: components["schemas"]["Name"];
-            /** @description It holds snapshots, which its guest does not see: its file goes ahead of that. */
+            /**
+             * @description The volume has snapshots. The guest does not see them, so its file is copied before the live
+             *     disk content.
+             */
             snapshots?: boolean;
             /** Format: uuid */
             uid: string;
@@ -3765,7 +3875,7 @@ export interface components {
         NetworkNode: {
             node: components["schemas"]["Name"];
             ready: boolean;
-            /** @description Why not. */
+            /** @description Why the network is not ready. */
             reason?: string | null;
         };
         NetworkPage: {
@@ -3789,7 +3899,7 @@ export interface components {
             spec?: components["schemas"]["NetworkSpecPatch"];
         };
         NetworkSpec: {
-            /** @description Of kind `bridge`: the Linux bridge, which has to be there on each node that is to take part. */
+            /** @description For kind `bridge`: the Linux bridge, which must exist on every node that uses the network. */
             bridge?: string | null;
             kind?: components["schemas"]["NetworkKind"];
         };
@@ -3800,14 +3910,14 @@ export interface components {
         /** @enum {string} */
         NetworkState: "pending" | "ready" | "failed";
         NetworkStatus: {
-            /** @description Of kind `bridge`: a section for each node that has looked. Writer: that node's agent. */
+            /** @description For kind `bridge`: one section per node that has checked it. Writer: that node's agent. */
             nodes?: components["schemas"]["NetworkNode"][];
-            /** @description Derived: what a node lacks, where one does. */
+            /** @description Derived: why the network is not ready on some node. */
             reason?: string | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["NetworkState"];
         };
-        /** @description A new join token with what `novacron server --join` takes, which is shown this once. */
+        /** @description A new join token with the secret for `novacron server --join`, which is shown only once. */
         NewJoinToken: {
             meta: components["schemas"]["Meta"];
             /**
@@ -3817,7 +3927,7 @@ export interface components {
             secret: string;
             spec: components["schemas"]["JoinTokenSpec"];
         };
-        /** @description A new token with its secret, which is shown this once. */
+        /** @description A new token with its secret, which is shown only once. */
         NewToken: {
             meta: components["schemas"]["Meta"];
             secret: string;
@@ -3831,13 +3941,13 @@ export interface components {
         };
         /** @enum {string} */
         NicModel: "virtio" | "e1000e";
-        /** @description How a NIC of a live guest is plugged in. */
+        /** @description The state of a NIC of a running guest. */
         NicState: {
-            /** @description The bridge of the node, on a network of that kind. */
+            /** @description The node's bridge, for a network of kind `bridge`. */
             bridge?: string | null;
             /** @description `52:1f:…`; the same for the life of the VM. */
             mac: string;
-            /** @description Why it is in no bridge now. It is plugged in again once that is over. */
+            /** @description Why the NIC is disconnected from its bridge. It is reconnected once the cause is resolved. */
             unplugged?: string | null;
         };
         Node: {
@@ -3845,14 +3955,14 @@ export interface components {
             spec: components["schemas"]["NodeSpec"];
             status: components["schemas"]["NodeStatus"];
         };
-        /** @description What speaks for a node, or against it. */
+        /** @description The scheduler's evaluation of one node. */
         NodeFit: {
             node: components["schemas"]["Name"];
-            /** @description Why the VM cannot run there; empty where it can. */
+            /** @description Why the VM cannot run on the node; empty if it can. */
             reasons: string[];
             /**
              * Format: int32
-             * @description The sum of `scores`: the node with the most is chosen.
+             * @description The sum of `scores`. The node with the highest score is chosen.
              */
             score?: number | null;
             scores: components["schemas"]["Score"][];
@@ -3877,11 +3987,11 @@ export interface components {
             };
             spec?: components["schemas"]["NodeSpecPatch"];
         };
-        /** @description What the agent found when it started, and after changes. */
+        /** @description Host inventory, reported by the agent at startup and after changes. */
         NodeReport: {
             /** @description Changes with every boot of the host. */
             boot_id: string;
-            /** @description NUMA cells, by their numbers. */
+            /** @description NUMA cells, sorted by number. */
             cells?: components["schemas"]["Cell"][];
             cpu_model: string;
             /**
@@ -3893,26 +4003,26 @@ export interface components {
             hostname: string;
             hypervisors: components["schemas"]["HypervisorReport"][];
             memory: components["schemas"]["Bytes"];
-            /** @description What users should know about this node, in sentences: no KVM, no cgroups without root. */
+            /** @description Human-readable warnings about this node, such as missing KVM, or no cgroups without root. */
             remarks?: string[];
             /** @description Runs simulated guests only. */
             simulated?: boolean;
             started: components["schemas"]["Time"];
-            /** @description NovaCron's version there. */
+            /** @description The NovaCron version on the node. */
             version: string;
         };
         NodeSpec: {
             /**
              * Format: double
-             * @description How many virtual CPUs may be promised per physical one.
+             * @description CPU overcommit ratio: allocatable virtual CPUs per physical CPU.
              */
             cpu_overcommit?: number;
             /**
              * Format: double
-             * @description How much guest memory may be promised per byte that guests may use.
+             * @description Memory overcommit ratio: allocatable guest memory per byte available to guests.
              */
             memory_overcommit?: number;
-            /** @description Memory kept for the host itself. */
+            /** @description Memory reserved for the host. */
             memory_reserved?: components["schemas"]["Bytes"];
             zone?: components["schemas"]["Name"] | null;
         };
@@ -3926,10 +4036,10 @@ export interface components {
         NodeState: "unknown" | "ready" | "suspect" | "lost" | "fenced" | "maintenance";
         NodeStatus: {
             absence?: components["schemas"]["Absence"] | null;
-            /** @description What VMs placed here hold. Derived from the store's counters when read. */
+            /** @description Resources allocated to the VMs on this node. Derived from the store's counters when read. */
             allocated?: components["schemas"]["Allocation"];
             /**
-             * @description The same for each of its NUMA cells, where it has several or VMs with pinned CPUs. Derived
+             * @description Allocation per NUMA cell, if the node has several cells or VMs with pinned CPUs. Derived
              *     when read.
              */
             cells?: components["schemas"]["CellUse"][];
@@ -3938,16 +4048,16 @@ export interface components {
             hold?: components["schemas"]["Hold"] | null;
             maintenance?: components["schemas"]["Maintenance"] | null;
             report?: components["schemas"]["NodeReport"] | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["NodeState"];
         };
         /**
-         * @description Where memory and virtual CPUs of a VM lie on a node with several NUMA cells; on one with a single
-         *     cell all are the same.
+         * @description How a VM's memory and virtual CPUs are placed on NUMA cells. All policies are equivalent on a
+         *     single-cell node.
          * @enum {string}
          */
         NumaPolicy: "preferred" | "strict" | "interleave";
-        /** @description Points at one object, also after its name has been given to another (by `uid`). */
+        /** @description A reference to one object. `uid` distinguishes it from a later object of the same name. */
         ObjectRef: {
             kind: string;
             name: string;
@@ -3955,17 +4065,17 @@ export interface components {
             /** Format: uuid */
             uid: string;
         };
-        /** @description What a VM asks of its node. */
+        /** @description A VM's node selector. */
         On: {
-            /** @description Labels that the node carries. */
+            /** @description Labels that the node must have. */
             labels?: {
                 [key: string]: string;
             };
-            /** @description Take another node when none of these has room. */
+            /** @description Use another node if no matching node has capacity. */
             preferred?: boolean;
             zone?: components["schemas"]["Name"] | null;
         };
-        /** @description What a VM asks of its node. */
+        /** @description A VM's node selector. */
         OnPatch: {
             labels?: {
                 [key: string]: string;
@@ -3973,7 +4083,7 @@ export interface components {
             preferred?: boolean | null;
             zone?: components["schemas"]["Name"] | null;
         };
-        /** @description Verbs that are not a state. The agent compares each with `runtime.done`. */
+        /** @description Request counters for one-shot verbs. The agent compares each with `runtime.done`. */
         Orders: {
             /** Format: int64 */
             reset?: number;
@@ -3984,13 +4094,13 @@ export interface components {
             restore_at?: components["schemas"]["Time"] | null;
             /** @description The snapshot's name (`VM.SNAPSHOT`) of the last `restore`. */
             restore_from?: string | null;
-            /** @description How the last stop or restart is to be done. */
+            /** @description Options of the last stop or restart request. */
             stop?: components["schemas"]["StopOrder"];
         };
         OrdersDone: {
             /**
              * Format: int64
-             * @description The node's hold, which may have been given up.
+             * @description The number of the last node hold handled, even if stopping the guest failed.
              */
             hold?: number;
             /** Format: int64 */
@@ -4050,60 +4160,60 @@ export interface components {
             };
             name: string;
         };
-        /** @description What a migration's forecast rests on. */
+        /** @description The measurements that a migration forecast is based on. */
         Pace: {
-            /** @description How much of it the guest changes within a second. */
+            /** @description Dirty rate, in bytes per second. */
             changes: components["schemas"]["Bytes"];
-            /** @description What disks hold that come along. */
+            /** @description Amount of disk data to copy. */
             disks?: components["schemas"]["Bytes"];
-            /** @description What the line between the nodes takes within a second. */
+            /** @description Bandwidth between the nodes, in bytes per second. */
             line: components["schemas"]["Bytes"];
-            /** @description What the guest holds, and is to be sent at least once. */
+            /** @description Guest memory in use, which must be sent at least once. */
             memory: components["schemas"]["Bytes"];
         };
-        /** @description What it takes to bring a guest to another node, expected or measured. */
+        /** @description Migration statistics, forecast or measured. */
         Passage: {
-            /** @description Bytes that are sent. */
+            /** @description Bytes transferred. */
             bytes: components["schemas"]["Bytes"];
             /**
              * Format: int64
-             * @description For how long the guest stands still.
+             * @description Downtime in milliseconds.
              */
             downtime_ms: number;
             /**
              * Format: int64
-             * @description How often memory is gone through; what the guest changes meanwhile is sent again.
+             * @description Number of passes over memory; each pass resends the pages dirtied since the last.
              */
             passes: number;
             /**
              * Format: int64
-             * @description From the first byte until the guest goes on.
+             * @description Milliseconds from the first byte until the guest resumes.
              */
             total_ms: number;
         };
-        /** @description A change of the spec that the running guest does not have yet. */
+        /** @description A spec change that is not yet applied to the running guest. */
         Pending: {
             /** @description The field of the spec. */
             field: string;
-            /** @description Why the running guest did not take it, where that was tried. */
+            /** @description Why applying it to the running guest failed, if that was attempted. */
             reason?: string | null;
             /** @description What changes: `memory 4 → 8 GiB`. */
             text: string;
         };
         /** @description Where the VM runs. */
         Placement: {
-            /** @description How this is divided over the node's NUMA cells; empty where it has one, unless `pinned`. */
+            /** @description The reservation per NUMA cell. Empty on a single-cell node unless the VM is `pinned`. */
             cells?: components["schemas"]["CellShare"][];
-            /** @description What the node's counters hold for this VM. */
+            /** @description CPU reserved for this VM on the node. */
             cpu?: components["schemas"]["MilliCpu"];
             /**
              * Format: int64
-             * @description Raised with every change of `node`; whoever carries an older one has no rights.
+             * @description Incremented whenever `node` changes. A holder of an older epoch may no longer act on the VM.
              */
             epoch?: number;
             memory?: components["schemas"]["Bytes"];
             node?: components["schemas"]["Name"] | null;
-            /** @description Why there is no node, or that it is lost. */
+            /** @description Why the VM has no node, or that its node is lost. */
             reason?: string | null;
         };
         /** @enum {string} */
@@ -4146,11 +4256,14 @@ export interface components {
         };
         PoolSpec: {
             kind?: components["schemas"]["PoolKind"];
-            /** @description Absolute directory on each node; the node's data directory decides when absent. */
+            /**
+             * @description Absolute path of the directory on each node. Defaults to a directory in the node's data
+             *     directory.
+             */
             path?: string | null;
             /**
-             * @description The path leads to the same files on all nodes, as that of a mounted NFS export does: VMs whose
-             *     disks all lie in such pools can run on any node that reaches them.
+             * @description The path is shared storage, such as an NFS mount. A VM whose disks are all in shared pools
+             *     can run on any node that has access to them.
              */
             shared?: boolean;
         };
@@ -4163,25 +4276,22 @@ export interface components {
         PoolState: "pending" | "ready" | "failed";
         PoolStatus: {
             founder?: components["schemas"]["Founder"] | null;
-            /**
-             * @description A section for each node. Writer: that node's agent; refreshed when it changes by more than a
-             *     hundredth.
-             */
+            /** @description One section per node. Writer: that node's agent, when usage changes by more than 1 %. */
             nodes?: components["schemas"]["PoolNode"][];
             reason?: string | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["PoolState"];
             usage?: components["schemas"]["PoolUsage"] | null;
         };
         PoolUsage: {
             error?: string | null;
             free: components["schemas"]["Bytes"];
-            /** @description The directory in use; of several nodes, if they agree. */
+            /** @description The directory in use. In the total over several nodes, empty unless all use the same path. */
             path: string;
-            /** @description Size of the file system that the pool lies on. */
+            /** @description Size of the file system that holds the pool. */
             total: components["schemas"]["Bytes"];
         };
-        /** @description A port of the host that leads into the guest. */
+        /** @description A host port forwarded to the guest. */
         PortForward: {
             /** @example 127.0.0.1 */
             address?: string;
@@ -4192,7 +4302,7 @@ export interface components {
             protocol?: components["schemas"]["Protocol"];
         };
         /**
-         * @description Which guests the machine is made for: the kinds of devices that they find drivers for.
+         * @description Guest OS preset: selects devices for which the guest has drivers.
          *
          *     | | `linux` | `windows` |
          *     |---|---|---|
@@ -4203,18 +4313,18 @@ export interface components {
          * @enum {string}
          */
         Preset: "linux" | "windows";
-        /** @description What went wrong, with what, and what to do. */
+        /** @description An error response (RFC 9457). */
         Problem: {
             code: components["schemas"]["Code"];
-            /** @description One sentence that names the thing at fault. */
+            /** @description One sentence that describes the error and names the affected object. */
             detail: string;
-            /** @description JSON path of the input at fault (`spec.memory`), where there is one. */
+            /** @description JSON path of the offending input (`spec.memory`), if any. */
             field?: string | null;
-            /** @description What to do about it. */
+            /** @description How to fix the problem. */
             hint?: string | null;
             /** Format: int32 */
             status: number;
-            /** @description The meaning of `status`. */
+            /** @description The reason phrase of `status`. */
             title: string;
             /** @description Always `about:blank`: `code` tells kinds of problems apart. */
             type: string;
@@ -4238,7 +4348,7 @@ export interface components {
             name: string;
         };
         /**
-         * @description A project as it is written everywhere: `NAME` in the first organization, `ORGANIZATION:NAME` in others.
+         * @description A project name: `NAME` in the default organization, `ORGANIZATION:NAME` in others.
          * @example acme:web
          */
         ProjectName: string;
@@ -4264,7 +4374,7 @@ export interface components {
         };
         ProjectSpec: {
             description?: string;
-            /** @description Among the nodes on which a VM can run, the emptiest is chosen, or the fullest. */
+            /** @description Whether the scheduler prefers the least or the most allocated eligible node. */
             placement?: components["schemas"]["PlacementPolicy"];
         };
         ProjectSpecPatch: {
@@ -4272,11 +4382,11 @@ export interface components {
             placement?: components["schemas"]["PlacementPolicy"] | null;
         };
         ProjectStatus: {
-            /** @description The most that there may be of it. Derived when read. */
+            /** @description The project's quota limits. Derived when read. */
             quota?: {
                 [key: string]: number;
             };
-            /** @description What there is in the project. Derived when read. */
+            /** @description Current resource usage of the project. Derived when read. */
             used?: {
                 [key: string]: number;
             };
@@ -4288,12 +4398,12 @@ export interface components {
             spec: components["schemas"]["ProviderSpec"];
             status: components["schemas"]["ProviderStatus"];
         };
-        /** @description The end of an attempt. Browsers add the parameters that they were sent back with. */
+        /** @description Completes a sign-in attempt. Browsers add the parameters of the provider's redirect. */
         ProviderAnswer: {
             attempt: string;
             code?: string | null;
             iss?: string | null;
-            /** @description For browsers: the last part of the path that they were sent back to. */
+            /** @description The provider's name; for browsers, the last segment of the redirect path. */
             name: components["schemas"]["Name"];
             state?: string | null;
         };
@@ -4332,21 +4442,24 @@ export interface components {
             spec?: components["schemas"]["ProviderSpecPatch"];
         };
         ProviderSpec: {
-            /** @description As what NovaCron is registered there. */
+            /** @description NovaCron's client registration at the provider. */
             client: components["schemas"]["ProviderClient"];
             device_client?: components["schemas"]["ProviderClient"] | null;
-            /** @description The claim that holds a group or a list of them; dots lead into objects. Absent: `groups`. */
+            /**
+             * @description The claim that holds a group or a list of groups; dots select nested fields. Defaults to
+             *     `groups`.
+             */
             groups_claim?: string | null;
             /**
-             * @description Exactly as the provider calls itself; `https`, unless it is on loopback. Never changes.
+             * @description The provider's exact issuer URL; must be `https` except on loopback. Immutable.
              * @example https://sso.example.org/realms/staff
              */
             issuer: string;
             kind?: components["schemas"]["ProviderKind"];
             organization?: components["schemas"]["Name"] | null;
-            /** @description Whoever gets none of these is not let in. */
+            /** @description Group-to-role mappings. Users who match none cannot sign in. */
             roles?: components["schemas"]["GroupRole"][];
-            /** @description What is asked for beside `openid profile email`. */
+            /** @description Scopes to request in addition to `openid profile email`. */
             scopes?: string[];
         };
         ProviderSpecPatch: {
@@ -4354,7 +4467,7 @@ export interface components {
             device_client?: components["schemas"]["ProviderClientPatch"] | null;
             groups_claim?: (string | null) | null;
             /**
-             * @description Exactly as the provider calls itself; `https`, unless it is on loopback. Never changes.
+             * @description The provider's exact issuer URL; must be `https` except on loopback. Immutable.
              * @example https://sso.example.org/realms/staff
              */
             issuer?: string;
@@ -4364,11 +4477,11 @@ export interface components {
             scopes?: string[] | null;
         };
         ProviderStatus: {
-            /** @description What is to be registered with the provider. Derived when read, from `[api] public_url`. */
+            /** @description The redirect URI to register at the provider. Derived from `[api] public_url` when read. */
             redirect_uri?: string;
             /**
              * Format: int64
-             * @description How many have come in by it. Derived when read.
+             * @description Number of users who have signed in through this provider. Derived when read.
              */
             users?: number;
         };
@@ -4411,10 +4524,10 @@ export interface components {
             spec?: components["schemas"]["QuotaSpecPatch"];
         };
         QuotaSpec: {
-            /** @description Seven days unless said. */
+            /** @description Grace period for soft limits. Defaults to seven days. */
             burst?: components["schemas"]["Seconds"];
             /**
-             * @description Never exceeded. What is not named has no limit.
+             * @description Limits that are never exceeded. A resource that is not listed is unlimited.
              * @example {
              *       "memory": 68719476736,
              *       "vms": 10
@@ -4425,11 +4538,11 @@ export interface components {
             };
             /**
              * Format: int32
-             * @description Requests a second that each node's API takes. Absent: as many as come.
+             * @description API rate limit, in requests per second on each node. Absent means unlimited.
              */
             requests?: number | null;
             /**
-             * @description May be exceeded for as long as `burst` says, and is a hard limit from then on.
+             * @description Limits that may be exceeded for the `burst` period and then act as hard limits.
              * @example {
              *       "vms": 8
              *     }
@@ -4449,24 +4562,24 @@ export interface components {
             } | null;
         };
         QuotaStatus: {
-            /** @description Since when soft limits are exceeded. Written together with what exceeds them. */
+            /** @description Since when each soft limit has been exceeded. Written in the transaction that exceeds it. */
             over?: {
                 [key: string]: components["schemas"]["Time"];
             };
-            /** @description What there is now. Derived when read. */
+            /** @description Current usage. Derived when read. */
             used?: {
                 [key: string]: number;
             };
         };
-        /** @description Each is good for one sign-in without the second factor; shown this once. */
+        /** @description Recovery codes, shown only once. Each replaces the second factor for one sign-in. */
         RecoveryCodes: {
             codes: string[];
         };
-        /** @description Body of `POST /v1/session/refresh`; browsers send none, but their cookie. */
+        /** @description Body of `POST /v1/session/refresh`. Browsers send their cookie instead. */
         RefreshSession: {
             refresh: string;
         };
-        /** @description Why a change of the machine cannot be made while the guest runs. */
+        /** @description Why a hardware change could not be applied to the running guest. */
         RefusedChange: {
             /** @description Name of the drive, or `nic0` and so on. */
             device: string;
@@ -4477,33 +4590,33 @@ export interface components {
              */
             generation: number;
         };
-        /** @description Where the VMs of a node would go if it were not there. */
+        /** @description A dry run that shows where a node's VMs would be placed without that node. */
         Rehearsal: {
             summary: string;
-            /** @description In the order in which they would be placed. */
+            /** @description In placement order. */
             vms: components["schemas"]["Rehearsed"][];
         };
         Rehearsed: {
             node?: components["schemas"]["Name"] | null;
-            /** @description Why there would be none. */
+            /** @description Why no node fits. */
             reason?: string | null;
             vm: components["schemas"]["ObjectRef"];
         };
         /** @description Body of `reset-password`. */
         ResetPassword: {
-            /** @description Forget the second factor, too. */
+            /** @description Also remove the second factor. */
             second_factor?: boolean;
         };
         /**
-         * @description What happens when a guest ends without being asked to.
+         * @description Whether to restart a guest that exits unexpectedly.
          * @enum {string}
          */
         RestartPolicy: "on_failure" | "always" | "never";
         /** @description Body of `restore`. */
         RestoreRequest: {
-            /** @description The snapshot's name without the VM's. */
+            /** @description The snapshot's name without the VM prefix. */
             snapshot: components["schemas"]["Name"];
-            /** @description Stop a VM that runs, and let it run again afterwards; otherwise such a VM is refused. */
+            /** @description Stop a running VM and start it again afterwards. Without this, a running VM is rejected. */
             stop?: boolean;
         };
         Role: {
@@ -4538,9 +4651,9 @@ export interface components {
         RoleSpec: {
             description?: string;
             /**
-             * @description `KIND:VERB`, `KIND:*` or `*:VERB`, such as `vm:start`. Empty for `admin`, `operator`, `member` and
-             *     `viewer`, whose permissions are fixed. None goes further than what an admin may do where the role is
-             *     granted.
+             * @description `KIND:VERB`, `KIND:*` or `*:VERB`, such as `vm:start`. Empty for `admin`, `operator`,
+             *     `member` and `viewer`, whose permissions are fixed. A role never permits more than `admin`
+             *     does in the scope where it is granted.
              */
             permissions?: string[];
         };
@@ -4550,51 +4663,51 @@ export interface components {
         };
         RoleStatus: Record<string, never>;
         /**
-         * @description What the VM should be doing.
+         * @description The desired run state of a VM.
          * @enum {string}
          */
         Run: "running" | "stopped" | "paused";
         /** @description Writer: the agent of the VM's node. */
         Runtime: {
             agent?: components["schemas"]["GuestAgent"] | null;
-            /** @description Changes of media and of ports under the live guest whose end is not known yet. */
+            /** @description Media and port forward changes that were started and are not known to have completed. */
             begun?: components["schemas"]["BegunChange"][];
-            /** @description Orders carried out; compare with `orders`. */
+            /** @description Completed requests; compare with `orders`. */
             done?: components["schemas"]["OrdersDone"];
             /**
              * Format: int64
-             * @description The epoch under which the guest was started, or was last tried to.
+             * @description The epoch of the last start or start attempt.
              */
             epoch?: number;
             exit?: components["schemas"]["Exit"] | null;
             failure?: components["schemas"]["Failure"] | null;
-            /** @description The driver that runs it and what it needs to find the guest again (persisted handle). */
+            /** @description Persisted driver handle: the driver and the data that it needs to reattach to the guest. */
             handle?: Record<string, never> | null;
             hardware?: components["schemas"]["Hardware"] | null;
-            /** @description It is down only because its node has shut its guests down. */
+            /** @description The guest is stopped only because its node has stopped all guests. */
             held?: boolean;
             /**
-             * @description No process of the VM is there but one that ends with its node's lease: once the node is lost
-             *     it may be started elsewhere.
+             * @description Any process of the VM is killed when the node's lease expires, so the VM may be started
+             *     elsewhere once the node is lost.
              */
             leased?: boolean;
-            /** @description The NICs of the live guest, in their order. */
+            /** @description The NICs of the running guest, in order. */
             nics?: components["schemas"]["NicState"][];
             /**
              * Format: int64
-             * @description How far the world has followed the spec.
+             * @description The latest spec generation that the agent has applied.
              */
             observed_generation: number;
             /** Format: int32 */
             pid?: number | null;
             plugging?: components["schemas"]["Disk"] | null;
-            /** @description One sentence, where there is something to say. */
+            /** @description Explains the state, if needed. */
             reason?: string | null;
-            /** @description Changes of the machine that the live guest did not take; it gets them at its next start. */
+            /** @description Hardware changes that could not be applied live; they take effect at the next start. */
             refused?: components["schemas"]["RefusedChange"][];
             /**
              * Format: int32
-             * @description Starts since a user last asked for one; drives the back-off.
+             * @description Restarts since a user last requested a start; determines the back-off.
              */
             restarts?: number;
             retry_at?: components["schemas"]["Time"] | null;
@@ -4602,39 +4715,36 @@ export interface components {
             started?: components["schemas"]["Time"] | null;
             state: components["schemas"]["VmState"];
         };
-        /** @description What came of a VM's schedule; absent without one. */
+        /** @description Status of a VM's snapshot schedule; absent without a schedule. */
         ScheduleStatus: {
-            /** @description One for each kind of snapshot that is wanted. */
+            /** @description One entry per enabled cadence. */
             runs: components["schemas"]["ScheduledRun"][];
         };
         ScheduledRun: {
             /**
              * Format: int32
-             * @description How often the run of `due` was tried.
+             * @description Number of attempts for the run at `due`.
              */
             attempts?: number;
             cadence: components["schemas"]["Cadence"];
-            /**
-             * @description The newest time of the schedule that was followed. Those that were missed before it are not
-             *     made up for.
-             */
+            /** @description The latest due time that was handled. Earlier missed runs are skipped. */
             due: components["schemas"]["Time"];
             error?: components["schemas"]["Error"] | null;
             /** @description Name (`VM.SNAPSHOT`) of the newest snapshot that was taken, and when. */
             last?: string | null;
             last_taken?: components["schemas"]["Time"] | null;
             next: components["schemas"]["Time"];
-            /** @description The run of `due` has not ended yet. */
+            /** @description The run for `due` is still in progress. */
             open?: boolean;
             retry_at?: components["schemas"]["Time"] | null;
             /** @description Name (`VM.SNAPSHOT`) of the snapshot that is being taken. */
             taking?: string | null;
         };
-        /** @description The points that a node has for one of its merits. */
+        /** @description A node's score for one criterion. */
         Score: {
             /**
              * Format: int32
-             * @description The most that there are for it.
+             * @description The maximum points for this criterion.
              */
             most: number;
             name: string;
@@ -4643,19 +4753,19 @@ export interface components {
         };
         /** @description Body of `PUT /v1/session/second-factor`. */
         SecondFactorChoice: {
-            /** @description What the program shows for the secret. */
+            /** @description The authenticator app's current code for `secret`. */
             code?: string | null;
             password: string;
-            /** @description A code of the present one, where there is one, or a recovery code. */
+            /** @description A code from the current second factor, if there is one, or a recovery code. */
             second_factor?: string | null;
-            /** @description The one that was offered; absent: sign in without a second factor from now on. */
+            /** @description The offered TOTP secret. Omit it to disable two-factor authentication. */
             secret?: string | null;
         };
-        /** @description A secret for a program that shows codes. It counts once it is sent back with such a code. */
+        /** @description A TOTP secret for an authenticator app. It takes effect once it is sent back with a valid code. */
         SecondFactorOffer: {
-            /** @description The same as a QR code: rows of `#` and spaces, without the light border. */
+            /** @description The URI as a QR code: rows of `#` and spaces, without the quiet zone. */
             qr: string[];
-            /** @description Base32, to be typed. */
+            /** @description Base32, for manual entry. */
             secret: string;
             /** @description `otpauth://…` */
             uri: string;
@@ -4666,72 +4776,75 @@ export interface components {
          * @example 60
          */
         Seconds: number;
-        /** @description Goes in as text; shown as `{"set": true}`, which sent back keeps it. */
+        /** @description Sent as text, shown as `{"set": true}`. Sending that back keeps it. */
         Secret: string | {
             /** @constant */
             set: true;
         };
-        /** @description Who is asking. */
+        /** @description The caller's session. */
         Session: {
             account?: components["schemas"]["Account"] | null;
             expires?: components["schemas"]["Time"] | null;
-            /** @description Has a role on the whole system, and so sees more than projects. */
+            /** @description The caller has a system-wide role and so can see more than projects. */
             system?: boolean;
             tokens?: components["schemas"]["SessionTokens"] | null;
             /** @description `root`, `uid 1000`, `ana`, `token ci`, `browser`. */
             user: string;
         };
-        /** @description What a session is shown by where there are no cookies. */
+        /** @description Session credentials for clients without cookies. */
         SessionTokens: {
             /** @description For `Authorization: Bearer`. */
             access: string;
-            /** @description When `access` is of no use any more. */
+            /** @description When `access` expires. */
             expires: components["schemas"]["Time"];
-            /** @description Gives the next two, once. Shown again later, it ends the session. */
+            /** @description Single-use token that obtains the next token pair. Reusing it later revokes the session. */
             refresh: string;
         };
         /** @enum {string} */
         SideState: "ready" | "seeded" | "behind" | "done" | "whole" | "back";
-        /** @description Body of `POST /v1/session`: a name and a password, the code of a link, or a provider's answer. */
+        /**
+         * @description Body of `POST /v1/session`: a user name and password, the code of a link, or a provider's
+         *     response.
+         */
         SignIn: {
             /** @description The one-time code of a sign-in link or of an invitation. */
             code?: string | null;
-            /** @description With the code of an invitation: the one that is chosen. */
+            /** @description The password; with an invitation code, the new password to set. */
             password?: string | null;
             provider?: components["schemas"]["ProviderAnswer"] | null;
-            /** @description What the second factor shows now, or one of the recovery codes. */
+            /** @description The current TOTP code, or a recovery code. */
             second_factor?: string | null;
-            /** @description Answer with tokens, in place of cookies. */
+            /** @description Return tokens instead of setting cookies. */
             tokens?: boolean;
             user?: string | null;
         };
-        /** @description A sign-in that goes on at the provider. */
+        /** @description A sign-in in progress at a provider. */
         SignInAttempt: {
-            /** @description To be kept by who has begun, and shown to nobody but `POST /v1/session`. */
+            /** @description A secret that the client keeps and sends only to `POST /v1/session`. */
             attempt: string;
             expires: components["schemas"]["Time"];
             interval?: components["schemas"]["Seconds"] | null;
-            /** @description Where the user goes. */
+            /** @description The URL for the user to open. */
             url: string;
-            /** @description Of a device: what the user types or compares there, */
+            /** @description Device flow: the code that the user enters or confirms at the provider. */
             user_code?: string | null;
         };
-        /** @description A link for a browser; the code stands in its fragment, which browsers do not send. */
+        /** @description A sign-in link. The code is in the URL fragment, which browsers do not send. */
         SignInLink: {
             expires: components["schemas"]["Time"];
             url: string;
         };
-        /** @description What wrong passwords have led to. */
+        /** @description Account lockout after failed sign-ins. */
         SignInLock: {
             /**
              * Format: int32
-             * @description Wrong ones in a row.
+             * @description Number of consecutive failures.
              */
             failures: number;
-            /** @description Nobody signs in as this user before. */
+            /** @description Sign-in is blocked until this time. */
             until: components["schemas"]["Time"];
         };
-        /** @description What the sign-in page offers. */
+        /** @description The providers listed on the sign-in page. */
         SignInProviders: {
             providers: string[];
         };
@@ -4742,7 +4855,7 @@ export interface components {
         };
         SnapshotData: {
             consistency?: components["schemas"]["Consistency"] | null;
-            /** @description Why it is not more than `crash`, as a sentence. */
+            /** @description Why the snapshot is only crash-consistent. */
             crash_reason?: string | null;
             error?: components["schemas"]["Error"] | null;
             size?: components["schemas"]["Bytes"] | null;
@@ -4774,9 +4887,12 @@ export interface components {
             };
             spec?: components["schemas"]["SnapshotSpecPatch"];
         };
-        /** @description How many snapshots of each kind are kept; older ones of the schedule's own go. Zero takes none. */
+        /**
+         * @description Number of snapshots to keep per cadence; older scheduled snapshots are deleted. Zero disables a
+         *     cadence.
+         */
         SnapshotSchedule: {
-            /** @description When runs are due, in UTC; of hourly ones only the minute counts. */
+            /** @description Time of day in UTC at which runs are due; hourly runs use only the minute. */
             at?: components["schemas"]["TimeOfDay"];
             /** Format: int32 */
             daily?: number;
@@ -4787,7 +4903,10 @@ export interface components {
             /** Format: int32 */
             weekly?: number;
         };
-        /** @description How many snapshots of each kind are kept; older ones of the schedule's own go. Zero takes none. */
+        /**
+         * @description Number of snapshots to keep per cadence; older scheduled snapshots are deleted. Zero disables a
+         *     cadence.
+         */
         SnapshotSchedulePatch: {
             at?: components["schemas"]["TimeOfDay"] | null;
             daily?: number | null;
@@ -4797,8 +4916,8 @@ export interface components {
         };
         SnapshotSpec: {
             /**
-             * @description The snapshot (`VM.SNAPSHOT`) from which the disks had gone on when it was asked for; set by
-             *     the API. It may be gone.
+             * @description The snapshot (`VM.SNAPSHOT`) that the disks were based on when this one was requested; set
+             *     by the API. It may have been deleted since.
              */
             parent?: string | null;
             /** @description The VM it belongs to; the part of the name before the dot. */
@@ -4813,25 +4932,28 @@ export interface components {
         SnapshotStatus: {
             data?: components["schemas"]["SnapshotData"] | null;
             reason?: string | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["SnapshotState"];
             taken_for?: components["schemas"]["ObjectRef"] | null;
         };
         StopOrder: {
-            /** @description Cut the power when the time is up; otherwise the task fails and the guest runs on. */
+            /**
+             * @description Force the VM off when the timeout expires; otherwise the task fails and the guest keeps
+             *     running.
+             */
             force?: boolean;
-            /** @description How long the guest may take after the power button was pressed. */
+            /** @description How long to wait for the guest after pressing the power button. */
             timeout?: components["schemas"]["Seconds"];
         };
         /** @description Body of `stop` and `restart` of a VM, and of `stop-guests` of a node. */
         StopRequest: {
-            /** @description Cut the power when the time is up. */
+            /** @description Force the VM off when the timeout expires. */
             force?: boolean;
             timeout?: components["schemas"]["Seconds"] | null;
         };
         /** @description `GET /v1/system`. */
         System: {
-            /** @description The node that answers. */
+            /** @description The responding node. */
             node: string;
             /** Format: int64 */
             revision: number;
@@ -4839,7 +4961,7 @@ export interface components {
             simulated: boolean;
             /** @description Free space on the disk of the store. */
             store_free: components["schemas"]["Bytes"];
-            /** @description Only deletes are taken. */
+            /** @description The store is full and accepts only deletes. */
             store_full: boolean;
             time: components["schemas"]["Time"];
             version: string;
@@ -4860,7 +4982,7 @@ export interface components {
         };
         TaskSpec: {
             action: components["schemas"]["Action"];
-            /** @description A user asked to end it early. */
+            /** @description A user requested cancellation. */
             cancel?: boolean;
             /**
              * Format: int64
@@ -4869,9 +4991,8 @@ export interface components {
             generation?: number;
             /**
              * Format: int64
-             * @description For verbs that are orders (restart, reset, restore): the order's number. For attach and
-             *     detach, whose target is the volume: the VM's generation. For migrate: the VM's epoch when it
-             *     has arrived.
+             * @description For restart, reset and restore: the request number. For attach and detach, whose target is
+             *     the volume: the VM's generation. For migrate: the VM's epoch after the migration.
              */
             order?: number;
             target: components["schemas"]["ObjectRef"];
@@ -4882,30 +5003,31 @@ export interface components {
             balance?: components["schemas"]["Balance"] | null;
             live?: components["schemas"]["Live"] | null;
             /**
-             * @description What was done, oldest first, at most 64 lines. Writers: admission, with the task; then the
-             *     agent of the target's node, with the report that ends its work, until when see `live`. Of a
+             * @description The task log, oldest first, at most 64 lines. Writers: admission, when it creates the task;
+             *     then the agent of the target's node, with its final report (until then, see `live`). For a
              *     drain: the task controller, with the outcome.
              */
             log?: components["schemas"]["LogLine"][];
             migration?: components["schemas"]["Migrated"] | null;
             outcome?: components["schemas"]["Outcome"] | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["TaskState"];
         };
-        /** @description Good for one use within 30 seconds. */
+        /** @description A single-use ticket, valid for 30 seconds. */
         Ticket: {
             expires: components["schemas"]["Time"];
             ticket: string;
             /** @description Path and query of the WebSocket. */
             url: string;
         };
-        /** @description Body of `tickets`: opens a stream from where no header can be set. */
+        /** @description Body of `tickets`. A ticket opens a stream for clients that cannot set request headers. */
         TicketRequest: {
             stream: components["schemas"]["GuestStream"];
         };
         /**
          * Format: date-time
-         * @description A moment: milliseconds since the Unix epoch, UTC; RFC 3339 on the wire.
+         * @description A timestamp in UTC with millisecond precision; RFC 3339 on the wire, milliseconds since the Unix
+         *     epoch internally.
          * @example 2026-01-31T12:00:00Z
          */
         Time: string;
@@ -4976,30 +5098,30 @@ export interface components {
             name: string;
             reason: string;
         };
-        /** @description How far an upload has come. */
+        /** @description Progress of an upload. */
         Uploaded: {
-            /** @description All of them have, and the import goes on. */
+            /** @description The upload is complete and the import continues. */
             complete: boolean;
-            /** @description Bytes that have arrived: the next part begins here. */
+            /** @description Bytes received, which is the offset of the next part. */
             offset: components["schemas"]["Bytes"];
         };
         /**
-         * @description What a row of a report stands for.
+         * @description The period that one report row covers.
          * @enum {string}
          */
         UsagePeriod: "hour" | "day" | "month";
         UsageReport: {
-            /** @description By time, then by project. */
+            /** @description Sorted by time, then by project. */
             rows: components["schemas"]["UsageRow"][];
-            /** @description The first hour that counts, */
+            /** @description The first hour included. */
             since: components["schemas"]["Time"];
             total: components["schemas"]["Consumption"];
-            /** @description and the first that does not. The hour that runs counts as far as it has come. */
+            /** @description The first hour excluded. The current hour is counted up to now. */
             until: components["schemas"]["Time"];
         };
         UsageRow: {
             project: components["schemas"]["ProjectName"];
-            /** @description Of the hour, day or month. */
+            /** @description Start of the hour, day or month. */
             start: components["schemas"]["Time"];
             used: components["schemas"]["Consumption"];
         };
@@ -5034,22 +5156,22 @@ export interface components {
             };
             spec?: components["schemas"]["UserSpecPatch"];
         };
-        /** @description Points at one user, and at no later one of the same name. */
+        /** @description A reference to one user; it does not match a later user of the same name. */
         UserRef: {
             name: components["schemas"]["Name"];
             /**
              * Format: uuid
-             * @description Found by the name where a client leaves it out.
+             * @description Resolved from the name if the client omits it.
              */
             uid?: string;
         };
-        /** @description Points at one user, and at no later one of the same name. */
+        /** @description A reference to one user; it does not match a later user of the same name. */
         UserRefPatch: {
             name?: components["schemas"]["Name"];
             uid?: string | null;
         };
         UserSpec: {
-            /** @description Nobody comes in as this user: sessions and tokens are of no use meanwhile. */
+            /** @description The user cannot sign in, and their sessions and tokens are rejected. */
             disabled?: boolean;
             email?: string;
             full_name?: string;
@@ -5070,18 +5192,18 @@ export interface components {
             second_factor?: components["schemas"]["Time"] | null;
             sign_in?: components["schemas"]["LastSignIn"] | null;
         };
-        /** @description What came of looking at a chain from its oldest to its newest entry. */
+        /** @description The result of verifying a chain from its oldest to its newest entry. */
         Verification: {
             /**
              * Format: int64
-             * @description How many entries were looked at.
+             * @description Number of entries checked.
              */
             entries: number;
-            /** @description At most 100; none: all is as it was written. */
+            /** @description At most 100 faults; empty if the chain is intact. */
             faults: components["schemas"]["Fault"][];
             /**
              * Format: int64
-             * @description The oldest of them.
+             * @description Sequence number of the oldest entry checked.
              */
             first?: number | null;
             head?: components["schemas"]["Head"] | null;
@@ -5117,8 +5239,8 @@ export interface components {
         };
         VmSpec: {
             /**
-             * @description Names of disks and CD-ROM drives in the order in which they are tried. What is not named
-             *     comes after: disks first, then CD-ROM drives, each in its own order.
+             * @description Boot order, as names of disks and CD-ROM drives. Unlisted devices follow: disks first, then
+             *     CD-ROM drives, each in spec order.
              */
             boot?: string[];
             cdroms?: components["schemas"]["Cdrom"][];
@@ -5132,33 +5254,33 @@ export interface components {
             /** @description In boot order. */
             disks?: components["schemas"]["Disk"][];
             firmware?: components["schemas"]["Firmware"];
-            /** @description Placement groups whose rules it follows. */
+            /** @description Placement groups that the VM belongs to. */
             groups?: components["schemas"]["Name"][];
-            /** @description What happens when its node is lost. */
+            /** @description High availability: what happens when the VM's node is lost. */
             ha?: components["schemas"]["Ha"];
             image?: components["schemas"]["ImageName"] | null;
             memory?: components["schemas"]["Bytes"];
             /** @description Absent on creation means one NIC on the default network. */
             nics?: components["schemas"]["Nic"][] | null;
-            /** @description Free text of the user. */
+            /** @description Free-form notes. */
             notes?: string;
             numa?: components["schemas"]["NumaPolicy"];
             on?: components["schemas"]["On"] | null;
-            /** @description Each virtual CPU has a physical one to itself, which no other VM runs on. */
+            /** @description Pin each virtual CPU to a dedicated physical CPU that no other VM uses. */
             pinned?: boolean;
-            /** @description Which guests the machine is made for. */
+            /** @description The guest OS preset, which selects default devices. */
             preset?: components["schemas"]["Preset"];
-            /** @description Refuses to be deleted. */
+            /** @description Protects the VM from deletion. */
             protected?: boolean;
             restart?: components["schemas"]["RestartPolicy"];
             /**
              * Format: int32
-             * @description Of the VMs of a lost node those with the lowest number are started first.
+             * @description Failover priority: VMs of a lost node start in ascending order of this number.
              */
             restart_order?: number;
             run?: components["schemas"]["Run"];
             snapshots?: components["schemas"]["SnapshotSchedule"] | null;
-            /** @description A TPM 2.0, kept by swtpm. */
+            /** @description Adds a TPM 2.0, emulated by swtpm. */
             tpm?: boolean;
         };
         VmSpecPatch: {
@@ -5192,19 +5314,19 @@ export interface components {
             arrival?: components["schemas"]["MigrationSide"] | null;
             away?: components["schemas"]["Away"] | null;
             departure?: components["schemas"]["MigrationSide"] | null;
-            /** @description Nodes that have yet to clean up after it. */
+            /** @description Nodes that still have to clean up after a migration of this VM. */
             left?: components["schemas"]["Left"][];
             migration?: components["schemas"]["Migration"] | null;
             /** @description Writer: admission of the verbs. */
             orders?: components["schemas"]["Orders"];
-            /** @description Derived: changes of the spec that the running guest gets at its next start. */
+            /** @description Derived: spec changes that take effect at the next start. */
             pending?: components["schemas"]["Pending"][];
             placement?: components["schemas"]["Placement"] | null;
-            /** @description Why it is in that state, as a sentence, where there is something to say. */
+            /** @description Explains the state, if needed. */
             reason?: string | null;
             runtime?: components["schemas"]["Runtime"] | null;
             schedule?: components["schemas"]["ScheduleStatus"] | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["VmState"];
         };
         Volume: {
@@ -5219,12 +5341,12 @@ export interface components {
             limit_error?: components["schemas"]["Error"] | null;
             /**
              * Format: int64
-             * @description The generation that `error` or `ready` speaks of.
+             * @description The generation that `error` or `ready` refers to.
              */
             observed_generation?: number;
             ready?: components["schemas"]["Time"] | null;
             size?: components["schemas"]["Bytes"] | null;
-            /** @description Bytes that it takes in the pool. */
+            /** @description Bytes used in the pool. */
             used?: components["schemas"]["Bytes"];
         };
         VolumeDraft: {
@@ -5266,7 +5388,7 @@ export interface components {
             limits?: components["schemas"]["IoLimits"] | null;
             pool?: components["schemas"]["Name"];
             /**
-             * @description Size that the guest sees; absent on creation from an image means the image's own size, and
+             * @description Guest-visible size. If absent on creation from an image, it defaults to the image's size and
              *     is zero until that is known.
              */
             size?: components["schemas"]["Bytes"];
@@ -5289,12 +5411,12 @@ export interface components {
             data?: components["schemas"]["VolumeData"] | null;
             location?: components["schemas"]["Location"] | null;
             reason?: string | null;
-            /** @description Derived from the rest. */
+            /** @description Derived from the other fields. */
             state?: components["schemas"]["VolumeState"];
         };
     };
     responses: {
-        /** @description The state of the world forbids it now, or a quota is used up. */
+        /** @description The request conflicts with the current state, or exceeds a quota. */
         Conflict: {
             headers: {
                 [name: string]: unknown;
@@ -5303,7 +5425,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description Not allowed. */
+        /** @description Permission denied. */
         Denied: {
             headers: {
                 [name: string]: unknown;
@@ -5330,7 +5452,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description There is no such thing. */
+        /** @description The object or path does not exist. */
         NotFound: {
             headers: {
                 [name: string]: unknown;
@@ -5339,7 +5461,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description `If-Match` does not name the newest revision. */
+        /** @description `If-Match` does not match the current revision. */
         PreconditionFailed: {
             headers: {
                 [name: string]: unknown;
@@ -5357,7 +5479,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description It took too long. */
+        /** @description The request timed out. */
         Timeout: {
             headers: {
                 [name: string]: unknown;
@@ -5375,7 +5497,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description Asked too often; `Retry-After` says how many seconds to wait. */
+        /** @description Rate limit exceeded; `Retry-After` gives the seconds to wait. */
         TooMany: {
             headers: {
                 [name: string]: unknown;
@@ -5384,7 +5506,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description No session or token, or one that is not valid. */
+        /** @description The session or token is missing or invalid. */
         Unauthenticated: {
             headers: {
                 [name: string]: unknown;
@@ -5393,7 +5515,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description Not now; try again. */
+        /** @description Temporarily unavailable; try again. */
         Unavailable: {
             headers: {
                 [name: string]: unknown;
@@ -5402,7 +5524,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description Well-formed, but wrong; `field` says where. */
+        /** @description Well-formed but invalid; `field` names the field. */
         Unprocessable: {
             headers: {
                 [name: string]: unknown;
@@ -5411,7 +5533,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description This node or driver has no such power. */
+        /** @description This node or driver lacks the capability. */
         Unsupported: {
             headers: {
                 [name: string]: unknown;
@@ -5420,7 +5542,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description The body has a content type that is not taken here. */
+        /** @description The content type of the body is not supported. */
         UnsupportedMediaType: {
             headers: {
                 [name: string]: unknown;
@@ -5429,7 +5551,7 @@ export interface components {
                 "application/problem+json": components["schemas"]["Problem"];
             };
         };
-        /** @description Only WebSockets are served here. */
+        /** @description This endpoint requires a WebSocket. */
         UpgradeRequired: {
             headers: {
                 [name: string]: unknown;
@@ -5480,7 +5602,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description It lives. */
+            /** @description Alive. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -5605,7 +5727,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description It is active, or was already. */
+            /** @description The version is active. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -5625,7 +5747,7 @@ export interface operations {
     propose_balance: {
         parameters: {
             query?: {
-                /** @description Percentage points by which the imbalance is to go down. */
+                /** @description Percentage points by which to reduce the imbalance. */
                 gain?: number;
             };
             header?: never;
@@ -5665,7 +5787,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that makes the moves. */
+            /** @description The task that runs the migrations. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -5694,7 +5816,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description Nothing of the key itself. */
+            /** @description The key's status, without key material. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -5740,15 +5862,15 @@ export interface operations {
     list_events: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
                 /** @description Only events of this object (`vm/web`). */
                 object?: string;
                 /** @description Only events of this level or above. */
                 level?: components["schemas"]["Level"];
-                /** @description Stream what comes, as server-sent events. */
+                /** @description Stream as server-sent events. */
                 watch?: boolean;
             };
             header?: never;
@@ -5786,7 +5908,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The figures. */
+            /** @description The metrics. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -5806,19 +5928,19 @@ export interface operations {
     list_grants: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -5851,7 +5973,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -5863,7 +5985,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -5894,7 +6016,7 @@ export interface operations {
     get_grant: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -5928,15 +6050,15 @@ export interface operations {
     delete_grant: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -5946,7 +6068,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -5955,7 +6077,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -5985,23 +6107,23 @@ export interface operations {
     list_audit_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6032,9 +6154,9 @@ export interface operations {
     export_audit_history: {
         parameters: {
             query?: {
-                /** @description Only entries behind this number. */
+                /** @description Only entries after this sequence number. */
                 after?: number;
-                /** @description At most so many; all, unless said. */
+                /** @description Maximum number of entries. Unlimited by default. */
                 limit?: number;
             };
             header?: never;
@@ -6062,9 +6184,9 @@ export interface operations {
     verify_audit_history: {
         parameters: {
             query?: {
-                /** @description An entry's number and hash as noted earlier: it must be there still. */
+                /** @description A recorded checkpoint, `SEQUENCE:HASH`, that must be in the chain. */
                 head?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6073,7 +6195,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description What was found. */
+            /** @description The verification result. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6093,23 +6215,23 @@ export interface operations {
     list_events_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6140,9 +6262,9 @@ export interface operations {
     export_events_history: {
         parameters: {
             query?: {
-                /** @description Only entries behind this number. */
+                /** @description Only entries after this sequence number. */
                 after?: number;
-                /** @description At most so many; all, unless said. */
+                /** @description Maximum number of entries. Unlimited by default. */
                 limit?: number;
             };
             header?: never;
@@ -6170,9 +6292,9 @@ export interface operations {
     verify_events_history: {
         parameters: {
             query?: {
-                /** @description An entry's number and hash as noted earlier: it must be there still. */
+                /** @description A recorded checkpoint, `SEQUENCE:HASH`, that must be in the chain. */
                 head?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6181,7 +6303,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description What was found. */
+            /** @description The verification result. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6201,23 +6323,23 @@ export interface operations {
     list_metering_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6248,9 +6370,9 @@ export interface operations {
     export_metering_history: {
         parameters: {
             query?: {
-                /** @description Only entries behind this number. */
+                /** @description Only entries after this sequence number. */
                 after?: number;
-                /** @description At most so many; all, unless said. */
+                /** @description Maximum number of entries. Unlimited by default. */
                 limit?: number;
             };
             header?: never;
@@ -6278,9 +6400,9 @@ export interface operations {
     verify_metering_history: {
         parameters: {
             query?: {
-                /** @description An entry's number and hash as noted earlier: it must be there still. */
+                /** @description A recorded checkpoint, `SEQUENCE:HASH`, that must be in the chain. */
                 head?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6289,7 +6411,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description What was found. */
+            /** @description The verification result. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6309,23 +6431,23 @@ export interface operations {
     list_tasks_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6356,9 +6478,9 @@ export interface operations {
     export_tasks_history: {
         parameters: {
             query?: {
-                /** @description Only entries behind this number. */
+                /** @description Only entries after this sequence number. */
                 after?: number;
-                /** @description At most so many; all, unless said. */
+                /** @description Maximum number of entries. Unlimited by default. */
                 limit?: number;
             };
             header?: never;
@@ -6386,9 +6508,9 @@ export interface operations {
     verify_tasks_history: {
         parameters: {
             query?: {
-                /** @description An entry's number and hash as noted earlier: it must be there still. */
+                /** @description A recorded checkpoint, `SEQUENCE:HASH`, that must be in the chain. */
                 head?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6397,7 +6519,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description What was found. */
+            /** @description The verification result. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6417,19 +6539,19 @@ export interface operations {
     list_join_tokens: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6462,7 +6584,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -6474,7 +6596,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -6506,7 +6628,7 @@ export interface operations {
     get_join_token: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6540,15 +6662,15 @@ export interface operations {
     delete_join_token: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -6558,7 +6680,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6567,7 +6689,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -6597,19 +6719,19 @@ export interface operations {
     list_members: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6641,7 +6763,7 @@ export interface operations {
     get_member: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6675,15 +6797,15 @@ export interface operations {
     delete_member: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -6693,7 +6815,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6702,7 +6824,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -6733,7 +6855,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -6748,7 +6870,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -6786,7 +6908,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The object as it is now. */
+            /** @description The updated object. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6818,7 +6940,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The object as it is now. */
+            /** @description The updated object. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -6839,22 +6961,48 @@ export interface operations {
             507: components["responses"]["StorageFull"];
         };
     };
+    get_nodes_metrics: {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The metrics. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FigureList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            406: components["responses"]["NotAcceptable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     list_nodes: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6886,7 +7034,7 @@ export interface operations {
     get_node: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -6921,7 +7069,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -6936,7 +7084,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -6978,7 +7126,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -7012,7 +7160,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The object as it is now. */
+            /** @description The updated object. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7036,7 +7184,7 @@ export interface operations {
     get_node_figures: {
         parameters: {
             query?: {
-                /** @description Only points since then, the one that holds the moment included. */
+                /** @description Only points from this time on, including the step that contains it. */
                 since?: string;
             };
             header?: never;
@@ -7047,7 +7195,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The figures. */
+            /** @description The metrics. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7099,6 +7247,39 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
+    get_node_metrics: {
+        parameters: {
+            query?: {
+                /** @description Only points from this time on, including the step that contains it. */
+                since?: string;
+            };
+            header?: never;
+            path: {
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The metrics. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Figures"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     restore_node: {
         parameters: {
             query?: never;
@@ -7110,7 +7291,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -7142,7 +7323,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The object as it is now. */
+            /** @description The updated object. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7178,7 +7359,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now. */
+            /** @description The updated object. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7212,7 +7393,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The rehearsal. */
+            /** @description The dry run's result. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7241,7 +7422,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The rehearsal. */
+            /** @description The dry run's result. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7286,19 +7467,19 @@ export interface operations {
     list_organizations: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -7331,7 +7512,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -7343,7 +7524,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -7374,7 +7555,7 @@ export interface operations {
     get_organization: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -7408,15 +7589,15 @@ export interface operations {
     delete_organization: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -7426,7 +7607,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7435,7 +7616,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -7466,7 +7647,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -7481,7 +7662,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -7511,19 +7692,19 @@ export interface operations {
     list_pools: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -7556,7 +7737,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -7568,7 +7749,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -7599,7 +7780,7 @@ export interface operations {
     get_pool: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -7633,15 +7814,15 @@ export interface operations {
     delete_pool: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -7651,7 +7832,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7660,7 +7841,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -7691,7 +7872,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -7706,7 +7887,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -7736,19 +7917,19 @@ export interface operations {
     list_projects: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -7781,7 +7962,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -7793,7 +7974,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -7824,7 +8005,7 @@ export interface operations {
     get_project: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -7858,15 +8039,15 @@ export interface operations {
     delete_project: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -7876,7 +8057,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -7885,7 +8066,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -7916,7 +8097,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -7931,7 +8112,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -7961,15 +8142,15 @@ export interface operations {
     list_project_events: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
                 /** @description Only events of this object (`vm/web`). */
                 object?: string;
                 /** @description Only events of this level or above. */
                 level?: components["schemas"]["Level"];
-                /** @description Stream what comes, as server-sent events. */
+                /** @description Stream as server-sent events. */
                 watch?: boolean;
             };
             header?: never;
@@ -8003,7 +8184,7 @@ export interface operations {
     get_vms_figures: {
         parameters: {
             query?: {
-                /** @description Only these, separated by commas; one that is not there is left out. */
+                /** @description Comma-separated VM names; unknown names are ignored. */
                 names?: string;
             };
             header?: never;
@@ -8014,7 +8195,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The figures. */
+            /** @description The metrics. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -8036,19 +8217,19 @@ export interface operations {
     list_groups: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8083,7 +8264,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path: {
@@ -8097,7 +8278,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -8128,7 +8309,7 @@ export interface operations {
     get_group: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8163,15 +8344,15 @@ export interface operations {
     delete_group: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -8182,7 +8363,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -8191,7 +8372,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -8222,7 +8403,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -8238,7 +8419,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -8268,23 +8449,23 @@ export interface operations {
     list_project_audit_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8317,23 +8498,23 @@ export interface operations {
     list_project_events_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8366,23 +8547,23 @@ export interface operations {
     list_project_metering_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8415,23 +8596,23 @@ export interface operations {
     list_project_tasks_history: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only about this object (`vm/web`). */
+                /** @description Only entries about this object (`vm/web`). */
                 object?: string;
-                /** @description Only what this one did (`ana`, `token ci`). */
+                /** @description Only entries by this actor (`ana`, `token ci`). */
                 actor?: string;
-                /** @description Only this (`vm.delete`; of events `vm.deleted`). */
+                /** @description Only this action (`vm.delete`; for events, `vm.deleted`). */
                 action?: string;
                 /** @description Only this level or above; denied requests and cancelled tasks are warnings. */
                 level?: components["schemas"]["Level"];
-                /** @description Only from this moment on. */
+                /** @description Only entries at or after this time. */
                 since?: string;
-                /** @description Only before this moment. */
+                /** @description Only entries before this time. */
                 until?: string;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8464,19 +8645,19 @@ export interface operations {
     list_images: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8511,7 +8692,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path: {
@@ -8525,7 +8706,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -8556,7 +8737,7 @@ export interface operations {
     get_image: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8591,15 +8772,15 @@ export interface operations {
     delete_image: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -8610,7 +8791,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -8619,7 +8800,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -8650,7 +8831,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -8666,7 +8847,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -8785,19 +8966,19 @@ export interface operations {
     list_networks: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8832,7 +9013,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path: {
@@ -8846,7 +9027,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -8877,7 +9058,7 @@ export interface operations {
     get_network: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -8912,15 +9093,15 @@ export interface operations {
     delete_network: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -8931,7 +9112,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -8940,7 +9121,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -8971,7 +9152,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -8987,7 +9168,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -9017,19 +9198,19 @@ export interface operations {
     list_snapshots: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -9064,7 +9245,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path: {
@@ -9078,7 +9259,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -9109,7 +9290,7 @@ export interface operations {
     get_snapshot: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -9144,15 +9325,15 @@ export interface operations {
     delete_snapshot: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -9163,7 +9344,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -9172,7 +9353,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -9203,7 +9384,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -9219,7 +9400,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -9249,19 +9430,19 @@ export interface operations {
     list_tasks: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -9295,7 +9476,7 @@ export interface operations {
     get_task: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -9330,15 +9511,15 @@ export interface operations {
     delete_task: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -9349,7 +9530,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -9358,7 +9539,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -9397,7 +9578,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -9421,13 +9602,13 @@ export interface operations {
     get_project_usage: {
         parameters: {
             query?: {
-                /** @description From this moment's hour on; unless said, from the month's first. */
+                /** @description Start, rounded down to the hour. Default: the start of the month. */
                 since?: string;
-                /** @description Before this moment's hour; unless said, until now. */
+                /** @description End (exclusive), rounded down to the hour. Default: now. */
                 until?: string;
-                /** @description What a row stands for; a month unless said. */
+                /** @description The period of each row. Default: `month`. */
                 by?: components["schemas"]["UsagePeriod"];
-                /** @description JSON unless said. */
+                /** @description Default: `json`. */
                 format?: "json" | "csv";
             };
             header?: never;
@@ -9458,22 +9639,55 @@ export interface operations {
             503: components["responses"]["Unavailable"];
         };
     };
+    get_vms_metrics: {
+        parameters: {
+            query?: {
+                /** @description Comma-separated VM names; unknown names are ignored. */
+                names?: string;
+            };
+            header?: never;
+            path: {
+                project: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The metrics. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["FigureList"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     list_vms: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -9508,7 +9722,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path: {
@@ -9522,7 +9736,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -9553,7 +9767,7 @@ export interface operations {
     get_vm: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -9588,15 +9802,15 @@ export interface operations {
     delete_vm: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -9607,7 +9821,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -9616,7 +9830,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -9647,7 +9861,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -9663,7 +9877,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -9706,7 +9920,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -9745,7 +9959,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -9784,7 +9998,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -9916,7 +10130,7 @@ export interface operations {
     get_vm_figures: {
         parameters: {
             query?: {
-                /** @description Only points since then, the one that holds the moment included. */
+                /** @description Only points from this time on, including the step that contains it. */
                 since?: string;
             };
             header?: never;
@@ -9928,7 +10142,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The figures. */
+            /** @description The metrics. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -9965,6 +10179,8 @@ export interface operations {
             /** @description The file. */
             200: {
                 headers: {
+                    /** @description The file's permission bits in octal. Absent if the guest cannot report them. */
+                    "NovaCron-File-Mode"?: string;
                     [name: string]: unknown;
                 };
                 content: {
@@ -9989,7 +10205,10 @@ export interface operations {
                 /** @description Absolute path in the guest, such as `/etc/hosts` or `C:\hosts`. */
                 path: string;
             };
-            header?: never;
+            header?: {
+                /** @description Permission bits in octal, such as `640`. Without this header a new file gets 644 and an existing file keeps its mode. */
+                "NovaCron-File-Mode"?: string;
+            };
             path: {
                 project: string;
                 name: string;
@@ -10002,9 +10221,11 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Written. */
+            /** @description The file was written. */
             204: {
                 headers: {
+                    /** @description The file's permission bits in octal. Absent if the guest cannot report them. */
+                    "NovaCron-File-Mode"?: string;
                     [name: string]: unknown;
                 };
                 content?: never;
@@ -10063,6 +10284,40 @@ export interface operations {
             504: components["responses"]["Timeout"];
         };
     };
+    get_vm_metrics: {
+        parameters: {
+            query?: {
+                /** @description Only points from this time on, including the step that contains it. */
+                since?: string;
+            };
+            header?: never;
+            path: {
+                project: string;
+                name: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description The metrics. */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["Figures"];
+                };
+            };
+            400: components["responses"]["Malformed"];
+            401: components["responses"]["Unauthenticated"];
+            403: components["responses"]["Denied"];
+            404: components["responses"]["NotFound"];
+            406: components["responses"]["NotAcceptable"];
+            422: components["responses"]["Unprocessable"];
+            429: components["responses"]["TooMany"];
+            503: components["responses"]["Unavailable"];
+        };
+    };
     migrate_vm: {
         parameters: {
             query?: never;
@@ -10079,7 +10334,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10114,7 +10369,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10147,7 +10402,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10184,7 +10439,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10223,7 +10478,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10258,7 +10513,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10291,7 +10546,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The object as it is now. */
+            /** @description The updated object. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -10396,7 +10651,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10433,7 +10688,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The task that carries it out. */
+            /** @description The task that runs the operation. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10498,19 +10753,19 @@ export interface operations {
     list_volumes: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -10545,7 +10800,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path: {
@@ -10559,7 +10814,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -10590,7 +10845,7 @@ export interface operations {
     get_volume: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -10625,15 +10880,15 @@ export interface operations {
     delete_volume: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -10644,7 +10899,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -10653,7 +10908,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10684,7 +10939,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -10700,7 +10955,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -10767,19 +11022,19 @@ export interface operations {
     list_providers: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -10812,7 +11067,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -10824,7 +11079,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -10855,7 +11110,7 @@ export interface operations {
     get_provider: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -10889,15 +11144,15 @@ export interface operations {
     delete_provider: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -10907,7 +11162,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -10916,7 +11171,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -10947,7 +11202,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -10962,7 +11217,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -10992,19 +11247,19 @@ export interface operations {
     list_quotas: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -11037,7 +11292,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -11049,7 +11304,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -11080,7 +11335,7 @@ export interface operations {
     get_quota: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -11114,15 +11369,15 @@ export interface operations {
     delete_quota: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -11132,7 +11387,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -11141,7 +11396,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -11172,7 +11427,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -11187,7 +11442,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -11217,19 +11472,19 @@ export interface operations {
     list_roles: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -11262,7 +11517,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -11274,7 +11529,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -11305,7 +11560,7 @@ export interface operations {
     get_role: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -11339,15 +11594,15 @@ export interface operations {
     delete_role: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -11357,7 +11612,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -11366,7 +11621,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -11397,7 +11652,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -11412,7 +11667,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -11481,7 +11736,7 @@ export interface operations {
             /** @description Signed in. */
             201: {
                 headers: {
-                    /** @description What shows the session, where no tokens are asked for. */
+                    /** @description The session cookies, unless tokens were requested. */
                     "Set-Cookie"?: string;
                     [name: string]: unknown;
                 };
@@ -11537,7 +11792,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Where the user goes; nothing is stored. */
+            /** @description The URL for the user to open; nothing is stored. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -11570,7 +11825,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description It holds from now on. */
+            /** @description The password was changed. */
             204: {
                 headers: {
                     [name: string]: unknown;
@@ -11597,7 +11852,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description Those of organizations are left out. */
+            /** @description Providers of organizations are omitted. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -11628,7 +11883,7 @@ export interface operations {
             /** @description Signed in. */
             200: {
                 headers: {
-                    /** @description What shows the session, where no tokens are asked for. */
+                    /** @description The session cookies, unless tokens were requested. */
                     "Set-Cookie"?: string;
                     [name: string]: unknown;
                 };
@@ -11685,7 +11940,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Codes for the day on which it is lost. */
+            /** @description The new recovery codes. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -11784,19 +12039,19 @@ export interface operations {
     list_tokens: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -11829,7 +12084,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -11841,7 +12096,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -11872,7 +12127,7 @@ export interface operations {
     get_token: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -11906,15 +12161,15 @@ export interface operations {
     delete_token: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -11924,7 +12179,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -11933,7 +12188,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -11964,7 +12219,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -11979,7 +12234,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -12009,13 +12264,13 @@ export interface operations {
     get_usage: {
         parameters: {
             query?: {
-                /** @description From this moment's hour on; unless said, from the month's first. */
+                /** @description Start, rounded down to the hour. Default: the start of the month. */
                 since?: string;
-                /** @description Before this moment's hour; unless said, until now. */
+                /** @description End (exclusive), rounded down to the hour. Default: now. */
                 until?: string;
-                /** @description What a row stands for; a month unless said. */
+                /** @description The period of each row. Default: `month`. */
                 by?: components["schemas"]["UsagePeriod"];
-                /** @description JSON unless said. */
+                /** @description Default: `json`. */
                 format?: "json" | "csv";
             };
             header?: never;
@@ -12047,19 +12302,19 @@ export interface operations {
     list_users: {
         parameters: {
             query?: {
-                /** @description How many items at most. */
+                /** @description Maximum number of items. */
                 limit?: number;
-                /** @description `next_page_token` of the former page. */
+                /** @description The previous `next_page_token`. */
                 page_token?: string;
-                /** @description Only objects that carry the label `KEY=VALUE`; given several times, all of them. */
+                /** @description Only objects with the label `KEY=VALUE`. If repeated, all labels must match. */
                 label?: string[];
-                /** @description Order of the list; `name` unless said. */
+                /** @description Sort order. Default: `name`. */
                 sort?: "name" | "-name" | "created" | "-created";
-                /** @description Answer with server-sent events: `object` for each object as it is, `synced` after the first listing, `object` and `gone` for changes, `reset` when the history no longer reaches back and the listing starts over. */
+                /** @description Stream server-sent events: `object` for each existing object, `synced` after the initial listing, `object` and `gone` for changes, and `reset` when the revision is too old and the listing restarts. */
                 watch?: boolean;
-                /** @description With `watch`: the revision after which to begin, in place of a listing. */
+                /** @description With `watch`: resume after this revision instead of listing first. */
                 from?: number;
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -12092,7 +12347,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description A repeated request with the same key within 24 hours gets the first one's answer. */
+                /** @description Repeating a request with the same key within 24 hours returns the first response. */
                 "Idempotency-Key"?: string;
             };
             path?: never;
@@ -12104,7 +12359,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description Created; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description Created. `Novacron-Task` names the creation task, if there is one. */
             201: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -12135,7 +12390,7 @@ export interface operations {
     get_user: {
         parameters: {
             query?: {
-                /** @description Answer with a state at least as new as everything acknowledged so far. */
+                /** @description Read a state that includes all writes acknowledged so far. */
                 consistent?: boolean;
             };
             header?: never;
@@ -12169,15 +12424,15 @@ export interface operations {
     delete_user: {
         parameters: {
             query?: {
-                /** @description End a running VM with it. */
+                /** @description Force off and delete a running VM. */
                 force?: boolean;
-                /** @description Delete what is protected, too. */
+                /** @description Also delete a protected object. */
                 unprotect?: boolean;
-                /** @description Change nothing; say what would go and what would stay. */
+                /** @description Change nothing; list the objects that would be deleted and kept. */
                 dry_run?: boolean;
             };
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -12187,7 +12442,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description With `dry_run`: what would go. */
+            /** @description With `dry_run`: the preview. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -12196,7 +12451,7 @@ export interface operations {
                     "application/json": components["schemas"]["DeletePreview"];
                 };
             };
-            /** @description Deletion has begun; the task follows it. */
+            /** @description Deletion has started; the task tracks it. */
             202: {
                 headers: {
                     [name: string]: unknown;
@@ -12227,7 +12482,7 @@ export interface operations {
         parameters: {
             query?: never;
             header?: {
-                /** @description Refuse with 412 unless this is the object's `ETag`. */
+                /** @description Fail with 412 unless this is the object's `ETag`. */
                 "If-Match"?: string;
             };
             path: {
@@ -12242,7 +12497,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The object as it is now; `Novacron-Task` names the task that makes it real, where there is one. */
+            /** @description The updated object. `Novacron-Task` names the task that applies it, if there is one. */
             200: {
                 headers: {
                     /** @description The revision of the spec's last write, in quotes. */
@@ -12284,7 +12539,7 @@ export interface operations {
             };
         };
         responses: {
-            /** @description The link, which is good once. */
+            /** @description The single-use link. */
             201: {
                 headers: {
                     [name: string]: unknown;
@@ -12318,7 +12573,7 @@ export interface operations {
         };
         requestBody?: never;
         responses: {
-            /** @description The object as it is now. */
+            /** @description The updated object. */
             200: {
                 headers: {
                     [name: string]: unknown;
@@ -12342,9 +12597,9 @@ export interface operations {
     watch: {
         parameters: {
             query?: {
-                /** @description `default` unless said. */
+                /** @description Defaults to `default`. */
                 project?: components["schemas"]["ProjectName"];
-                /** @description Plural names of kinds, and `events`; all unless said. */
+                /** @description Comma-separated plural names of kinds, and `events`. Default: all. */
                 kinds?: string;
             };
             header?: never;
