@@ -1,4 +1,5 @@
-//! `cargo xtask guest NAME`: guests for tests and demos, made from Debian packages.
+//! `cargo xtask guest NAME`: guests for tests and demos, and the parts of the nested test host, all
+//! built from Debian packages.
 //!
 //! A guest is built once and kept outside the tree, under
 //! `${NOVACRON_CACHE:-${XDG_CACHE_HOME:-~/.cache}/novacron}/guests/`, named by a hash of its
@@ -8,6 +9,8 @@
 mod apt;
 mod cpio;
 mod debian;
+mod host_disk;
+mod host_kernel;
 mod micro;
 mod run;
 
@@ -34,6 +37,12 @@ pub enum Guest {
     Micro,
     /// Debian with GRUB, cloud-init, guest agent and ssh: a qcow2 disk.
     Debian,
+    /// The test host's kernel, modules and initramfs: a directory.
+    #[value(name = "hostkernel")]
+    HostKernel,
+    /// The test host's root disk, which is the Debian guest with QEMU: a qcow2 disk.
+    #[value(name = "hostdisk")]
+    HostDisk,
 }
 
 impl Guest {
@@ -41,6 +50,8 @@ impl Guest {
         match self {
             Self::Micro => "micro",
             Self::Debian => "debian",
+            Self::HostKernel => "hostkernel",
+            Self::HostDisk => "hostdisk",
         }
     }
 
@@ -48,6 +59,8 @@ impl Guest {
         match self {
             Self::Micro => format!("micro-{key}.tar"),
             Self::Debian => format!("debian-{key}.qcow2"),
+            Self::HostKernel => format!("hostkernel-{key}"),
+            Self::HostDisk => format!("hostdisk-{key}.qcow2"),
         }
     }
 
@@ -55,13 +68,17 @@ impl Guest {
         match self {
             Self::Micro => micro::RECIPE.to_vec(),
             Self::Debian => debian::recipe(),
+            Self::HostKernel => host_kernel::RECIPE.to_vec(),
+            Self::HostDisk => host_disk::recipe(),
         }
     }
 
     fn build(self, work: &Path, out: &Path) -> Result<()> {
         match self {
             Self::Micro => micro::build(work, out),
-            Self::Debian => debian::build(work, out),
+            Self::Debian => debian::build(work, out, &[]),
+            Self::HostKernel => host_kernel::build(work, out),
+            Self::HostDisk => host_disk::build(work, out),
         }
     }
 }
@@ -94,6 +111,10 @@ fn build(guest: Guest, dir: &Path, path: &Path) -> Result<()> {
     eprintln!("building the {} guest …", guest.name());
     let out = work.join("guest");
     let built = guest.build(&work, &out).and_then(|()| {
+        // A rename replaces a file but not a directory. The old one is deleted with `work`.
+        if path.is_dir() {
+            fs::rename(path, work.join("replaced"))?;
+        }
         fs::rename(&out, path)?;
         remove_older(guest, dir, path)
     });
@@ -101,13 +122,18 @@ fn build(guest: Guest, dir: &Path, path: &Path) -> Result<()> {
     built.with_context(|| format!("the {} guest could not be built", guest.name()))
 }
 
-/// Guests of older recipes.
+/// Removes the builds of other recipes.
 fn remove_older(guest: Guest, dir: &Path, keep: &Path) -> Result<()> {
     for entry in fs::read_dir(dir)? {
         let path = entry?.path();
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let same = name.starts_with(&format!("{}-", guest.name()));
-        if same && path != keep && path.is_file() {
+        if !same || path == keep {
+            continue;
+        }
+        if path.is_dir() {
+            run::remove_tree(&path)?;
+        } else {
             fs::remove_file(path)?;
         }
     }

@@ -10,11 +10,12 @@
 //! Nodes that are cut off together reach each other, and none of the rest. All that must be known to take
 //! a lab down again stands in its directory; whoever made it may have been killed.
 //!
-//! [`Postgres`] is the database that such nodes may have beside them.
+//! [`Postgres`] is a database server for such nodes. [`TestHost`] is an emulated machine with KVM.
 
 mod network;
 mod postgres;
 mod process;
+mod test_host;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -28,6 +29,7 @@ use serde::{Deserialize, Serialize};
 use network::Network;
 pub use postgres::Postgres;
 pub use process::end_guests;
+pub use test_host::{RootFs, TestHost, TestHostConfig};
 
 /// A loaded machine takes its time.
 const PATIENCE: Duration = Duration::from_mins(2);

@@ -41,7 +41,8 @@ pub fn recipe() -> Vec<&'static str> {
     [include_str!("debian.rs"), MAKE].into_iter().chain(files).collect()
 }
 
-pub fn build(work: &Path, out: &Path) -> Result<()> {
+/// Builds the disk, with `extra_packages` in addition to those in `debian/packages`.
+pub fn build(work: &Path, out: &Path, extra_packages: &[&str]) -> Result<()> {
     let mirror = mirror()?;
     let script = work.join("make");
     fs::write(&script, MAKE)?;
@@ -50,6 +51,8 @@ pub fn build(work: &Path, out: &Path) -> Result<()> {
         fs::create_dir_all(path.parent().unwrap_or(work))?;
         fs::write(path, content)?;
     }
+    let packages = work.join("packages");
+    fs::write(&packages, fs::read_to_string(&packages)? + &extra_packages.join("\n"))?;
     let disk = work.join("disk.raw");
     // Mounts of its own, which end with it however it ends.
     let mut script_run = as_root(work, "unshare")?;
