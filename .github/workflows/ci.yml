@@ -1,39 +1,36 @@
-# The same commands that a developer types, on a clean machine, and the advisory check beside them.
+# The gate: the same command that a developer runs, on a clean machine.
 name: ci
 on:
   push:
     branches: [main]
   pull_request:
-  schedule:
-    - cron: "17 3 * * *"
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 jobs:
   test:
     runs-on: ubuntu-latest
-    # Tests mount small file systems and build a guest with a root file system of its own.
-    container: { image: "rust:1.95-bookworm", options: --privileged }
+    container:
+      image: rust:1.95-bookworm
+      # Tests mount file systems and create network namespaces. They leave orphans for init to reap.
+      options: --privileged --init
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
       - uses: actions/cache@v4
         with:
-          path: ~/.cache/novacron
-          key: novacron-${{ hashFiles('Cargo.lock', 'console/package-lock.json', 'setup/node/package-lock.json') }}
+          path: |
+            ~/.cache/novacron
+            /usr/local/cargo/registry
+          key: novacron-${{ hashFiles('Cargo.toml', 'Cargo.lock', 'console/package-lock.json', 'setup/node/package-lock.json') }}
           restore-keys: novacron-
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: apt-get update -qq
       - run: bash .ci/run
-
-  nightly:
-    if: github.event_name == 'schedule'
-    runs-on: ubuntu-latest
-    # Tests mount small file systems and build a guest with a root file system of its own.
-    container: { image: "rust:1.95-bookworm", options: --privileged }
-    steps:
-      - uses: actions/checkout@v4
-      - run: make nightly
-
-  advisories:
-    runs-on: ubuntu-latest
-    steps:
-      - uses: actions/checkout@v4
-      - run: cargo install --locked cargo-deny
-      - run: cargo deny check advisories

@@ -1,0 +1,53 @@
+# Builds the packages for a version tag and attaches them to the GitHub release.
+name: release
+on:
+  push:
+    tags: ["v*"]
+
+permissions:
+  contents: read
+
+jobs:
+  package:
+    runs-on: ubuntu-latest
+    # The binary must run with Debian 12's glibc.
+    container: rust:1.95-bookworm
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
+      - run: setup/install build
+      - run: make package
+      - name: Check that the tag names the packaged version
+        run: ls "dist/novacron_${GITHUB_REF_NAME#v}_amd64.deb"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: packages
+          path: dist/
+          if-no-files-found: error
+
+  # A separate job, so that the build's dependencies never run with a token that can write.
+  publish:
+    needs: package
+    runs-on: ubuntu-latest
+    timeout-minutes: 10
+    permissions:
+      contents: write
+    env:
+      GH_TOKEN: ${{ github.token }}
+      GH_REPO: ${{ github.repository }}
+    steps:
+      - uses: actions/download-artifact@v4
+        with:
+          name: packages
+          path: dist
+      - run: sha256sum --check SHA256SUMS
+        working-directory: dist
+      - name: Attach the packages to the release
+        run: |
+          options=(--verify-tag --generate-notes)
+          [[ $GITHUB_REF_NAME != *-* ]] || options+=(--prerelease)
+          gh release view "$GITHUB_REF_NAME" > /dev/null 2>&1 || gh release create "$GITHUB_REF_NAME" "${options[@]}"
+          gh release upload "$GITHUB_REF_NAME" --clobber dist/*
