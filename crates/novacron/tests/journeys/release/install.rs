@@ -1,5 +1,5 @@
-//! An installed NovaCron: put in place, started as its unit says, restarted and upgraded under a
-//! running guest, its guests shut down before the host goes, taken off again.
+//! The install scripts with `DESTDIR`: installation, an upgrade under a running guest, the commands
+//! of the systemd units, and removal.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -34,7 +34,7 @@ impl Root {
         String::from_utf8(done.stdout).unwrap()
     }
 
-    /// What the unit says under a key.
+    /// The value of a key in a unit file, split into words.
     fn unit(&self, unit: &str, key: &str) -> Vec<String> {
         let path = self.path("/etc/systemd/system").join(unit);
         let text = fs::read_to_string(path).unwrap();
@@ -47,12 +47,12 @@ fn mode(path: &Path) -> u32 {
     fs::metadata(path).unwrap().permissions().mode() & 0o777
 }
 
-fn said(output: &Output) -> String {
+fn printed(output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     text(&output.stdout) + &text(&output.stderr)
 }
 
-/// The daemon as `novacron.service` starts it, but for the places and the port.
+/// The daemon as `novacron.service` starts it, except for the paths and the port.
 fn daemon(root: &Root, notify: &Path) -> Daemon {
     let words = root.unit("novacron.service", "ExecStart");
     assert_eq!(words[..3], ["/usr/local/bin/novacron", "server", "--config"]);
@@ -62,16 +62,16 @@ fn daemon(root: &Root, notify: &Path) -> Daemon {
     daemon.env("NOTIFY_SOCKET", notify.to_str().unwrap())
 }
 
-/// What `novacron-guests.service` runs, through the socket that it names.
+/// Runs a command of `novacron-guests.service` against the socket that the unit names.
 fn guests_unit(root: &Root, key: &str) {
     let words = root.unit("novacron-guests.service", key);
     let socket = root.unit("novacron-guests.service", "Environment").remove(0);
     let (name, socket) = socket.split_once('=').unwrap();
-    // The dash says that the unit stands even if its program fails.
+    // A leading dash tells systemd to ignore a failure.
     let mut command = Command::new(root.path(words[0].trim_start_matches('-')));
     command.args(&words[1..]).env_remove("NOVACRON_DATA_DIR").env(name, root.path(socket));
     let done = command.output().unwrap();
-    assert!(done.status.success(), "{words:?}: {}", said(&done));
+    assert!(done.status.success(), "{words:?}: {}", printed(&done));
 }
 
 #[test]
@@ -85,7 +85,10 @@ fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
     assert_eq!((mode(&program), mode(&root.path("/var/lib/novacron"))), (0o755, 0o710));
     assert!(fs::read_to_string(&config).unwrap().contains("data_dir = \"/var/lib/novacron\""));
     assert_eq!(root.unit("novacron.service", "KillMode"), ["process"]);
-    // A group that only this test has.
+    for file in ["man/man1/novacron.1", "bash-completion/completions/novacron"] {
+        assert_eq!(mode(&root.path("/usr/local/share").join(file)), 0o644, "{file}");
+    }
+    // A group that only this test uses.
     let own = "# my own\n[api]\ngroup = \"4242\"\n";
     fs::write(&config, own).unwrap();
 
@@ -95,15 +98,15 @@ fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
     let mut state = [0; 64];
     let len = notify.recv(&mut state).unwrap();
     assert_eq!(&state[..len], b"READY=1");
-    only_the_group_is_let_in(daemon.data());
+    only_the_group_has_access(daemon.data());
     daemon.import_micro();
     daemon.run(&["launch", "micro", "web", "--memory", "256MiB"]);
     let pid = pid_of(&daemon.vm("web"));
 
-    // A newer version, while the daemon runs.
+    // Upgrade while the daemon runs.
     let inode = fs::metadata(&program).unwrap().ino();
-    let told = root.install();
-    assert!(told.contains("kept as they are"), "{told}");
+    let report = root.install();
+    assert!(report.contains("novacron.toml (unchanged)"), "{report}");
     assert_ne!(fs::metadata(&program).unwrap().ino(), inode, "put in place by a rename");
     assert_eq!(fs::read_to_string(&config).unwrap(), own);
     daemon.stop();
@@ -112,11 +115,11 @@ fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
     assert_eq!(pid_of(&daemon.vm("web")), pid, "adopted over the upgrade");
 
     let refused = root.script("uninstall-system", &[]);
-    assert!(!refused.status.success() && said(&refused).contains("daemon runs"), "{refused:?}");
+    assert!(!refused.status.success() && printed(&refused).contains("daemon runs"), "{refused:?}");
     daemon.stop();
     let refused = root.script("uninstall-system", &[("PURGE", "1")]);
     assert!(!refused.status.success(), "{refused:?}");
-    assert!(said(&refused).contains(&pid.to_string()), "{refused:?}");
+    assert!(printed(&refused).contains(&pid.to_string()), "{refused:?}");
     assert!(alive(pid) && program.exists());
 
     daemon.up();
@@ -127,15 +130,18 @@ fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
     let done = root.script("uninstall-system", &[]);
     assert!(done.status.success(), "{done:?}");
     for kept in ["/var/lib/novacron", "/etc/novacron/novacron.toml"] {
-        assert!(said(&done).contains(kept) && root.path(kept).exists(), "{done:?}");
+        assert!(printed(&done).contains(kept) && root.path(kept).exists(), "{done:?}");
     }
     assert!(!program.exists() && data.join("store").exists());
     let done = root.script("uninstall-system", &[("PURGE", "1")]);
     assert!(done.status.success(), "{done:?}");
     assert!(!data.exists() && !config.exists());
+    // The test writes the daemon's log next to the data directory.
+    let left = host("find", &[root.0.to_str().unwrap(), "-type", "f", "!", "-name", "*.log"]);
+    assert_eq!(left, "", "files that were not removed");
 }
 
-/// Before the host goes, and after its next boot.
+/// Does what systemd does at host shutdown and at the next boot.
 fn guests_go_down_and_come_back(root: &Root, daemon: &mut Daemon, pid: u32) {
     guests_unit(root, "ExecStop");
     assert!(!alive(pid));
@@ -144,15 +150,15 @@ fn guests_go_down_and_come_back(root: &Root, daemon: &mut Daemon, pid: u32) {
     assert_eq!(vm["status"]["runtime"]["exit"]["cause"], "requested");
     daemon.kill();
     daemon.up();
-    let said = daemon.refused(4, &["start", "web"]);
-    assert!(said.contains("shut its guests down") && said.contains("start-guests"), "{said}");
+    let error = daemon.refused(4, &["start", "web"]);
+    assert!(error.contains("start-guests"), "{error}");
     assert_eq!(state_of(&daemon.vm("web")), "stopped", "a restart of the daemon starts nothing");
     guests_unit(root, "ExecStart");
     daemon.vm_until("web", "running again", |vm| state_of(vm) == "running");
     daemon.sh("web", "true");
 }
 
-fn only_the_group_is_let_in(data: &Path) {
+fn only_the_group_has_access(data: &Path) {
     let socket = data.join("api.sock");
     assert_eq!((mode(&socket), mode(data)), (0o660, 0o710));
     assert_eq!(mode(&data.join("store")), 0o700);
@@ -163,12 +169,23 @@ fn only_the_group_is_let_in(data: &Path) {
         command.arg("http://localhost/v1/session").output().unwrap()
     };
     let member = ask(&["--groups", "4242"]);
-    assert!(said(&member).contains("uid 65534"), "{member:?}");
+    assert!(printed(&member).contains("uid 65534"), "{member:?}");
     assert!(!ask(&["--clear-groups"]).status.success(), "a stranger");
     let key = ["--reuid", "65534", "--regid", "65534", "--groups", "4242", "cat"];
     for secret in ["data.key", "store/meta"] {
         let read = Command::new("setpriv").args(key).arg(data.join(secret)).output().unwrap();
         assert!(!read.status.success(), "{secret}");
+    }
+}
+
+#[test]
+fn a_binary_that_does_not_run_replaces_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let root = Root(dir.path().join("root"));
+    for binary in ["/bin/false", "/no/such/file"] {
+        let refused = root.script("install-system", &[("BINARY", binary)]);
+        assert!(!refused.status.success() && printed(&refused).contains(binary), "{refused:?}");
+        assert!(!root.0.exists());
     }
 }
 
@@ -181,18 +198,19 @@ fn a_group_that_does_not_exist_is_named() {
     command.args(["server", "--sim", "1", "--listen", "127.0.0.1:0", "--config"]).arg(&config);
     let refused = command.arg("--data-dir").arg(dir.path().join("data")).output().unwrap();
     assert!(!refused.status.success());
-    assert!(said(&refused).contains("no-such-group"), "{refused:?}");
-    assert!(said(&refused).contains("groupadd"), "{refused:?}");
+    assert!(printed(&refused).contains("no-such-group"), "{refused:?}");
+    assert!(printed(&refused).contains("groupadd"), "{refused:?}");
 }
 
 #[test]
-fn the_units_hold_together() {
+fn the_units_are_valid_and_ordered() {
     let dir = tempfile::tempdir().unwrap();
     let root = Root(dir.path().join("root"));
     root.install();
     let units = ["novacron.service", "novacron-guests.service"];
     let mut verify = Command::new("systemd-analyze");
-    verify.arg("verify");
+    // The man page that the units refer to is not installed on this machine.
+    verify.args(["verify", "--man=no"]);
     let mut texts = BTreeMap::new();
     for unit in units {
         let text = fs::read_to_string(root.path("/etc/systemd/system").join(unit)).unwrap();
@@ -209,5 +227,5 @@ fn the_units_hold_together() {
         return;
     }
     let verified = verify.output().unwrap();
-    assert!(verified.status.success() && said(&verified).is_empty(), "{}", said(&verified));
+    assert!(verified.status.success() && printed(&verified).is_empty(), "{}", printed(&verified));
 }

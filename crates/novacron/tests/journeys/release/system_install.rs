@@ -1,20 +1,19 @@
-//! Installed on a whole system, not into a folder: its group, its socket, the daemon as its unit
-//! starts it, and nothing of it left in the end. The system is this machine's, seen through an
-//! overlay in namespaces of the test's own.
+//! The install scripts without `DESTDIR`: the group, access to the socket, and complete removal.
+//! They run on an overlay of this machine's root file system, in private namespaces.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Builds the system below `$SCENE`, enters it and does what `$INSIDE` says.
+/// Mounts the overlay below `$MOUNTS` and runs the script `$INSIDE` in it.
 const ENTER: &str = r#"
-mount -t tmpfs tmpfs "$SCENE"
-mkdir "$SCENE/upper" "$SCENE/work" "$SCENE/root"
-root=$SCENE/root
-mount -t overlay -o "lowerdir=/,upperdir=$SCENE/upper,workdir=$SCENE/work" overlay "$root"
+mount -t tmpfs tmpfs "$MOUNTS"
+mkdir "$MOUNTS/upper" "$MOUNTS/work" "$MOUNTS/root"
+root=$MOUNTS/root
+mount -t overlay -o "lowerdir=/,upperdir=$MOUNTS/upper,workdir=$MOUNTS/work" overlay "$root"
 mount -t proc proc "$root/proc"
 mount --rbind /dev "$root/dev"
-# Without systemd, whatever the machine has.
+# An empty /run hides the systemd of this machine.
 mount -t tmpfs tmpfs "$root/run"
 mkdir "$root/run/checkout"
 mount --bind "$CHECKOUT" "$root/run/checkout"
@@ -38,7 +37,9 @@ daemon() {
 }
 end() { kill "$pid"; wait "$pid"; }
 
-# What this machine may have of an installation.
+# This machine may have an installation of its own.
+sed -i '/^Package: novacron$/,/^$/d' /var/lib/dpkg/status
+find /usr/local/share ! -type d -name '*novacron*' -delete
 rm -rf /var/lib/novacron /etc/novacron /etc/systemd/system/novacron* /usr/local/bin/novacron
 if getent group novacron; then groupdel novacron; fi
 before=$(traces)
@@ -46,7 +47,7 @@ before=$(traces)
 /run/checkout/setup/install-system
 getent group novacron
 [ "$(stat -c '%G %a' /var/lib/novacron)" = 'novacron 710' ]
-/run/checkout/setup/install-system | grep 'kept as they are'
+/run/checkout/setup/install-system | grep 'novacron.toml (unchanged)'
 useradd --no-create-home --groups novacron member
 useradd --no-create-home stranger
 
@@ -65,7 +66,7 @@ end
 gone /usr/local/bin/novacron /etc/systemd/system/novacron.service
 [ -e /var/lib/novacron/store/meta ]
 getent group novacron
-# Back again, with what it had.
+# A new installation finds the old data.
 /run/checkout/setup/install-system
 daemon
 as member novacron project show of-a-member
@@ -79,17 +80,17 @@ refused grep -q novacron /etc/group
 "#;
 
 #[test]
-fn a_system_gets_group_and_socket_and_is_as_before_once_it_is_purged() {
+fn installing_grants_the_group_access_and_purging_leaves_nothing() {
     let root = rustix::process::geteuid().is_root();
     assert!(root, "this test mounts a system of its own: run it as root");
     let dir = tempfile::tempdir().unwrap();
-    let (scene, inside) = (dir.path().join("scene"), dir.path().join("inside"));
-    fs::create_dir(&scene).unwrap();
+    let (mounts, inside) = (dir.path().join("mounts"), dir.path().join("inside"));
+    fs::create_dir(&mounts).unwrap();
     fs::write(&inside, INSIDE).unwrap();
     let namespaces = ["--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"];
     let mut system = Command::new("unshare");
     system.args(namespaces).args(["bash", "-euxo", "pipefail", "-c", ENTER]);
-    system.env("SCENE", &scene).env("INSIDE", &inside);
+    system.env("MOUNTS", &mounts).env("INSIDE", &inside);
     system.env("CHECKOUT", Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
     system.env("BINARY", env!("CARGO_BIN_EXE_novacron"));
     let done = system.output().unwrap();
