@@ -46,7 +46,7 @@ prints() {
 }
 
 # nova CONTAINER ARGUMENT...
-nova() { docker exec "$1" novacron "${@:2}"; }
+nova() { timeout 150 docker exec "$1" novacron "${@:2}"; }
 
 # query CONTAINER JQ_FILTER ARGUMENT...
 query() { nova "$1" "${@:3}" -o json | jq -r "$2"; }

@@ -31,11 +31,15 @@ check_compose() {
     prints ready curl -fsSk https://localhost:7620/readyz
 
     step "compose: PostgreSQL receives the history"
-    launch_guest "$two" web
+    quietly nova "$two" node set node2 --label guest=here
+    launch_guest "$two" web --node-label guest=here
     eventually prints t docker exec novacron-postgres-1 psql -U novacron -Atc \
         "SELECT count(*) > 0 FROM history WHERE stream = 'audit' AND name = 'web'"
 
-    step "compose: removing all containers at once shuts the guest down cleanly; new ones boot it again"
+    step "compose: a node without a quorum shuts its guest down cleanly; new containers boot it again"
+    quietly compose --profile cluster stop node1 node3
+    quietly compose --profile cluster stop node2
+    logged "$two" 'through QMP' || fail "the shutdown without a quorum was not exercised"
     quietly compose --profile cluster down
     quietly compose --profile cluster up --detach --wait
     prints "$id" cluster_id "$one"

@@ -155,6 +155,7 @@ check_kubernetes() {
     assert_clean_shutdown novacron-0 web
     quietly nova novacron-0 stop web
     quietly nova novacron-0 delete web --yes
+    quietly nova novacron-0 image delete micro --yes
 
     step "kubernetes: tokens are renewed, and a later worker joins while pod 0 is down"
     remove_pods novacron-0
@@ -196,11 +197,10 @@ check_lost_volume() {
     eventually logged novacron-1 'waiting for a leader'
     start_empty_founder 50
 
-    step "kubernetes: it joins again once its old member and image are removed"
+    step "kubernetes: it joins again once its old member is removed"
     start_pod novacron-2 52
     eventually logged novacron-0 'already a member'
     eventually nova novacron-1 cluster remove novacron-0 --force --yes
-    quietly nova novacron-1 image delete micro --yes
     eventually prints "novacron-0 novacron-1 novacron-2" voters novacron-0
     prints "$1" cluster_id novacron-0
 }
