@@ -98,6 +98,9 @@ fn main() -> ExitCode {
     }
     let matches = help::command().get_matches();
     let program = Program::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    // The token has been read. Child processes, which handle tenants' data, must not inherit it.
+    // SAFETY: no other thread has been started yet.
+    unsafe { std::env::remove_var("NOVACRON_JOIN_TOKEN") };
     if let Command::Keeper(args) = &program.command {
         return keeper::run(args);
     }

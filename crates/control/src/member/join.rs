@@ -44,8 +44,9 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
     let token = join_token::find(request.at, request.now, token_hash).ok_or_else(|| {
         refused("the join token is not known: it has expired, was deleted or is of another cluster")
     })?;
-    if token.status.uses().any(|used| used.key == joining.key && used.member == joining.name) {
-        return repeat_response(request.at, joining);
+    let is_retry = |used: &&JoinUse| used.key == joining.key && used.member == joining.name;
+    if let Some(earlier) = token.status.uses().find(is_retry) {
+        return repeat_response(request.at, earlier);
     }
     check_uses_left(&token)?;
     check(request.at, joining)?;
@@ -72,7 +73,8 @@ fn gets_copy(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool>
     match role {
         // A replica includes the cluster's keys, so the joining node must not be able to demand one.
         MemberRole::Worker if !joining.remote => {
-            let message = "a worker gets no copy of the state, and this node's version needs one";
+            let message =
+                "a worker gets no replica of the state, and this node's version needs one";
             Err(Error::conflict(message).hint("install the cluster's version there"))
         }
         MemberRole::Worker => Ok(false),
@@ -98,10 +100,11 @@ fn check_uses_left(token: &Object<JoinToken>) -> Result<()> {
     Err(refused(format!("the join token is used up: {joined} joined")))
 }
 
-fn repeat_response(at: &Snapshot, joining: &Joining) -> Result<Joined> {
-    let member = object::get::<Member>(at, None, joining.name.as_str())?;
-    let member = member.ok_or_else(|| {
-        refused(format!("member \"{}\" joined with this token and was removed", joining.name))
+fn repeat_response(state: &Snapshot, earlier: &JoinUse) -> Result<Joined> {
+    let member = object::get::<Member>(state, None, earlier.member.as_str())?;
+    // A later member of the same name may have a role that this token does not grant.
+    let member = member.filter(|member| member.meta.created == earlier.at).ok_or_else(|| {
+        refused(format!("member \"{}\" joined with this token and was removed", earlier.member))
     })?;
     let MemberSpec { number, role, replica, .. } = member.spec;
     Ok(Joined { txn: Txn::new(), number, role, replica })

@@ -142,6 +142,20 @@ fn a_join_token_admits_as_many_nodes_as_it_has_uses() {
 }
 
 #[test]
+fn a_removed_worker_does_not_get_the_role_of_a_voter_that_took_its_name() {
+    let mut world = alone();
+    let spec = JoinTokenSpec { role: MemberRole::Worker, ..JoinTokenSpec::default() };
+    invite(&mut world, "aa", spec).unwrap();
+    let worker = Joining { remote: true, key: "f".repeat(64), ..joining("n2") };
+    join_as(&mut world, "aa", &worker).unwrap();
+    remove(&mut world, "n2", true).unwrap();
+    world.now = world.now.plus(Seconds(1));
+    invite(&mut world, "bb", JoinTokenSpec::default()).unwrap();
+    join(&mut world, "bb", "n2").unwrap();
+    assert!(says(join_as(&mut world, "aa", &worker)).contains("was removed"));
+}
+
+#[test]
 fn a_join_token_is_good_for_one_node() {
     let mut world = alone();
     let spec = JoinTokenSpec { role: MemberRole::Witness, ..JoinTokenSpec::default() };
