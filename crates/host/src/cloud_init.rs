@@ -16,7 +16,7 @@
 pub mod iso;
 
 use std::fs::{self, File, OpenOptions};
-use std::io::Write;
+use std::io::{Cursor, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -29,11 +29,10 @@ use crate::storage::fault;
 
 /// cloud-init finds the disk by this label.
 const LABEL: &str = "cidata";
-/// More than anyone writes; the whole disk is put together in memory.
+/// Maximum size of all files together. The disk is built in memory.
 const TEXT_MAX: usize = 4 << 20;
 
-/// Makes the disk's bytes; the same ones for the same input. `password` is `settings.password`,
-/// opened.
+/// Builds the disk image, deterministically. `password` is the decrypted `settings.password`.
 pub fn build(
     vm: Uuid,
     name: &str,
@@ -41,7 +40,7 @@ pub fn build(
     password: Option<&str>,
 ) -> Result<Vec<u8>> {
     let meta_data = meta_data(vm, name, settings)?;
-    // NoCloud wants the file, and is silent about an empty one.
+    // NoCloud requires the file, and accepts an empty one.
     let user_data = settings.user_data.as_deref().unwrap_or_default();
     let vendor_data = vendor_data(password, !settings.ssh_keys.is_empty())?;
     let mut files = vec![("meta-data", meta_data.as_bytes()), ("user-data", user_data.as_bytes())];
@@ -92,7 +91,7 @@ fn meta_data(vm: Uuid, name: &str, settings: &CloudInit) -> Result<String> {
     yaml(&Value::Object(all))
 }
 
-/// With a key, logins by ssh keep to it; without one, the password is the only way in.
+/// Enables SSH password logins only if the VM has no SSH key.
 fn vendor_data(password: Option<&str>, has_key: bool) -> Result<Option<String>> {
     let Some(password) = password else { return Ok(None) };
     if password.is_empty() || password.contains(['\n', '\r', '\0']) {
@@ -105,9 +104,14 @@ fn vendor_data(password: Option<&str>, has_key: bool) -> Result<Option<String>> 
     Ok(Some(format!("#cloud-config\n{}", yaml(&all)?)))
 }
 
+/// Serializes into a buffer of fixed size, because indentation can multiply a document's size.
 fn yaml(value: &Value) -> Result<String> {
-    serde_norway::to_string(value)
-        .map_err(|error| Error::internal(format!("cloud-init data: {error}")))
+    let mut buffer = vec![0; TEXT_MAX];
+    let mut cursor = Cursor::new(buffer.as_mut_slice());
+    serde_norway::to_writer(&mut cursor, value)
+        .map_err(|_| invalid("meta_data", "the cloud-init data is larger than 4 MiB"))?;
+    let length = usize::try_from(cursor.position()).unwrap_or(TEXT_MAX);
+    Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
 }
 
 fn mapping(field: &str, text: &str) -> Result<Map<String, Value>> {
@@ -144,4 +148,20 @@ fn check_key(key: &str) -> Result<()> {
 
 fn invalid(field: &str, message: &str) -> Error {
     Error::invalid(format!("spec.cloud_init.{field}"), message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn meta_data_that_grows_when_it_is_serialized_is_refused() {
+        let (open, close) = ("{a: ".repeat(60), "}".repeat(60));
+        let (lines, aliases) = ("a\\n".repeat(13_000), "*a,".repeat(150));
+        let meta_data = format!("a: &a \"{lines}\"\nb: {open}[{aliases}]{close}");
+        let settings = CloudInit { meta_data: Some(meta_data), ..CloudInit::default() };
+        let error = build(Uuid::nil(), "web", &settings, None).unwrap_err();
+        assert_eq!(error.field.as_deref(), Some("spec.cloud_init.meta_data"), "{error}");
+        assert!(error.message.contains("the cloud-init data is larger"), "{error}");
+    }
 }
