@@ -117,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_lies_beside_its_place_and_goes_with_its_owner() {
+    fn a_partial_file_is_next_to_its_target_and_is_removed_on_drop() {
         assert!(part(Path::new("/x/y")).to_str().unwrap().starts_with("/x/y."));
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("half");

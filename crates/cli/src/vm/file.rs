@@ -93,7 +93,8 @@ async fn push(
     let path = &target.path;
     match (reported_mode(session.client.send(call).await?.headers()), mode) {
         (None, _) if target.has_mode() => output::note(format!(
-            "warning: the guest agent could not run chmod; if {path} is a new file, it has mode 666"
+            "warning: the guest agent could not run chmod, or the node is too old for it; \
+             if {path} is a new file, it has mode 666"
         )),
         (Some(actual), Some(wanted)) if actual != wanted => {
             output::note(format!("warning: {path} has mode {actual} instead of {wanted}"));
@@ -108,12 +109,13 @@ async fn pull(session: &Session, source: &GuestPath, target: &Path) -> Result<()
     let target = if to_stdout { target.to_owned() } else { destination(source, target) };
     let response = session.client.send(Call::get(address(session, source))).await?;
     let mode = reported_mode(response.headers());
-    download::save_with_mode(response.into_body(), &target, mode.unwrap_or(FileMode::PRIVATE))
-        .await?;
+    // A guest must not be able to leave a world-writable file on this machine.
+    let local = mode.map_or(FileMode::PRIVATE, |mode| FileMode::from_bits(mode.bits() & !0o002));
+    download::save_with_mode(response.into_body(), &target, local).await?;
     if mode.is_none() && source.has_mode() && !to_stdout {
         let (target, mode) = (target.display(), FileMode::PRIVATE);
         output::note(format!(
-            "warning: the guest agent could not run stat; {target} has mode {mode}"
+            "warning: the guest did not report the file's mode; {target} has mode {mode}"
         ));
     }
     Ok(())
@@ -127,7 +129,7 @@ fn destination(source: &GuestPath, target: &Path) -> PathBuf {
     if !target.is_dir() {
         return target.to_owned();
     }
-    // In a path that begins with `/` a backslash is a letter like any other.
+    // In a path that begins with `/` a backslash is an ordinary character.
     let ends = if source.path.starts_with('/') { &['/'][..] } else { &['/', '\\'] };
     let name = source.path.trim_end_matches(ends).rsplit(ends).next().unwrap_or_default();
     target.join(name)
