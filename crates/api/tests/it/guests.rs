@@ -125,8 +125,7 @@ async fn the_catalogue_is_told_and_imported_from() {
 async fn an_upload_reaches_the_node_and_answers_with_the_import() {
     let server = Server::start().await;
     let images = "/v1/projects/default/images";
-    let draft = json!({ "meta": { "name": "mine" }, "spec": { "source": { "upload": {} } } });
-    server.post(images, draft).await.expect(StatusCode::CREATED);
+    server.create_upload_image("mine").await;
     let content = vec![42_u8; 5 << 20];
     let request = server.request(Method::PUT, &format!("{images}/mine/content"));
     let answer = Answer::of(request.body(content.clone()).send().await.unwrap()).await;

@@ -7,10 +7,9 @@ use std::os::fd::AsFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
-use reqwest::{Method, StatusCode};
+use reqwest::Method;
 use rustix::cmsg_space;
 use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
-use serde_json::json;
 
 use crate::harness::{Answer, Server};
 
@@ -25,8 +24,7 @@ impl Scene {
     /// A file with content, and an image that waits for it.
     async fn new() -> Self {
         let server = Server::start().await;
-        let draft = json!({ "meta": { "name": "mine" }, "spec": { "source": { "upload": {} } } });
-        server.post(IMAGES, draft).await.expect(StatusCode::CREATED);
+        server.create_upload_image("mine").await;
         let file = server.data.path().join("file");
         std::fs::write(&file, "content").unwrap();
         Self { server, file }

@@ -19,9 +19,9 @@ use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
 use novacron_model::volume::DiskFormat;
 use novacron_model::{
-    DataKey, Error, FileMode, Image, Keyring, Name, Object, Result, Time, Vm, Volume,
+    DataKey, Error, FileMode, Image, Keyring, Name, Object, Project, Result, Time, Vm, Volume, key,
 };
-use novacron_store::{MemStore, Store};
+use novacron_store::{MemStore, Store, Txn, object};
 use reqwest::{Client, Method, RequestBuilder, Response, StatusCode};
 use serde_json::{Value, json};
 use tokio::sync::watch;
@@ -153,6 +153,19 @@ impl Server {
 
     pub async fn post(&self, path: &str, body: Value) -> Answer {
         Answer::of(self.request(Method::POST, path).json(&body).send().await.unwrap()).await
+    }
+
+    /// Creates an image that waits for its upload on this node. Without a location, which no
+    /// controller assigns here, every upload request would wait ten seconds for one.
+    pub async fn create_upload_image(&self, name: &str) {
+        let draft = json!({ "meta": { "name": name }, "spec": { "source": { "upload": {} } } });
+        self.post("/v1/projects/default/images", draft).await.expect(StatusCode::CREATED);
+        let (mut txn, state) = (Txn::new(), self.store.snapshot());
+        let project = object::expect::<Project>(&state, None, "default").unwrap();
+        let image = key::object::<Image>(Some(project.meta.uid), name);
+        let location = json!({ "node": "n1" });
+        object::put_section(&mut txn, &state, &image, "location", &location, vec![]).unwrap();
+        self.store.commit(txn).await.unwrap();
     }
 
     pub async fn patch(&self, path: &str, body: Value) -> Answer {

@@ -20,7 +20,7 @@ pub(super) fn check_pool(at: &At, vm: &Object<Vm>, ties: &Ties, pool: Option<&Na
     let bad = |message: String| Err(Error::invalid("pool", message));
     let Some(pool) = object::get::<Pool>(at, None, name.as_str())? else {
         let error = Error::invalid("pool", format!("pool \"{name}\" does not exist"));
-        return Err(error.hint("list pools with `novacron pool list`"));
+        return Err(error.hint("see `novacron pool list`"));
     };
     if pool.spec.shared {
         return bad(format!("pool \"{name}\" is shared; disks migrate only into local pools"));

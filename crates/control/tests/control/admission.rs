@@ -127,7 +127,7 @@ fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
     refused(
         json!({"disks": [{"name": "a", "size": 1 << 30, "pool": "fast"}]}),
         expect![[
-            r#"invalid spec.disks[0].pool: pool "fast" does not exist; list pools with `novacron pool list`"#
+            r#"invalid spec.disks[0].pool: pool "fast" does not exist; see `novacron pool list`"#
         ]],
     );
     refused(

@@ -107,7 +107,7 @@ fn a_pool_that_is_missing_or_full_is_named() {
             "conflict to: {cannot}: its pool \"default\" has no space for the VM's disks; {hint}"
         ),
         format!("conflict pool: {cannot}: it cannot access pool \"fast\"; {hint}"),
-        "invalid pool: pool \"slow\" does not exist; list pools with `novacron pool list`"
+        "invalid pool: pool \"slow\" does not exist; see `novacron pool list`"
             .to_owned(),
         "invalid pool: pool \"nfs\" is shared; disks migrate only into local pools".to_owned(),
     ];

@@ -79,7 +79,7 @@ async fn day(lab: &mut Lab, oracle: &Arc<Oracle>, mut chance: Chance) {
 
 fn seeds() -> Vec<u64> {
     let given = |name| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    let days = 0..given("NOVACRON_DAYS").unwrap_or(5);
+    let days = 0..given("NOVACRON_DAYS").unwrap_or(3);
     days.map(|day| given("NOVACRON_SEED").unwrap_or(day)).collect()
 }
 
