@@ -1,5 +1,10 @@
 //! Installation, packages, upgrades and compatibility with the last release.
 
+pub mod compatibility;
 pub mod install;
+pub mod interface;
+pub mod package;
+pub mod previous;
 pub mod system_install;
+pub mod test_host;
 pub mod upgrades;
