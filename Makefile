@@ -42,6 +42,7 @@ build: ## build the debug binary
 	@echo "$(CARGO_TARGET_DIR)/debug/novacron"
 
 release: ## build the optimized binary
+	@setup/install build
 	$(CARGO) build --locked --release --package novacron
 	@echo "$(RELEASE_BINARY)"
 
