@@ -3,8 +3,6 @@
 //! Machines differ and drift, so a figure alone says little: each stands beside a yardstick that
 //! was measured in turn with it (A B A B …), and beside the disk's own fdatasync rate.
 
-mod beats;
-mod by_hand;
 mod calibration;
 mod clone;
 mod commits;
@@ -13,14 +11,16 @@ mod create;
 mod daemon;
 mod example;
 mod failover;
-mod figures;
+mod heartbeats;
 mod http;
 mod import;
 mod libvirt;
 mod lists;
 mod memory;
+mod metrics;
 mod migration;
 mod placement;
+mod plain_qemu;
 mod qmp;
 mod raft;
 mod report;
@@ -99,7 +99,7 @@ pub fn run(args: &Args) -> Result<()> {
         tenants::measure(&mut report)?;
     }
     if wanted("figures") {
-        figures::measure(&mut report)?;
+        metrics::measure(&mut report)?;
     }
     if wanted("console") {
         console::measure(&mut report)?;

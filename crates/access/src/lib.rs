@@ -5,8 +5,8 @@
 //! reports refusals.
 
 mod permissions;
-mod rights;
 mod roles;
+mod user_permissions;
 
 pub use permissions::{Permission, Permissions, Reach};
-pub use rights::{Place, Rights, permissions_of};
+pub use user_permissions::{AccessScope, UserPermissions, permissions_of};

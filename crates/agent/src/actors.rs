@@ -1,4 +1,4 @@
-//! Registry of running actors: one slot (`Seat`) per object that has an actor. An idle object has
+//! Registry of running actors: one slot (`ActorSlot`) per object that has an actor. An idle object has
 //! none.
 //!
 //! A wake-up is only a hint, but it is never lost: an actor that is woken while it works must
@@ -14,15 +14,15 @@ use uuid::Uuid;
 /// All actor slots of an agent.
 #[derive(Debug, Default)]
 pub(crate) struct Actors {
-    seats: Mutex<Seats>,
+    seats: Mutex<ActorSlots>,
     /// Maps a guest's uid to the key of the object whose actor receives its events.
     guests: Mutex<HashMap<Uuid, Key>>,
 }
 
-type Seats = HashMap<Key, Place>;
+type ActorSlots = HashMap<Key, SlotState>;
 
 #[derive(Debug)]
-struct Place {
+struct SlotState {
     wake: Arc<Notify>,
     woken: bool,
 }
@@ -38,14 +38,20 @@ impl Actors {
     }
 
     /// Acquires the object's slot for a new actor; `None` if the slot is taken.
-    pub fn sit(self: &Arc<Self>, family: &Key) -> Option<Seat> {
+    pub fn acquire_slot(self: &Arc<Self>, family: &Key) -> Option<ActorSlot> {
         let mut seats = lock(&self.seats);
         if seats.contains_key(family) {
             return None;
         }
         let wake = Arc::new(Notify::new());
-        seats.insert(family.clone(), Place { wake: wake.clone(), woken: false });
-        Some(Seat { actors: self.clone(), family: family.clone(), wake, guest: None, left: false })
+        seats.insert(family.clone(), SlotState { wake: wake.clone(), woken: false });
+        Some(ActorSlot {
+            actors: self.clone(),
+            family: family.clone(),
+            wake,
+            guest: None,
+            left: false,
+        })
     }
 
     /// Wakes the actor of the guest with this uid.
@@ -74,7 +80,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// An actor slot: the exclusive right to act on one object. Dropping it, even in a panic, releases
 /// the slot.
 #[derive(Debug)]
-pub(crate) struct Seat {
+pub(crate) struct ActorSlot {
     actors: Arc<Actors>,
     family: Key,
     wake: Arc<Notify>,
@@ -82,13 +88,13 @@ pub(crate) struct Seat {
     left: bool,
 }
 
-impl Seat {
-    pub fn family(&self) -> &Key {
+impl ActorSlot {
+    pub fn object_key(&self) -> &Key {
         &self.family
     }
 
     /// Events of this guest wake the actor from now on.
-    pub fn know_guest(&mut self, uid: Uuid) {
+    pub fn register_guest(&mut self, uid: Uuid) {
         let mut guests = lock(&self.actors.guests);
         if let Some(former) = self.guest.replace(uid) {
             guests.remove(&former);
@@ -104,7 +110,7 @@ impl Seat {
     }
 
     /// Waits for a wake-up.
-    pub async fn woken(&self) {
+    pub async fn wait_for_wakeup(&self) {
         self.wake.notified().await;
     }
 
@@ -121,7 +127,7 @@ impl Seat {
     }
 
     /// Runs with the slots locked, so that it cannot remove the guest entry of a successor actor.
-    fn free(&self, seats: &mut Seats) {
+    fn free(&self, seats: &mut ActorSlots) {
         if let Some(guest) = self.guest {
             lock(&self.actors.guests).remove(&guest);
         }
@@ -129,7 +135,7 @@ impl Seat {
     }
 }
 
-impl Drop for Seat {
+impl Drop for ActorSlot {
     fn drop(&mut self) {
         if !self.left {
             self.free(&mut lock(&self.actors.seats));
@@ -145,8 +151,8 @@ mod tests {
     fn a_hint_that_comes_late_keeps_the_actor() {
         let actors = Arc::new(Actors::default());
         let family = Key::new("vm/p/web");
-        let mut seat = actors.sit(&family).unwrap();
-        assert!(actors.sit(&family).is_none(), "one actor for each object");
+        let mut seat = actors.acquire_slot(&family).unwrap();
+        assert!(actors.acquire_slot(&family).is_none(), "one actor for each object");
         seat.look();
         assert!(actors.wake(&family));
         assert!(!seat.leave());
@@ -154,19 +160,19 @@ mod tests {
         assert!(seat.leave());
         assert!(!actors.wake(&family));
         drop(seat);
-        assert!(actors.sit(&family).is_some());
+        assert!(actors.acquire_slot(&family).is_some());
     }
 
     #[test]
     fn a_seat_is_free_again_after_a_panic() {
         let actors = Arc::new(Actors::default());
         let family = Key::new("vm/p/web");
-        let seat = actors.sit(&family);
+        let seat = actors.acquire_slot(&family);
         let thread = std::thread::spawn(move || {
             let _seat = seat;
             panic!("planted");
         });
         assert!(thread.join().is_err());
-        assert!(actors.sit(&family).is_some());
+        assert!(actors.acquire_slot(&family).is_some());
     }
 }

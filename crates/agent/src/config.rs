@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_host::Hypervisor;
-use novacron_host::load::Load;
+use novacron_host::metrics::Load;
 use novacron_model::node::Cell;
 use novacron_model::vm::CloudInit;
 use novacron_model::{Bytes, Keyring, Name, Result, Secret, Time};
@@ -14,7 +14,7 @@ use novacron_store::Key;
 use uuid::Uuid;
 
 use crate::access::Duplex;
-use crate::lease::Leasing;
+use crate::lease::LeaseConfig;
 use crate::pool::{ByteStream, Pools};
 
 #[derive(Clone)]
@@ -23,7 +23,7 @@ pub struct AgentConfig {
     pub node: Name,
     pub hypervisor: Arc<dyn Hypervisor>,
     pub pools: Arc<dyn Pools>,
-    pub neighbours: Arc<dyn Neighbours>,
+    pub neighbours: Arc<dyn PeerClient>,
     pub cidata: Arc<dyn Cidata>,
     pub secrets: Arc<dyn Secrets>,
     pub clock: Arc<dyn Clock>,
@@ -31,7 +31,7 @@ pub struct AgentConfig {
     /// Source of the host's resource usage.
     pub load: Arc<dyn Load>,
     /// Lease handling; set for a node that may belong to a cluster.
-    pub leasing: Option<Leasing>,
+    pub leasing: Option<LeaseConfig>,
     pub timing: Timing,
 }
 
@@ -53,7 +53,7 @@ pub struct HostFacts {
 
 /// Connections to the agents of other nodes.
 #[async_trait]
-pub trait Neighbours: Send + Sync + 'static {
+pub trait PeerClient: Send + Sync + 'static {
     /// Fetches the files of an image from a pool of `node`, which serves them with
     /// [`crate::AgentHandle::ship`].
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream>;
@@ -89,10 +89,10 @@ pub trait Clock: Send + Sync + 'static {
 
 /// A clock with a fixed time.
 #[cfg(test)]
-pub(crate) struct Noon;
+pub(crate) struct FixedClock;
 
 #[cfg(test)]
-impl Clock for Noon {
+impl Clock for FixedClock {
     fn now(&self) -> Time {
         Time::default()
     }
@@ -102,13 +102,13 @@ impl Clock for Noon {
 #[async_trait]
 pub trait Cidata: Send + Sync + 'static {
     /// Builds the disk. This is the only place where secrets are in plain text.
-    async fn build(&self, guest: &CidataOrder) -> Result<PathBuf>;
+    async fn build(&self, guest: &CidataRequest) -> Result<PathBuf>;
     async fn remove(&self, uid: uuid::Uuid) -> Result<()>;
 }
 
 /// The cloud-init input for a guest.
 #[derive(Clone)]
-pub struct CidataOrder {
+pub struct CidataRequest {
     pub uid: uuid::Uuid,
     pub name: String,
     pub cloud_init: CloudInit,

@@ -18,8 +18,8 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-use crate::node::{EXPORTS, Node, family_of, project_of};
-use crate::pool::{Content, ExportOrder};
+use crate::node::{EXPORTS, Node, object_key_of, project_of};
+use crate::pool::{Content, PoolExportRequest};
 use crate::volume::backing;
 
 /// How long an export may wait for others.
@@ -32,7 +32,7 @@ pub(crate) async fn volume(
     snapshot: Option<&str>,
     into: DiskFormat,
 ) -> Result<Content> {
-    let family = family_of(&node.store.snapshot(), volume)?;
+    let family = object_key_of(&node.store.snapshot(), volume)?;
     let staged = async {
         // Wait for the slot first, because the volume lock keeps guests from starting.
         let permit = permit(node).await?;
@@ -82,7 +82,7 @@ async fn stage(
     let format = volume.spec.format;
     let backing = backing(node, at, family, &volume.spec).await?;
     let pool = node.pool(at, volume.spec.pool.as_str()).await?;
-    let order = ExportOrder { uid: volume.meta.uid, format, backing, snapshot, into };
+    let order = PoolExportRequest { uid: volume.meta.uid, format, backing, snapshot, into };
     pool.export_volume(&order).await
 }
 

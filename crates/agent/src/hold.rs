@@ -8,7 +8,7 @@ use novacron_model::{Kind, Node as NodeKind, Vm, key};
 use novacron_store::{Precondition, Selection, Snapshot};
 
 use crate::node::Node;
-use crate::{report, selection};
+use crate::{assignments, report};
 
 /// The node's status section, written by admission.
 const SECTION: &str = "hold";
@@ -63,6 +63,6 @@ pub(crate) fn wake_all(node: &Arc<Node>, at: &Snapshot) {
     let prefix = format!("{}/", Vm::KIND);
     let families = at.indexed(key::NODE_INDEX, node.name(), "");
     for family in families.iter().filter(|family| family.as_str().starts_with(&prefix)) {
-        selection::wake(node, family);
+        assignments::wake(node, family);
     }
 }

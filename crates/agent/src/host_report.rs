@@ -19,7 +19,7 @@ use crate::{report, volume_usage};
 /// Free space that changed by less than 1 % of the total is not worth a commit.
 const WORTH: u64 = 100;
 /// How long a pool may take to respond. A pool on a mount whose server is gone never does.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Unfinished usage queries, by pool uid. A query on a hung mount never returns, so each pool gets
 /// at most one.
@@ -131,7 +131,7 @@ async fn report_pool(
         error: Some(error.message),
         ..old.cloned().unwrap_or_default()
     });
-    if old.is_some_and(|old| !worth_telling(old, &usage)) {
+    if old.is_some_and(|old| !should_report(old, &usage)) {
         return Ok(());
     }
     let family = Key::from(key::object::<PoolKind>(None, pool.name()));
@@ -148,7 +148,7 @@ async fn usage(node: &Arc<Node>, pool: &Object<PoolKind>, looks: &mut Looks) -> 
         let look = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
         AbortOnDropHandle::new(tokio::spawn(look.instrument(span)))
     });
-    if let Ok(ended) = timeout(PATIENCE, &mut look).await {
+    if let Ok(ended) = timeout(TIMEOUT, &mut look).await {
         let lost = |error| Error::internal(format!("the pool usage query was aborted: {error}"));
         return ended.map_err(lost)?;
     }
@@ -157,7 +157,7 @@ async fn usage(node: &Arc<Node>, pool: &Object<PoolKind>, looks: &mut Looks) -> 
     Err(Error::unavailable(format!("{place} is not responding")))
 }
 
-fn worth_telling(old: &PoolUsage, new: &PoolUsage) -> bool {
+fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
     let moved = old.free.0.abs_diff(new.free.0) > old.total.0 / WORTH;
     moved || old.total != new.total || old.path != new.path || old.error != new.error
 }
@@ -179,9 +179,9 @@ mod tests {
     fn a_hundredth_is_not_worth_a_commit() {
         let usage =
             |free| PoolUsage { total: Bytes(1000), free: Bytes(free), ..PoolUsage::default() };
-        assert!(!worth_telling(&usage(500), &usage(490)));
-        assert!(worth_telling(&usage(500), &usage(489)));
+        assert!(!should_report(&usage(500), &usage(490)));
+        assert!(should_report(&usage(500), &usage(489)));
         let broken = PoolUsage { error: Some("gone".into()), ..usage(500) };
-        assert!(worth_telling(&usage(500), &broken));
+        assert!(should_report(&usage(500), &broken));
     }
 }

@@ -4,7 +4,7 @@
 //! [`crate::upload`] receives the bytes from clients. For a file passed as an open descriptor, the
 //! checksum may be computed after the image is ready, unless it had to be verified.
 
-pub(crate) mod elsewhere;
+pub(crate) mod replicate;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,27 +17,27 @@ use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::actors::Seat;
+use crate::actors::ActorSlot;
 use crate::node::Node;
-use crate::pool::{ImageOrder, Pool, Progress, Source};
+use crate::pool::{ImageRequest, Pool, Progress, Source};
 use crate::report;
 
 const SECTION: &str = "content";
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
+pub(crate) async fn run(node: Arc<Node>, mut seat: ActorSlot) {
     let mut pause = Duration::from_secs(1);
     while !node.ending.is_cancelled() {
         seat.look();
-        match look(&node, &seat).await {
+        match reconcile(&node, &seat).await {
             Ok(()) if seat.leave() => return,
             Ok(()) => pause = Duration::from_secs(1),
             Err(error) => {
-                tracing::warn!(family = %seat.family(), %error, "cannot reconcile image; retrying");
+                tracing::warn!(family = %seat.object_key(), %error, "cannot reconcile image; retrying");
                 tokio::select! {
                     () = node.ending.cancelled() => return,
                     () = sleep(pause) => {}
-                    () = seat.woken() => {}
+                    () = seat.wait_for_wakeup() => {}
                 }
                 pause = (pause * 2).min(RETRY_MAX);
             }
@@ -46,11 +46,13 @@ pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
 }
 
 /// Reconciles the image once; the caller retries on error.
-async fn look(node: &Arc<Node>, seat: &Seat) -> Result<()> {
+async fn reconcile(node: &Arc<Node>, seat: &ActorSlot) -> Result<()> {
     let at = node.store.snapshot();
-    let Some(image) = object::by_key::<Image>(&at, seat.family().as_str())? else { return Ok(()) };
+    let Some(image) = object::by_key::<Image>(&at, seat.object_key().as_str())? else {
+        return Ok(());
+    };
     if image.status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
-        return elsewhere::look(node, seat, &at, &image).await;
+        return replicate::reconcile(node, seat, &at, &image).await;
     }
     if image.meta.deleting.is_some() {
         return delete(node, seat, &at, &image).await;
@@ -83,15 +85,15 @@ async fn look(node: &Arc<Node>, seat: &Seat) -> Result<()> {
     }
 }
 
-async fn delete(node: &Node, seat: &Seat, at: &Snapshot, image: &Object<Image>) -> Result<()> {
-    if report::is_cleaned(at, seat.family()) {
+async fn delete(node: &Node, seat: &ActorSlot, at: &Snapshot, image: &Object<Image>) -> Result<()> {
+    if report::is_cleaned(at, seat.object_key()) {
         return Ok(());
     }
     node.uploads.cancel(image.meta.uid);
     let pool = node.pool(at, image.spec.pool.as_str()).await?;
     pool.delete_image(image.meta.uid).await?;
-    let txn = report::cleaned(node, at, seat.family(), image.meta.uid, SECTION)?;
-    commit(node, seat.family(), txn).await?;
+    let txn = report::cleaned(node, at, seat.object_key(), image.meta.uid, SECTION)?;
+    commit(node, seat.object_key(), txn).await?;
     node.board.clear(image.meta.uid);
     Ok(())
 }
@@ -99,14 +101,14 @@ async fn delete(node: &Node, seat: &Seat, at: &Snapshot, image: &Object<Image>) 
 /// Imports the image and reports the result. Without a source, it uses the bytes already received.
 async fn import(
     node: &Arc<Node>,
-    seat: &Seat,
+    seat: &ActorSlot,
     pool: &dyn Pool,
     image: &Object<Image>,
     source: Option<Source>,
 ) -> Result<()> {
     let uid = image.meta.uid;
     let imported = tokio::select! {
-        imported = bring_in(node, pool, image, source) => Some(imported),
+        imported = fetch_source(node, pool, image, source) => Some(imported),
         () = deleted(node, seat, uid) => None,
         () = node.ending.cancelled() => None,
     };
@@ -114,7 +116,7 @@ async fn import(
     let Some(imported) = imported else { return Ok(()) };
     let content = imported.unwrap_or_else(|error| failed(&error));
     let at = node.store.snapshot();
-    let mut txn = report::section(&at, seat.family(), SECTION, &content)?;
+    let mut txn = report::section(&at, seat.object_key(), SECTION, &content)?;
     let name = image.name();
     let (level, kind, text) = match &content.error {
         None => (Level::Info, "image.imported", format!("image \"{name}\" is ready")),
@@ -123,17 +125,17 @@ async fn import(
         }
     };
     report::add_event(&mut txn, node, image, level, kind, text)?;
-    report::add_log(&mut txn, node, &at, seat.family(), uid)?;
-    commit(node, seat.family(), txn).await?;
+    report::add_log(&mut txn, node, &at, seat.object_key(), uid)?;
+    commit(node, seat.object_key(), txn).await?;
     node.board.clear(uid);
-    node.uploads.tell_made(uid);
+    node.uploads.notify_created(uid);
     Ok(())
 }
 
 /// Computes the checksum of an image that became ready without one.
 async fn add_sum(
     node: &Arc<Node>,
-    seat: &Seat,
+    seat: &ActorSlot,
     at: &Snapshot,
     image: &Object<Image>,
     content: &ImageContent,
@@ -146,11 +148,11 @@ async fn add_sum(
         () = node.ending.cancelled() => return Ok(()),
     };
     let content = ImageContent { sha256, ..content.clone() };
-    let txn = report::section(&node.store.snapshot(), seat.family(), SECTION, &content)?;
-    commit(node, seat.family(), txn).await
+    let txn = report::section(&node.store.snapshot(), seat.object_key(), SECTION, &content)?;
+    commit(node, seat.object_key(), txn).await
 }
 
-async fn bring_in(
+async fn fetch_source(
     node: &Arc<Node>,
     pool: &dyn Pool,
     image: &Object<Image>,
@@ -158,14 +160,14 @@ async fn bring_in(
 ) -> Result<ImageContent> {
     let uid = image.meta.uid;
     if let Some(source) = source {
-        pool.receive(&order(image), source, progress(node, uid)).await?;
+        pool.receive(&image_request(image), source, progress(node, uid)).await?;
     }
     let content = pool.finish(uid, progress(node, uid)).await?;
     Ok(ImageContent { ready: Some(node.now()), ..content })
 }
 
-pub(crate) fn order(image: &Object<Image>) -> ImageOrder {
-    ImageOrder { uid: image.meta.uid, sha256: image.spec.sha256.clone() }
+pub(crate) fn image_request(image: &Object<Image>) -> ImageRequest {
+    ImageRequest { uid: image.meta.uid, sha256: image.spec.sha256.clone() }
 }
 
 pub(crate) fn progress(node: &Node, uid: Uuid) -> Progress {
@@ -174,7 +176,7 @@ pub(crate) fn progress(node: &Node, uid: Uuid) -> Progress {
 }
 
 /// Whether this node has no work for an image until the image changes.
-pub(crate) fn at_rest(node: &str, image: &Object<Image>) -> bool {
+pub(crate) fn is_idle(node: &str, image: &Object<Image>) -> bool {
     let status = &image.status;
     if status.location.as_ref().is_none_or(|location| location.node.as_str() != node) {
         let mut copies = status.copies.iter().filter(|copy| copy.node.as_str() == node);
@@ -187,9 +189,9 @@ pub(crate) fn at_rest(node: &str, image: &Object<Image>) -> bool {
 }
 
 /// Returns once the image is being deleted.
-async fn deleted(node: &Node, seat: &Seat, uid: Uuid) {
-    while !is_deleted(node, seat.family(), uid) {
-        seat.woken().await;
+async fn deleted(node: &Node, seat: &ActorSlot, uid: Uuid) {
+    while !is_deleted(node, seat.object_key(), uid) {
+        seat.wait_for_wakeup().await;
     }
 }
 

@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_host::Handle;
-use novacron_host::keeper::Keeper;
-use novacron_model::lease::{ABSENCE, Lease, RENEWAL};
+use novacron_host::watchdog::FencingWatchdog;
+use novacron_model::lease::{Lease, RENEWAL, RESTART_GRACE};
 use novacron_model::node::Absence;
 use novacron_model::{Error, Node as NodeKind, Result, key};
 use novacron_store::{CommitError, Key, Txn, object};
@@ -28,24 +28,24 @@ use crate::node::Node;
 use crate::{hold, report};
 
 /// Timeout for a renewal request.
-const PATIENCE: Duration = Duration::from_secs(1);
+const TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a refused renewal is retried, with the leader or its successor.
 const AGAIN: Duration = Duration::from_millis(150);
 /// How long an agent that is shutting down tries to extend the lease over its absence.
-const FAREWELL_PATIENCE: Duration = Duration::from_secs(3);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Status section of the node.
 const ABSENT: &str = "absence";
 
 /// The client that requests leases from the cluster's leader.
 #[async_trait]
-pub trait Lessor: Send + Sync + 'static {
+pub trait LeaseClient: Send + Sync + 'static {
     /// Requests a lease renewal.
-    async fn renew(&self) -> Answer;
+    async fn renew(&self) -> RenewResponse;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Answer {
+pub enum RenewResponse {
     /// There is no other node that could start this one's guests.
     Alone,
     /// Valid for [`novacron_model::lease::LEASE`] from the time of the request. The value is the
@@ -57,14 +57,14 @@ pub enum Answer {
 
 /// The lease client and fencing watchdog of a node that may belong to a cluster.
 #[derive(Clone)]
-pub struct Leasing {
-    pub lessor: Arc<dyn Lessor>,
-    pub keeper: Arc<dyn Keeper>,
+pub struct LeaseConfig {
+    pub lessor: Arc<dyn LeaseClient>,
+    pub keeper: Arc<dyn FencingWatchdog>,
 }
 
 /// The node's lease state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum LeaseState {
     /// No other node could start this node's guests.
     Alone,
     Leased(Lease),
@@ -72,21 +72,21 @@ pub(crate) enum Standing {
 }
 
 /// The node's lease state, as actors read it.
-pub(crate) struct Standings {
-    leasing: Option<Leasing>,
-    now: watch::Sender<Standing>,
+pub(crate) struct LeaseStates {
+    leasing: Option<LeaseConfig>,
+    now: watch::Sender<LeaseState>,
 }
 
-impl Standings {
-    pub fn new(leasing: Option<Leasing>) -> Self {
-        let begin = if leasing.is_some() { Standing::Lacking } else { Standing::Alone };
+impl LeaseStates {
+    pub fn new(leasing: Option<LeaseConfig>) -> Self {
+        let begin = if leasing.is_some() { LeaseState::Lacking } else { LeaseState::Alone };
         Self { leasing, now: watch::Sender::new(begin) }
     }
 
-    pub fn now(&self) -> Standing {
+    pub fn now(&self) -> LeaseState {
         match (*self.now.borrow(), &self.leasing) {
-            (Standing::Leased(lease), Some(leasing)) if !lease.holds(leasing.keeper.now()) => {
-                Standing::Lacking
+            (LeaseState::Leased(lease), Some(leasing)) if !lease.holds(leasing.keeper.now()) => {
+                LeaseState::Lacking
             }
             (standing, _) => standing,
         }
@@ -95,7 +95,7 @@ impl Standings {
     /// Checks that the lease under which a start was decided is still valid.
     pub fn check(&self, number: u64) -> Result<()> {
         match self.now() {
-            Standing::Leased(lease) if lease.number == number => Ok(()),
+            LeaseState::Leased(lease) if lease.number == number => Ok(()),
             _ => Err(Error::unavailable("the node has lost contact with the cluster")),
         }
     }
@@ -130,7 +130,8 @@ pub(crate) async fn run(node: Arc<Node>) {
     let Some(leasing) = node.config.leasing.clone() else { return };
     while !node.ending.is_cancelled() {
         let asked = leasing.keeper.now();
-        let answer = timeout(PATIENCE, leasing.lessor.renew()).await.unwrap_or(Answer::Refused);
+        let answer =
+            timeout(TIMEOUT, leasing.lessor.renew()).await.unwrap_or(RenewResponse::Refused);
         let standing = follow(&node, &leasing, answer, asked).await;
         // An expired lease counts as lacking, even if that has not been published yet.
         let before = node.standings.now();
@@ -139,7 +140,7 @@ pub(crate) async fn run(node: Arc<Node>) {
             tracing::info!(?standing, "node lease state changed");
             hold::wake_all(&node, &node.store.snapshot());
         }
-        let pause = if answer == Answer::Refused { AGAIN } else { RENEWAL };
+        let pause = if answer == RenewResponse::Refused { AGAIN } else { RENEWAL };
         tokio::select! {
             () = node.ending.cancelled() => {}
             () = sleep(pause) => {}
@@ -154,28 +155,33 @@ pub(crate) async fn run(node: Arc<Node>) {
 }
 
 /// Applies the response to a renewal requested at time `asked` and returns the new state.
-async fn follow(node: &Node, leasing: &Leasing, answer: Answer, asked: Duration) -> Standing {
+async fn follow(
+    node: &Node,
+    leasing: &LeaseConfig,
+    answer: RenewResponse,
+    asked: Duration,
+) -> LeaseState {
     let (standing, lease) = match answer {
-        Answer::Refused => return node.standings.now(),
-        Answer::Granted(number) => {
+        RenewResponse::Refused => return node.standings.now(),
+        RenewResponse::Granted(number) => {
             let lease = Lease::asked_for(number, asked);
-            (Standing::Leased(lease), lease)
+            (LeaseState::Leased(lease), lease)
         }
         // Guests that have not been released from the watchdog yet must not be killed.
-        Answer::Alone => (Standing::Alone, Lease::asked_for(0, asked)),
+        RenewResponse::Alone => (LeaseState::Alone, Lease::asked_for(0, asked)),
     };
-    if (standing != Standing::Alone || leasing.keeper.is_needed())
+    if (standing != LeaseState::Alone || leasing.keeper.is_needed())
         && let Err(error) = leasing.keeper.set(lease).await
     {
         tracing::warn!(%error, "cannot pass the lease to the fencing watchdogs");
         return node.standings.now();
     }
-    return_home(node).await;
+    clear_absence(node).await;
     standing
 }
 
 /// Clears the node's planned absence. The watchdogs now have a lease that no longer relies on it.
-async fn return_home(node: &Node) {
+async fn clear_absence(node: &Node) {
     let (at, family) = (node.store.snapshot(), key::object::<NodeKind>(None, node.name()));
     let absence = Key::from(key::section(&family, ABSENT));
     if at.get(absence.as_str()).is_none() {
@@ -187,8 +193,8 @@ async fn return_home(node: &Node) {
 }
 
 /// Extends a valid lease, so that guests keep running until the next daemon starts.
-async fn leave(node: &Node, leasing: &Leasing) -> Result<()> {
-    let Standing::Leased(lease) = node.standings.now() else { return Ok(()) };
+async fn leave(node: &Node, leasing: &LeaseConfig) -> Result<()> {
+    let LeaseState::Leased(lease) = node.standings.now() else { return Ok(()) };
     if !leasing.keeper.is_needed() {
         return Ok(());
     }
@@ -198,14 +204,14 @@ async fn leave(node: &Node, leasing: &Leasing) -> Result<()> {
     if own.status.is_lost() {
         return Err(Error::unavailable("the node is marked as lost"));
     }
-    let mut txn = report::section(&at, &family, ABSENT, &Absence { seconds: ABSENCE })?;
+    let mut txn = report::section(&at, &family, ABSENT, &Absence { seconds: RESTART_GRACE })?;
     // If the leader is marking the node lost right now, only one of the two commits succeeds.
     txn.preconditions.push(report::unchanged(&at, &key::section(family.as_str(), "health")));
-    let committed = timeout(FAREWELL_PATIENCE, node.commit(txn)).await;
+    let committed = timeout(RELEASE_TIMEOUT, node.commit(txn)).await;
     let late = |_| CommitError::Unknown("the commit timed out".to_owned());
     let committed = committed.map_err(late).flatten();
     committed.map_err(|error| Error::unavailable(error.to_string()))?;
-    let until = asked + Duration::from_secs(ABSENCE.0);
+    let until = asked + Duration::from_secs(RESTART_GRACE.0);
     // A lease that expired meanwhile must not be revived: its guests have been killed.
     node.standings.check(lease.number)?;
     leasing.keeper.set(Lease { until, ..lease }).await

@@ -14,31 +14,31 @@
 
 mod access;
 mod actors;
-mod board;
-mod call;
-mod carrier;
+mod affinity;
+mod assignments;
 pub mod config;
-mod copy;
 mod export;
-mod figures;
 mod file_mode;
 mod hold;
 mod host_report;
 mod image;
 pub mod lease;
-mod leftover;
+mod metrics;
+mod migration_transport;
 mod network;
 mod node;
 pub mod pool;
+mod progress;
 mod rejoin;
 mod report;
-mod seats;
-mod selection;
-mod turns;
+mod rpc;
+mod stale_guests;
 mod upload;
 pub mod vm;
 mod vm_log;
 mod volume;
+mod volume_clone;
+mod volume_lock;
 mod volume_usage;
 
 use std::fs::File;
@@ -53,7 +53,9 @@ use tokio::sync::watch;
 use uuid::Uuid;
 
 pub use access::Duplex;
-pub use config::{AgentConfig, Cidata, CidataOrder, Clock, HostFacts, Neighbours, Secrets, Timing};
+pub use config::{
+    AgentConfig, Cidata, CidataRequest, Clock, HostFacts, PeerClient, Secrets, Timing,
+};
 pub use node::NODE_SPAN;
 pub use pool::{ByteStream, Content, Opening, Pool, Pools};
 
@@ -67,14 +69,14 @@ impl Agent {
     pub fn start(config: AgentConfig, store: Arc<dyn Store>) -> AgentHandle {
         let node = Node::new(config, store);
         node.span().in_scope(|| tracing::info!("the agent has started"));
-        node.spawn(selection::run(node.clone()));
-        node.spawn(selection::forward_guest_events(node.clone()));
+        node.spawn(assignments::run(node.clone()));
+        node.spawn(assignments::forward_guest_events(node.clone()));
         node.spawn(host_report::run(node.clone()));
         node.spawn(hold::follow(node.clone()));
         node.spawn(lease::run(node.clone()));
-        node.spawn(figures::run(node.clone()));
+        node.spawn(metrics::run(node.clone()));
         node.spawn(network::run(node.clone()));
-        node.spawn(seats::run(node.clone()));
+        node.spawn(affinity::run(node.clone()));
         AgentHandle { node }
     }
 }
@@ -101,10 +103,10 @@ impl AgentHandle {
         self.node.name()
     }
 
-    /// Handles a connection that another node opened through [`Neighbours`]. `from` must be that
+    /// Handles a connection that another node opened through [`PeerClient`]. `from` must be that
     /// node's authenticated name.
     pub fn hear(&self, from: Name, line: Box<dyn Duplex>) {
-        self.node.spawn(call::hear(self.node.clone(), from, line));
+        self.node.spawn(rpc::handle_connection(self.node.clone(), from, line));
     }
 
     /// The progress of running work, by object uid.
@@ -114,7 +116,7 @@ impl AgentHandle {
 
     /// The progress of work on another node; available shortly after the first call.
     pub fn live_on(&self, node: &Name, target: Uuid) -> Option<Live> {
-        board::others::look(&self.node, node, target)
+        progress::remote::refresh(&self.node, node, target)
     }
 
     /// A counter that is incremented whenever any progress changes.

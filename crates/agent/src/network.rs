@@ -26,7 +26,7 @@ pub(crate) async fn run(node: Arc<Node>) {
     };
     let mut pause = PAUSE_MIN;
     while !node.ending.is_cancelled() {
-        let next = if look(&node).await {
+        let next = if reconcile(&node).await {
             pause = PAUSE_MIN;
             node.config.timing.usage
         } else {
@@ -59,10 +59,10 @@ fn wake_guests(node: &Node) {
 }
 
 /// Reports changes; returns `false` if a report failed.
-async fn look(node: &Node) -> bool {
+async fn reconcile(node: &Node) -> bool {
     let at = node.store.snapshot();
     let mut told = true;
-    for family in families(&at) {
+    for family in object_keys(&at) {
         let done = match object::by_key::<Network>(&at, family.as_str()) {
             Ok(Some(network)) => report(node, &at, &family, &network).await,
             Ok(None) => Ok(()),
@@ -76,7 +76,7 @@ async fn look(node: &Node) -> bool {
     told
 }
 
-fn families(at: &Snapshot) -> Vec<Key> {
+fn object_keys(at: &Snapshot) -> Vec<Key> {
     let prefix = key::prefix::<Network>(None);
     let records = at.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
     records.map(|record| record.key.clone()).collect()

@@ -15,16 +15,16 @@ use tracing::{Instrument, Span};
 use uuid::Uuid;
 
 use crate::actors::Actors;
-use crate::board::Board;
-use crate::board::others::Others;
-use crate::carrier::Carriers;
 use crate::config::AgentConfig;
-use crate::figures::Meter;
-use crate::lease::Standings;
+use crate::lease::LeaseStates;
+use crate::metrics::MetricsCollector;
+use crate::migration_transport::Transfers;
 use crate::pool::{Pool, opening};
-use crate::turns::Turns;
+use crate::progress::ProgressTracker;
+use crate::progress::remote::RemoteProgress;
 use crate::upload::Uploads;
 use crate::vm_log::VmLogs;
+use crate::volume_lock::VolumeLocks;
 
 /// Maximum concurrent exports, counted from staging to the last byte read. Each needs the disk
 /// space of a full copy.
@@ -42,15 +42,15 @@ type OpenedOnce = Arc<OnceCell<Arc<dyn Pool>>>;
 pub(crate) struct Node {
     pub config: AgentConfig,
     pub store: Arc<dyn Store>,
-    pub board: Board,
-    pub others: Others,
+    pub board: ProgressTracker,
+    pub others: RemoteProgress,
     pub vm_logs: VmLogs,
     pub actors: Arc<Actors>,
     pub uploads: Uploads,
-    pub meter: Meter,
-    pub turns: Turns,
-    pub standings: Standings,
-    pub carriers: Arc<Carriers>,
+    pub meter: MetricsCollector,
+    pub turns: VolumeLocks,
+    pub standings: LeaseStates,
+    pub carriers: Arc<Transfers>,
     pub starts: Semaphore,
     pub exports: Arc<Semaphore>,
     /// By uid.
@@ -65,11 +65,11 @@ pub(crate) struct Node {
 
 impl Node {
     pub fn new(config: AgentConfig, store: Arc<dyn Store>) -> Arc<Self> {
-        let board = Board::new(config.clock.clone());
+        let board = ProgressTracker::new(config.clock.clone());
         let vm_logs = VmLogs::new(config.clock.clone());
         // The span has error level, so that every log line that passes the filter names its node.
         let span = tracing::error_span!(parent: None, NODE_SPAN, name = config.node.as_str());
-        let standings = Standings::new(config.leasing.clone());
+        let standings = LeaseStates::new(config.leasing.clone());
         Arc::new(Self {
             config,
             store,
@@ -77,10 +77,10 @@ impl Node {
             vm_logs,
             actors: Arc::default(),
             uploads: Uploads::default(),
-            meter: Meter::default(),
-            turns: Turns::default(),
+            meter: MetricsCollector::default(),
+            turns: VolumeLocks::default(),
             standings,
-            others: Others::default(),
+            others: RemoteProgress::default(),
             carriers: Arc::default(),
             starts: Semaphore::new(STARTS),
             exports: Arc::new(Semaphore::new(EXPORTS)),
@@ -150,7 +150,7 @@ impl Node {
             pools.extract_if(|uid, _| !is_there(uid)).map(|(_, slot)| slot).collect()
         };
         for pool in gone.iter().filter_map(|slot| slot.get()) {
-            if let Err(error) = pool.give_up().await {
+            if let Err(error) = pool.release_pool().await {
                 tracing::warn!(%error, "cannot release the directory of a deleted pool");
             }
         }
@@ -158,7 +158,7 @@ impl Node {
 }
 
 /// The store key of an object given in its API form.
-pub(crate) fn family_of<K: Kind>(at: &Snapshot, object: &Object<K>) -> Result<Key> {
+pub(crate) fn object_key_of<K: Kind>(at: &Snapshot, object: &Object<K>) -> Result<Key> {
     let project = object.meta.project.as_ref().map(ProjectName::as_str).unwrap_or_default();
     let project = object::expect::<Project>(at, None, project)?;
     Ok(Key::from(key::object::<K>(Some(project.meta.uid), object.name())))

@@ -9,8 +9,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use futures::stream::BoxStream;
 use novacron_host::hypervisor::Boot;
-use novacron_host::storage::{Adopt, Base};
-pub use novacron_host::storage::{Claim, Original};
+use novacron_host::storage::{Adopt, BackingImage};
+pub use novacron_host::storage::{Claim, CopySource};
 use novacron_model::image::{ImageContent, Uploaded};
 use novacron_model::pool::{PoolSpec, PoolUsage};
 use novacron_model::task::Live;
@@ -59,13 +59,13 @@ pub trait Pool: Send + Sync + 'static {
     async fn usage(&self) -> Result<PoolUsage>;
 
     /// Creates the volume's file; an existing file is left unchanged.
-    async fn ensure_volume(&self, volume: &VolumeOrder) -> Result<()>;
+    async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()>;
     /// Creates the volume's file as an independent copy of another volume; an existing file is left
     /// unchanged. Cancellation leaves nothing behind.
     async fn ensure_copy(
         &self,
-        volume: &VolumeOrder,
-        original: &Original,
+        volume: &PoolVolumeRequest,
+        original: &CopySource,
         progress: Progress,
     ) -> Result<()>;
     /// The path of the volume's file; an error if the file is missing.
@@ -78,30 +78,35 @@ pub trait Pool: Send + Sync + 'static {
     /// Fails if [`Pool::claim`] would fail, but records nothing.
     async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()>;
     /// Exports a volume or snapshot as one file. Dropping it leaves nothing behind.
-    async fn export_volume(&self, export: &ExportOrder) -> Result<Content>;
+    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content>;
     /// The bytes that the volume occupies in the pool.
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes>;
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
     /// Streams a volume's whole file, with its snapshots, for another node. No snapshot may be
     /// created or deleted meanwhile.
-    async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream>;
-    /// Creates or replaces a volume from another node's [`Pool::ship_volume`] stream. Cancellation
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream>;
+    /// Creates or replaces a volume from another node's [`Pool::send_volume`] stream. Cancellation
     /// leaves an existing volume unchanged.
-    async fn adopt_volume(&self, volume: &VolumeOrder, file: ByteStream, keep: Adopt)
-    -> Result<()>;
+    async fn receive_volume(
+        &self,
+        volume: &PoolVolumeRequest,
+        file: ByteStream,
+        keep: Adopt,
+    ) -> Result<()>;
     /// Prepares for a volume that a migration brings here. Removes a file from an earlier attempt
     /// of this migration; fails if any other file of the volume exists.
-    async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
+    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()>;
     /// Removes a volume if this migration created it here.
-    async fn forgo_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
+    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()>;
 
     /// Receives an image's bytes and returns once they are durable; the bytes of an open file
     /// become durable only with the finished image. Cancellation leaves nothing behind.
-    async fn receive(&self, image: &ImageOrder, source: Source, progress: Progress) -> Result<()>;
+    async fn receive(&self, image: &ImageRequest, source: Source, progress: Progress)
+    -> Result<()>;
     /// Receives a part of an upload. Received bytes are kept on cancellation or disconnect.
     async fn receive_part(
         &self,
-        image: &ImageOrder,
+        image: &ImageRequest,
         part: Part,
         progress: Progress,
     ) -> Result<Uploaded>;
@@ -123,7 +128,7 @@ pub trait Pool: Send + Sync + 'static {
     /// or an error leaves nothing behind.
     async fn adopt(
         &self,
-        image: &ImageOrder,
+        image: &ImageRequest,
         stored: Bytes,
         files: ByteStream,
         progress: Progress,
@@ -134,28 +139,28 @@ pub trait Pool: Send + Sync + 'static {
     async fn read(&self, file: &Path) -> Result<Content>;
 
     /// Releases the directory of a deleted pool for reuse, unless it still contains files.
-    async fn give_up(&self) -> Result<()>;
+    async fn release_pool(&self) -> Result<()>;
 }
 
 /// The desired state of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VolumeOrder {
+pub struct PoolVolumeRequest {
     pub uid: Uuid,
     pub size: Bytes,
     pub format: DiskFormat,
     /// The base image's file, which provides the initial content.
-    pub image: Option<Base>,
+    pub image: Option<BackingImage>,
 }
 
 /// An export request.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExportOrder {
+pub struct PoolExportRequest {
     /// The volume's uid.
     pub uid: Uuid,
     /// The volume's format.
     pub format: DiskFormat,
     /// The backing image of a qcow2 volume.
-    pub backing: Option<Base>,
+    pub backing: Option<BackingImage>,
     /// The tag of a snapshot; without one no guest may use the volume meanwhile.
     pub snapshot: Option<Uuid>,
     /// The format of the exported file.
@@ -170,7 +175,7 @@ pub struct Content {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ImageOrder {
+pub struct ImageRequest {
     pub uid: Uuid,
     /// Lower-case hex SHA-256 that the source must have.
     pub sha256: Option<String>,
@@ -193,9 +198,9 @@ pub enum Source {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ImageFiles {
     /// The image's disk; the first one if it has several.
-    pub disk: Option<Base>,
+    pub disk: Option<BackingImage>,
     /// All disks of a whole VM.
-    pub disks: BTreeMap<Name, Base>,
+    pub disks: BTreeMap<Name, BackingImage>,
     /// The file of an ISO: raw, read-only, and not usable as a volume's base.
     pub iso: Option<PathBuf>,
     pub boot: Boot,

@@ -39,7 +39,7 @@ fn fence_of(node: &str) -> String {
 }
 
 /// Kills guests whose VMs now belong to other nodes, then reports that this node is back.
-pub(crate) async fn come_back(node: &Node, at: &Snapshot) -> Result<()> {
+pub(crate) async fn rejoin_cluster(node: &Node, at: &Snapshot) -> Result<()> {
     if is_fenced(node, at) {
         leave_fence(node, at).await?;
     }

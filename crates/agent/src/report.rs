@@ -91,7 +91,7 @@ pub(crate) fn add_log(
         return Ok(());
     }
     for waiting in at.indexed(key::WAITS_ON, family.as_str(), "") {
-        let task = Key::new(waiting.family());
+        let task = Key::new(waiting.object_key());
         let Some(open) = object::by_key::<Task>(at, task.as_str()).ok().flatten() else { continue };
         if open.spec.target.uid == target {
             let mut lines = open.status.log;

@@ -19,10 +19,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use crate::image::{is_deleted, order, progress};
-use crate::node::{Node, family_of};
+use crate::assignments;
+use crate::image::{image_request, is_deleted, progress};
+use crate::node::{Node, object_key_of};
 use crate::pool::{ByteStream, Part, Source};
-use crate::selection;
 
 /// How long a replaced connection may take to stop.
 const PLACE_WITHIN: Duration = Duration::from_secs(10);
@@ -59,7 +59,7 @@ impl Uploads {
     }
 
     /// Notifies the waiting client that the import has succeeded or failed.
-    pub fn tell_made(&self, image: Uuid) {
+    pub fn notify_created(&self, image: Uuid) {
         if let Some(entry) = self.lock().get(&image) {
             entry.made.notify_one();
         }
@@ -74,16 +74,16 @@ pub(crate) async fn whole(
     length: Option<u64>,
     content: ByteStream,
 ) -> Result<()> {
-    let coming = Coming::begin(node, image)?;
+    let coming = UploadGuard::begin(node, image)?;
     let at = node.store.snapshot();
-    let family = family_of(&at, image)?;
+    let family = object_key_of(&at, image)?;
     check(&at, &family, image)?;
     let pool = node.pool(&at, image.spec.pool.as_str()).await?;
-    let (order, source) = (order(image), Source::Upload { length, content });
+    let (order, source) = (image_request(image), Source::Upload { length, content });
     let receiving = pool.receive(&order, source, progress(node, image.meta.uid));
     coming.unless_ended(&family, image, receiving).await?;
     drop(coming);
-    selection::wake(node, &family);
+    assignments::wake(node, &family);
     Ok(())
 }
 
@@ -91,23 +91,23 @@ pub(crate) async fn whole(
 /// failed, because the bytes are not durable before that.
 pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) -> Result<()> {
     let at = node.store.snapshot();
-    let family = family_of(&at, image)?;
+    let family = object_key_of(&at, image)?;
     if finished(&at, &family, image)?.is_some() {
         // A retry by a client that missed the result.
         return Ok(());
     }
-    let mut coming = Coming::take_over(node, image).await?;
+    let mut coming = UploadGuard::take_over(node, image).await?;
     let at = node.store.snapshot();
     check(&at, &family, image)?;
     let pool = node.pool(&at, image.spec.pool.as_str()).await?;
     // The file may have arrived before a daemon crash, and its import may be running.
     if !pool.arrived(image.meta.uid).await? {
-        let (order, source) = (order(image), Source::File(file));
+        let (order, source) = (image_request(image), Source::File(file));
         let receiving = pool.receive(&order, source, progress(node, image.meta.uid));
         coming.unless_ended(&family, image, receiving).await?;
     }
     let made = coming.arrive();
-    selection::wake(node, &family);
+    assignments::wake(node, &family);
     let made = made.notified().map(Ok);
     coming.unless_ended(&family, image, made).await
 }
@@ -115,30 +115,30 @@ pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) ->
 /// Receives a part of the content. The import continues once all bytes have arrived.
 pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) -> Result<Uploaded> {
     let at = node.store.snapshot();
-    let family = family_of(&at, image)?;
+    let family = object_key_of(&at, image)?;
     if let Some(done) = finished(&at, &family, image)?
         && (part.offset, part.total) == (done.offset.0, done.offset.0)
     {
         // A retry by a client that missed the result.
         return Ok(done);
     }
-    let coming = Coming::take_over(node, image).await?;
+    let coming = UploadGuard::take_over(node, image).await?;
     let at = node.store.snapshot();
     check(&at, &family, image)?;
     let pool = node.pool(&at, image.spec.pool.as_str()).await?;
-    let order = order(image);
+    let order = image_request(image);
     let receiving = pool.receive_part(&order, part, progress(node, image.meta.uid));
     let uploaded = coming.unless_ended(&family, image, receiving).await?;
     drop(coming);
     if uploaded.complete {
-        selection::wake(node, &family);
+        assignments::wake(node, &family);
     }
     Ok(uploaded)
 }
 
 pub(crate) async fn uploaded(node: &Arc<Node>, image: &Object<Image>) -> Result<Uploaded> {
     let at = node.store.snapshot();
-    let family = family_of(&at, image)?;
+    let family = object_key_of(&at, image)?;
     if let Some(done) = finished(&at, &family, image)? {
         return Ok(done);
     }
@@ -148,13 +148,13 @@ pub(crate) async fn uploaded(node: &Arc<Node>, image: &Object<Image>) -> Result<
 }
 
 /// A guard that allows one upload per image at a time; released on drop.
-struct Coming {
+struct UploadGuard {
     node: Arc<Node>,
     uid: Uuid,
     cancel: CancellationToken,
 }
 
-impl Coming {
+impl UploadGuard {
     fn begin(node: &Arc<Node>, image: &Object<Image>) -> Result<Self> {
         let uid = image.meta.uid;
         match node.uploads.lock().entry(uid) {
@@ -213,7 +213,7 @@ impl Coming {
     }
 }
 
-impl Drop for Coming {
+impl Drop for UploadGuard {
     fn drop(&mut self) {
         self.node.uploads.lock().remove(&self.uid);
         self.node.board.pause(self.uid);

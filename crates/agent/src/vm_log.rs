@@ -123,7 +123,7 @@ mod tests {
     use novacron_model::Time;
 
     use super::*;
-    use crate::config::Noon;
+    use crate::config::FixedClock;
 
     const WEB: Uuid = Uuid::from_u128(7);
 
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn what_fits_is_replayed_whole_line_by_whole_line() {
-        let logs = VmLogs::new(Arc::new(Noon));
+        let logs = VmLogs::new(Arc::new(FixedClock));
         for text in ["one", "two", "three"] {
             logs.write(WEB, text);
         }
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn a_follower_gets_each_line_once_and_waits() {
-        let logs = VmLogs::new(Arc::new(Noon));
+        let logs = VmLogs::new(Arc::new(FixedClock));
         logs.write(WEB, "before");
         let mut log = logs.read(WEB, 0, true);
         assert_eq!(next(&mut log), Some(String::new()));
@@ -170,7 +170,7 @@ mod tests {
 
     #[test]
     fn only_the_newest_are_kept() {
-        let logs = VmLogs::new(Arc::new(Noon));
+        let logs = VmLogs::new(Arc::new(FixedClock));
         for number in 0..=LINES {
             logs.write(WEB, &number.to_string());
         }

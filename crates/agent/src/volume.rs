@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_host::Handle;
-use novacron_host::storage::Base;
+use novacron_host::storage::BackingImage;
 use novacron_model::event::Level;
 use novacron_model::task::step;
 use novacron_model::volume::{DiskFormat, VolumeData, VolumeSpec};
@@ -13,20 +13,20 @@ use novacron_store::{Key, Snapshot, object};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::actors::Seat;
-use crate::copy::{self, Copied};
-use crate::image::elsewhere;
+use crate::actors::ActorSlot;
+use crate::assignments;
+use crate::image::replicate;
 use crate::node::{Node, project_of};
-use crate::pool::VolumeOrder;
+use crate::pool::PoolVolumeRequest;
 use crate::report;
-use crate::selection;
+use crate::volume_clone::{self, Copied};
 
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
 const SECTION: &str = "data";
 
 /// Whether nothing is to be done for a volume until its object changes.
-pub(crate) fn at_rest(volume: &Object<Volume>) -> bool {
+pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
     let data = volume.status.data.as_ref();
     volume.meta.deleting.is_none()
         && data.is_some_and(|data| {
@@ -44,12 +44,12 @@ enum Turn {
     Retry,
 }
 
-pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
+pub(crate) async fn run(node: Arc<Node>, mut seat: ActorSlot) {
     let mut pause = Duration::from_secs(1);
     while !node.ending.is_cancelled() {
         seat.look();
-        let turn = look(&node, &seat).await.unwrap_or_else(|error| {
-            tracing::warn!(family = %seat.family(), %error, "cannot reconcile volume; retrying");
+        let turn = reconcile(&node, &seat).await.unwrap_or_else(|error| {
+            tracing::warn!(family = %seat.object_key(), %error, "cannot reconcile volume; retrying");
             Turn::Retry
         });
         match turn {
@@ -59,7 +59,7 @@ pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
                 tokio::select! {
                     () = node.ending.cancelled() => return,
                     () = sleep(pause) => {}
-                    () = seat.woken() => {}
+                    () = seat.wait_for_wakeup() => {}
                 }
                 pause = (pause * 2).min(RETRY_MAX);
             }
@@ -67,23 +67,28 @@ pub(crate) async fn run(node: Arc<Node>, mut seat: Seat) {
     }
 }
 
-async fn look(node: &Arc<Node>, seat: &Seat) -> Result<Turn> {
+async fn reconcile(node: &Arc<Node>, seat: &ActorSlot) -> Result<Turn> {
     let at = node.store.snapshot();
-    let Some(volume) = object::by_key::<Volume>(&at, seat.family().as_str())? else {
+    let Some(volume) = object::by_key::<Volume>(&at, seat.object_key().as_str())? else {
         return Ok(Turn::Rest);
     };
     let here = volume.status.location.as_ref();
-    if here.is_none_or(|location| location.node != node.config.node) || at_rest(&volume) {
+    if here.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
         return Ok(Turn::Rest);
     }
     if volume.meta.deleting.is_some() {
         return delete(node, seat, &at, &volume).await;
     }
-    make(node, seat, &at, &volume).await
+    create_volume(node, seat, &at, &volume).await
 }
 
-async fn delete(node: &Node, seat: &Seat, at: &Snapshot, volume: &Object<Volume>) -> Result<Turn> {
-    if report::is_cleaned(at, seat.family()) {
+async fn delete(
+    node: &Node,
+    seat: &ActorSlot,
+    at: &Snapshot,
+    volume: &Object<Volume>,
+) -> Result<Turn> {
+    if report::is_cleaned(at, seat.object_key()) {
         return Ok(Turn::Rest);
     }
     let pool = node.pool(at, volume.spec.pool.as_str()).await?;
@@ -92,16 +97,16 @@ async fn delete(node: &Node, seat: &Seat, at: &Snapshot, volume: &Object<Volume>
         // The copy may have created driver state after its VM was deleted.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
     }
-    let txn = report::cleaned(node, at, seat.family(), volume.meta.uid, SECTION)?;
+    let txn = report::cleaned(node, at, seat.object_key(), volume.meta.uid, SECTION)?;
     let turn = committed(seat, node.commit(txn).await);
     node.board.clear(volume.meta.uid);
     node.turns.forget(volume.meta.uid);
     Ok(turn)
 }
 
-async fn make(
+async fn create_volume(
     node: &Arc<Node>,
-    seat: &Seat,
+    seat: &ActorSlot,
     at: &Snapshot,
     volume: &Object<Volume>,
 ) -> Result<Turn> {
@@ -135,7 +140,7 @@ async fn make(
         node.board.clear(volume.meta.uid);
         return Ok(turn);
     }
-    let mut txn = report::section(at, seat.family(), SECTION, &data)?;
+    let mut txn = report::section(at, seat.object_key(), SECTION, &data)?;
     if let Some(error) = &data.error {
         let text = format!("volume \"{}\" could not be created: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Error, "volume.failed", text)?;
@@ -148,7 +153,7 @@ async fn make(
         let text = format!("volume \"{}\" could not be limited: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Warning, "volume.not_limited", text)?;
     }
-    report::add_log(&mut txn, node, at, seat.family(), volume.meta.uid)?;
+    report::add_log(&mut txn, node, at, seat.object_key(), volume.meta.uid)?;
     match committed(seat, node.commit(txn).await) {
         Turn::Rest => {
             node.board.clear(volume.meta.uid);
@@ -166,7 +171,7 @@ enum Ensured {
 
 async fn ensure(
     node: &Arc<Node>,
-    seat: &Seat,
+    seat: &ActorSlot,
     at: &Snapshot,
     volume: &Object<Volume>,
 ) -> Result<Ensured> {
@@ -176,23 +181,25 @@ async fn ensure(
     if old.is_some_and(|old| old.ready.is_some()) {
         // A lost file must not be recreated empty.
         pool.volume(uid, format).await?;
-    } else if let Some(missing) = elsewhere::missing_base(node, at, seat.family(), &volume.spec)? {
+    } else if let Some(missing) =
+        replicate::missing_base(node, at, seat.object_key(), &volume.spec)?
+    {
         // The image's actor wakes this one when the image arrives.
-        selection::wake(node, &missing.image);
+        assignments::wake(node, &missing.image);
         return Ok(Ensured::Later(Turn::Rest));
     } else {
         let image = match volume.spec.source {
-            None => image_disk(node, at, seat.family(), &volume.spec).await?,
-            Some(_) => backing(node, at, seat.family(), &volume.spec).await?,
+            None => image_disk(node, at, seat.object_key(), &volume.spec).await?,
+            Some(_) => backing(node, at, seat.object_key(), &volume.spec).await?,
         };
-        let order = VolumeOrder { uid, size: volume.spec.size, format, image };
+        let order = PoolVolumeRequest { uid, size: volume.spec.size, format, image };
         if volume.spec.source.is_none() {
             node.board.step(uid, step::MAKE_DISK);
             let made = pool.ensure_volume(&order).await;
             node.board.pause(uid);
             made?;
         } else {
-            match copy::make(node, seat, pool.as_ref(), volume, &order).await? {
+            match volume_clone::clone_volume(node, seat, pool.as_ref(), volume, &order).await? {
                 Copied::Whole => {}
                 Copied::InUse => return Ok(Ensured::Later(Turn::Retry)),
                 Copied::GivenUp => return Ok(Ensured::Later(Turn::Rest)),
@@ -217,11 +224,11 @@ async fn ensure(
 
 /// Grows the disk to the size in the spec and applies I/O limits to a running guest. Idempotent. If
 /// a guest has the disk open, its hypervisor must do the resize.
-async fn follow(node: &Node, seat: &Seat, uid: Uuid) -> Result<(Result<Bytes>, Result<()>)> {
+async fn follow(node: &Node, seat: &ActorSlot, uid: Uuid) -> Result<(Result<Bytes>, Result<()>)> {
     let _turn = node.turns.take(vec![uid]).await;
     // The volume may have been attached and started while this actor waited for its lock.
     let at = node.store.snapshot();
-    let volume = object::by_key::<Volume>(&at, seat.family().as_str())?;
+    let volume = object::by_key::<Volume>(&at, seat.object_key().as_str())?;
     let volume = volume.filter(|volume| volume.meta.uid == uid);
     let volume = volume.ok_or_else(|| Error::conflict("the volume is gone"))?;
     let hypervisor = &node.config.hypervisor;
@@ -247,7 +254,7 @@ async fn grow(
     let pool = node.pool(at, volume.spec.pool.as_str()).await?;
     let (uid, format, size) = (volume.meta.uid, volume.spec.format, volume.spec.size);
     if let Some(handle) = guest {
-        let Some(growth) = node.config.hypervisor.growth() else {
+        let Some(growth) = node.config.hypervisor.online_resize() else {
             return Err(Error::unsupported("this node's driver cannot grow a disk in use")
                 .hint("stop the VM; the disk is resized then"));
         };
@@ -287,12 +294,16 @@ pub(crate) async fn backing(
     at: &Snapshot,
     family: &Key,
     spec: &VolumeSpec,
-) -> Result<Option<Base>> {
-    if lies_over(at, family, spec)? { image_disk(node, at, family, spec).await } else { Ok(None) }
+) -> Result<Option<BackingImage>> {
+    if is_backed_by(at, family, spec)? {
+        image_disk(node, at, family, spec).await
+    } else {
+        Ok(None)
+    }
 }
 
 /// Whether a volume is backed by its image, and so needs it for its whole life.
-pub(crate) fn lies_over(at: &Snapshot, family: &Key, spec: &VolumeSpec) -> Result<bool> {
+pub(crate) fn is_backed_by(at: &Snapshot, family: &Key, spec: &VolumeSpec) -> Result<bool> {
     let Some(name) = spec.image.as_ref().filter(|_| spec.format == DiskFormat::Qcow2) else {
         return Ok(false);
     };
@@ -307,7 +318,7 @@ pub(crate) async fn image_disk(
     at: &Snapshot,
     family: &Key,
     spec: &VolumeSpec,
-) -> Result<Option<Base>> {
+) -> Result<Option<BackingImage>> {
     let Some(name) = &spec.image else { return Ok(None) };
     let image = object::expect::<Image>(at, Some(project_of(family)?), name.as_str())?;
     let pool = node.pool(at, image.spec.pool.as_str()).await?;
@@ -326,11 +337,11 @@ fn worth_another_try(error: &Error) -> bool {
     !matches!(error.code, Code::Invalid | Code::Unsupported | Code::TooLarge | Code::Conflict)
 }
 
-fn committed(seat: &Seat, result: Result<(), novacron_store::CommitError>) -> Turn {
+fn committed(seat: &ActorSlot, result: Result<(), novacron_store::CommitError>) -> Turn {
     match result {
         Ok(()) => Turn::Rest,
         Err(error) => {
-            report::warn(seat.family(), &error);
+            report::warn(seat.object_key(), &error);
             Turn::Retry
         }
     }

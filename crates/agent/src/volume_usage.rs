@@ -39,7 +39,7 @@ async fn sample_vm(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) ->
         }
         let pool = node.pool(at, pool.name()).await?;
         let used = pool.volume_used(volume.meta.uid).await?;
-        if worth_telling(volume.spec.size, data.used, used) {
+        if should_report(volume.spec.size, data.used, used) {
             let data = VolumeData { used, ..data.clone() };
             let family = Key::from(key::object::<Volume>(Some(project), name.as_str()));
             report(node, at, &family, &data).await?;
@@ -60,7 +60,7 @@ async fn report(node: &Node, at: &Snapshot, family: &Key, data: &VolumeData) -> 
     Ok(())
 }
 
-fn worth_telling(size: Bytes, old: Bytes, new: Bytes) -> bool {
+fn should_report(size: Bytes, old: Bytes, new: Bytes) -> bool {
     old.0.abs_diff(new.0) >= WORTH_MIN.0.max(size.0 / WORTH_SHARE)
 }
 
@@ -70,9 +70,9 @@ mod tests {
 
     #[test]
     fn small_changes_of_large_volumes_are_not_told() {
-        assert!(worth_telling(Bytes::gib(1), Bytes(0), Bytes::mib(16)));
-        assert!(!worth_telling(Bytes::gib(1), Bytes(0), Bytes::mib(15)));
-        assert!(!worth_telling(Bytes::gib(100), Bytes::gib(5), Bytes::mib(6143)));
-        assert!(worth_telling(Bytes::gib(100), Bytes::gib(6), Bytes::gib(5)));
+        assert!(should_report(Bytes::gib(1), Bytes(0), Bytes::mib(16)));
+        assert!(!should_report(Bytes::gib(1), Bytes(0), Bytes::mib(15)));
+        assert!(!should_report(Bytes::gib(100), Bytes::gib(5), Bytes::mib(6143)));
+        assert!(should_report(Bytes::gib(100), Bytes::gib(6), Bytes::gib(5)));
     }
 }

@@ -14,17 +14,17 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use crate::auth::Caller;
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::state::Api;
 use crate::trace;
 
-pub(crate) use changes::WRITINGS;
+pub(crate) use changes::SENSITIVE_FIELDS;
 pub use denials::{Denials, denied};
-pub use streams::{action_of, tell};
+pub use streams::{action_of, record_access};
 
 /// The audited action of a request.
 #[derive(Debug, Clone, Copy)]
-pub struct Deed<'a> {
+pub struct AuditedAction<'a> {
     pub kind: &'a str,
     pub scope: Scope,
     /// `create`, `update`, `delete`, or the name of a verb.
@@ -33,7 +33,7 @@ pub struct Deed<'a> {
     pub name: &'a str,
 }
 
-impl<'a> Deed<'a> {
+impl<'a> AuditedAction<'a> {
     pub fn on<K: Kind>(verb: &'a str, name: &'a str) -> Self {
         Self { kind: K::KIND, scope: K::SCOPE, verb, name }
     }
@@ -48,10 +48,10 @@ impl<'a> Deed<'a> {
 pub fn record(
     api: &Api,
     caller: &Caller,
-    deed: Deed<'_>,
+    deed: AuditedAction<'_>,
     request: &Request<'_>,
     admitted: &mut Admitted,
-) -> Answer<()> {
+) -> ApiResult<()> {
     // Voters do not trust audit entries from a worker, though they accept its events.
     if admitted.txn.is_empty() || api.config.upwards.is_some() {
         return Ok(());
@@ -64,7 +64,7 @@ pub fn record(
 pub fn append(
     node: &str,
     caller: &Caller,
-    deed: Deed<'_>,
+    deed: AuditedAction<'_>,
     request: &Request<'_>,
     admitted: &mut Admitted,
 ) -> novacron_model::Result<()> {

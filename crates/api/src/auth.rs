@@ -1,20 +1,20 @@
 //! Authentication: peer credentials on the unix socket; tokens, sessions and tickets over TCP.
 
-mod access;
 pub mod account;
-pub mod attempts;
-mod factor;
 pub mod guard;
-pub mod joins;
+pub mod join_tokens;
 pub mod links;
+pub mod lockout;
 pub mod origin;
 pub mod passwords;
 pub mod providers;
+mod session_tokens;
 pub mod sessions;
 pub mod sign_in;
+pub mod stream_expiry;
 pub mod tickets;
 pub mod tokens;
-pub mod watchdog;
+mod totp;
 
 use std::net::IpAddr;
 
@@ -108,12 +108,12 @@ impl Caller {
 
 /// The sender of a request, before authentication.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Visitor {
+pub struct ClientInfo {
     pub address: Option<IpAddr>,
     pub tls: bool,
 }
 
-impl Visitor {
+impl ClientInfo {
     pub fn of(caller: &Caller) -> Self {
         Self { address: caller.address, tls: false }
     }
@@ -134,8 +134,8 @@ impl Visitor {
     }
 
     /// The source against which failed sign-ins are counted.
-    pub fn source(self) -> Option<attempts::Source> {
-        self.address.map(attempts::Source::address)
+    pub fn source(self) -> Option<lockout::Source> {
+        self.address.map(lockout::Source::address)
     }
 }
 

@@ -29,12 +29,12 @@ pub struct Invite {
 
 /// A standalone server that other nodes cannot join.
 #[derive(Debug, Clone)]
-pub struct Alone {
+pub struct Standalone {
     pub node: String,
 }
 
 #[async_trait]
-impl Cluster for Alone {
+impl Cluster for Standalone {
     async fn view(&self) -> ClusterView {
         let own = MemberView {
             name: self.node.clone(),

@@ -8,13 +8,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use novacron_model::{Bytes, Error, Result};
 
-use crate::cluster::{Alone, Cluster};
+use crate::cluster::{Cluster, Standalone};
 use crate::console::ConsoleFiles;
 use crate::gateway::ByteStream;
 use crate::history::History;
 use crate::keys::Keys;
-use crate::nodes::{NoOthers, Nodes, Upwards};
-use crate::rates::Rates;
+use crate::nodes::{NoPeers, Nodes, Upstream};
+use crate::rate_limit::RateLimits;
 
 /// Everything that [`crate::serve`] needs beside the store and the gateway.
 #[derive(Clone)]
@@ -44,13 +44,13 @@ pub struct ApiConfig {
     /// The way to the APIs of other nodes.
     pub nodes: Arc<dyn Nodes>,
     /// On a node without a copy of the state: the way to those that have one.
-    pub upwards: Option<Arc<dyn Upwards>>,
+    pub upwards: Option<Arc<dyn Upstream>>,
     /// The cluster as it is now; unless set, of a server that no other can join.
     pub cluster: Arc<dyn Cluster>,
     /// What the streams have told; unless set, no more than the store itself keeps.
     pub history: Option<Arc<dyn History>>,
     /// How often it may be asked.
-    pub rates: Rates,
+    pub rates: RateLimits,
     /// VMs that `/metrics` shows at most.
     pub metrics_vms: usize,
     /// The files of the web console; none by default.
@@ -85,16 +85,16 @@ impl ApiConfig {
             public_url: None,
             group: None,
             tls: None,
-            cluster: Arc::new(Alone { node: node.clone() }),
+            cluster: Arc::new(Standalone { node: node.clone() }),
             node,
             simulated: false,
             keys,
             store_space: Arc::new(|| (Bytes(0), false)),
             backup: Arc::new(|| Err(Error::unsupported("this server makes no backups"))),
-            nodes: Arc::new(NoOthers),
+            nodes: Arc::new(NoPeers),
             upwards: None,
             history: None,
-            rates: Rates::default(),
+            rates: RateLimits::default(),
             metrics_vms: 1000,
             console: &[],
             readiness: Readiness::default(),

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use novacron_model::{Code, Error};
 
-use crate::problem::Refusal;
+use crate::problem::ApiError;
 use crate::state::Api;
 
 /// The built console: each file's path below the site root, and its content.
@@ -29,7 +29,7 @@ pub async fn serve(State(api): State<Arc<Api>>, request: Request<Body>) -> Respo
     let files = api.config.console;
     if ![Method::GET, Method::HEAD].contains(request.method()) {
         let error = Error::new(Code::Invalid, "this path does not take that method");
-        let mut response = Refusal::new(StatusCode::METHOD_NOT_ALLOWED, error).into_response();
+        let mut response = ApiError::new(StatusCode::METHOD_NOT_ALLOWED, error).into_response();
         let allow = HeaderValue::from_static("GET,HEAD");
         response.headers_mut().insert(header::ALLOW, allow);
         return response;
@@ -46,7 +46,7 @@ pub async fn serve(State(api): State<Arc<Api>>, request: Request<Body>) -> Respo
         });
     }
     let error = Error::new(Code::NotFound, "there is nothing at this path");
-    Refusal::from(error.hint("the API is at /v1")).into_response()
+    ApiError::from(error.hint("the API is at /v1")).into_response()
 }
 
 fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response> {
@@ -63,7 +63,7 @@ fn file(files: ConsoleFiles, path: &str, headers: &HeaderMap) -> Option<Response
         .find_map(|(name, end)| Some((name, find(&format!("{path}{end}"))?)));
     let cache =
         if path.starts_with(HASHED) { "public, max-age=31536000, immutable" } else { "no-cache" };
-    let etag = format!("\"{}\"", crate::edge::sha256_hex(plain)[..32].to_owned());
+    let etag = format!("\"{}\"", crate::entropy::sha256_hex(plain)[..32].to_owned());
     let media = mime_guess::from_path(path).first_or_octet_stream();
     let mut builder = Response::builder()
         .header(header::CONTENT_TYPE, media.essence_str())

@@ -28,10 +28,10 @@ use novacron_model::{
 };
 use novacron_store::{Snapshot, Store, object};
 
-use crate::auth::watchdog::{self, Ended};
+use crate::auth::stream_expiry::{self, Ended};
 use crate::auth::{Caller, Peer};
 use crate::gateway::Duplex;
-use crate::problem::Refusal;
+use crate::problem::ApiError;
 use crate::state::Api;
 
 /// Header that carries the authenticated caller between members.
@@ -41,19 +41,19 @@ const LOCATED_WITHIN: std::time::Duration = std::time::Duration::from_secs(10);
 
 pub async fn forward(State(api): State<Arc<Api>>, request: Request, next: Next) -> Response {
     let passed_on = matches!(request.extensions().get::<Peer>(), Some(Peer::Member));
-    let node = if passed_on { None } else { holder(&api, request.uri().path()).await };
+    let node = if passed_on { None } else { owning_node(&api, request.uri().path()).await };
     match node.filter(|node| !api.config.nodes.serves(node)) {
         None => next.run(request).await,
-        Some(node) => pass_on(&api, &node, request).await.unwrap_or_else(|error| {
+        Some(node) => proxy_request(&api, &node, request).await.unwrap_or_else(|error| {
             let error = Error::unavailable(format!("node \"{node}\" does not answer: {error}"));
-            Refusal::from(error.hint("`novacron cluster status` shows which nodes are reachable"))
+            ApiError::from(error.hint("`novacron cluster status` shows which nodes are reachable"))
                 .into_response()
         }),
     }
 }
 
 /// The only node that can serve a path; `None` if any node can.
-async fn holder(api: &Api, path: &str) -> Option<String> {
+async fn owning_node(api: &Api, path: &str) -> Option<String> {
     // The only character that clients may encode in a name is the colon after an organization.
     let path = path.strip_prefix("/v1/")?.replace("%3A", ":").replace("%3a", ":");
     let parts: Vec<&str> = path.split('/').collect();
@@ -86,7 +86,7 @@ async fn holder(api: &Api, path: &str) -> Option<String> {
 }
 
 /// The node that tracks the progress of work on an object.
-pub fn at_work(at: &Snapshot, on: &ObjectRef) -> Option<Name> {
+pub fn progress_node(at: &Snapshot, on: &ObjectRef) -> Option<Name> {
     let (project, name) = (on.project.as_ref()?.as_str(), on.name.as_str());
     match on.kind.as_str() {
         Vm::KIND => {
@@ -118,7 +118,7 @@ async fn located(store: &dyn Store, project: &str, name: &str) -> Option<String>
     }
 }
 
-async fn pass_on(api: &Arc<Api>, node: &str, mut request: Request) -> Result<Response> {
+async fn proxy_request(api: &Arc<Api>, node: &str, mut request: Request) -> Result<Response> {
     let caller = request.extensions().get::<Caller>().cloned();
     let stream = api.config.nodes.connect(node).await?;
     let headers = request.headers_mut();
@@ -144,7 +144,7 @@ pub async fn exchange(
     if let Some(uri) = compat::portable_uri(request.uri()) {
         *request.uri_mut() = uri;
     }
-    let disowned = disowned(api.clone(), caller).boxed();
+    let disowned = until_unauthorized(api.clone(), caller).boxed();
     let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .map_err(|error| failed(&error))?;
@@ -165,9 +165,9 @@ pub async fn exchange(
 }
 
 /// Returns when the caller is no longer authorized to receive the response.
-async fn disowned(api: Arc<Api>, caller: Option<Caller>) {
+async fn until_unauthorized(api: Arc<Api>, caller: Option<Caller>) {
     let ended = match caller {
-        Some(caller) => watchdog::ended(api, caller).await,
+        Some(caller) => stream_expiry::ended(api, caller).await,
         None => Ended::Closing,
     };
     if ended == Ended::Closing {

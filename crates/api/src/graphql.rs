@@ -31,11 +31,11 @@ use axum::routing::post;
 use axum::{Json, Router};
 use novacron_model::{Code, Error, project};
 
-use crate::access::{self, needs};
-use crate::auth::{Caller, watchdog};
-use crate::problem::{Answer, Refusal};
-use crate::resource::Shown;
-use crate::rest::call::Call;
+use crate::auth::{Caller, stream_expiry};
+use crate::authz::{self, requirements};
+use crate::problem::{ApiError, ApiResult};
+use crate::resource::RenderedObject;
+use crate::rest::context::RequestContext;
 use crate::rest::payload::Payload;
 use crate::state::Api;
 use crate::trace;
@@ -81,17 +81,17 @@ pub fn schema(api: Arc<Api>) -> Result<Schema, SchemaError> {
 
 async fn execute(
     Extension(schema): Extension<Schema>,
-    call: Call,
+    call: RequestContext,
     body: Payload,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     call.params(&[])?;
     let body = body.required()?;
     if body.is_array() {
         let error = Error::new(Code::Invalid, "batched queries are not supported");
-        return Err(Refusal::malformed(error.hint("send one query per request")));
+        return Err(ApiError::malformed(error.hint("send one query per request")));
     }
     let request: Request = serde_json::from_value(body).map_err(|error| {
-        Refusal::malformed(Error::new(Code::Invalid, format!("not a GraphQL request: {error}")))
+        ApiError::malformed(Error::new(Code::Invalid, format!("not a GraphQL request: {error}")))
     })?;
     let response = schema.execute(request.data(call.caller)).await;
     Ok(Json(response).into_response())
@@ -100,13 +100,13 @@ async fn execute(
 async fn subscribe(
     State(api): State<Arc<Api>>,
     Extension(schema): Extension<Schema>,
-    call: Call,
+    call: RequestContext,
     protocol: Result<GraphQLProtocol, StatusCode>,
     upgrade: Result<WebSocketUpgrade, WebSocketUpgradeRejection>,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     let (Ok(protocol), Ok(upgrade)) = (protocol, upgrade) else {
         let error = Error::new(Code::Invalid, "send queries with POST, subscribe by WebSocket");
-        return Err(Refusal::new(StatusCode::UPGRADE_REQUIRED, error));
+        return Err(ApiError::new(StatusCode::UPGRADE_REQUIRED, error));
     };
     let (caller, id) = (call.caller, trace::current().unwrap_or_default());
     let serve = move |socket| async move {
@@ -115,27 +115,27 @@ async fn subscribe(
         let connection = GraphQLWebSocket::new(socket, schema, protocol).with_data(data);
         tokio::select! {
             () = trace::resume(id, api.clone(), connection.serve()) => {}
-            _ = watchdog::ended(api, caller) => {}
+            _ = stream_expiry::ended(api, caller) => {}
         }
     };
     Ok(upgrade.protocols(ALL_WEBSOCKET_PROTOCOLS).max_message_size(1 << 20).on_upgrade(serve))
 }
 
 /// An object as the value of a field.
-fn shown(shown: &Shown) -> async_graphql::Result<Option<FieldValue<'static>>> {
+fn shown(shown: &RenderedObject) -> async_graphql::Result<Option<FieldValue<'static>>> {
     Ok(Some(FieldValue::owned_any(shown.value().map_err(failed)?)))
 }
 
 /// Converts a REST result to a field value.
 fn answered(
-    answer: Answer<impl serde::Serialize>,
+    answer: ApiResult<impl serde::Serialize>,
 ) -> async_graphql::Result<Option<FieldValue<'static>>> {
     Ok(Some(FieldValue::owned_any(serde_json::to_value(answer.map_err(failed)?)?)))
 }
 
 /// Converts an API error to a GraphQL error, with the problem's fields as extensions.
-fn failed(refusal: Refusal) -> async_graphql::Error {
-    let Refusal { status, error, .. } = refusal;
+fn failed(refusal: ApiError) -> async_graphql::Error {
+    let ApiError { status, error, .. } = refusal;
     async_graphql::Error::new(error.message.clone()).extend_with(|_, extensions| {
         extensions.set("status", status.as_u16());
         let code = serde_json::to_value(error.code).ok();
@@ -160,7 +160,7 @@ fn caller<'a>(
     // Without a project, these fields cover all projects; others use the default project.
     let of_all = matches!(field, "events" | "usage") || field.ends_with("History");
     let project = named.as_deref().or((!of_all).then_some(project::DEFAULT));
-    access::ask(api(ctx)?, caller, needs::of_field(field), project).map_err(failed)?;
+    authz::authorize(api(ctx)?, caller, requirements::of_field(field), project).map_err(failed)?;
     Ok(caller)
 }
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_model::Result;
-use novacron_model::chain::{Head, Inspection, Line, Verification};
-use novacron_model::history::{Facts, Filter, Stream};
+use novacron_model::chain::{ChainEntry, Head, Verification, Verifier};
+use novacron_model::history::{EntryAttributes, Filter, Stream};
 use novacron_store::Store;
 
 use crate::state::Api;
@@ -23,10 +23,10 @@ pub trait History: Send + Sync + 'static {
         filter: &Filter,
         before: u64,
         limit: usize,
-    ) -> Result<Vec<Line>>;
+    ) -> Result<Vec<ChainEntry>>;
 
     /// Entries after a sequence number, oldest first.
-    async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<Line>>;
+    async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<ChainEntry>>;
 
     /// Verifies the retained hash chain, which must contain the `expected` checkpoints.
     async fn verify(&self, stream: Stream, expected: Vec<Head>) -> Result<Verification>;
@@ -43,23 +43,23 @@ impl History for Streams {
         filter: &Filter,
         before: u64,
         limit: usize,
-    ) -> Result<Vec<Line>> {
+    ) -> Result<Vec<ChainEntry>> {
         let at = self.0.snapshot();
-        let meant = |line: &Line| {
-            line.sequence < before && filter.matches(&Facts::of(stream, line.entry.get()))
+        let meant = |line: &ChainEntry| {
+            line.sequence < before && filter.matches(&EntryAttributes::of(stream, line.entry.get()))
         };
-        let mut lines: Vec<Line> = at.lines(stream.name(), 0).filter(meant).collect();
+        let mut lines: Vec<ChainEntry> = at.lines(stream.name(), 0).filter(meant).collect();
         lines.reverse();
         lines.truncate(limit);
         Ok(lines)
     }
 
-    async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<Line>> {
+    async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<ChainEntry>> {
         Ok(self.0.snapshot().lines(stream.name(), sequence).take(limit).collect())
     }
 
     async fn verify(&self, stream: Stream, expected: Vec<Head>) -> Result<Verification> {
-        let mut inspection = Inspection::expecting(expected);
+        let mut inspection = Verifier::expecting(expected);
         self.0.snapshot().lines(stream.name(), 0).for_each(|line| inspection.look(&line));
         Ok(inspection.end())
     }

@@ -11,10 +11,10 @@ use novacron_model::{DataKey, Error, Keyring, Member, Object, Result, Scope};
 use novacron_store::Key;
 use novacron_store::version::SHARING;
 
-use crate::audit::Deed;
+use crate::audit::AuditedAction;
 use crate::auth::Caller;
-use crate::edge;
-use crate::problem::Answer;
+use crate::entropy;
+use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;
 
@@ -26,7 +26,7 @@ pub trait Keys: Send + Sync + 'static {
 
     /// Returns once this node and all given members have stored the new key as durably as their
     /// state.
-    async fn spread(&self, key: &DataKey, to: &[Object<Member>]) -> Result<()>;
+    async fn distribute(&self, key: &DataKey, to: &[Object<Member>]) -> Result<()>;
 }
 
 /// In-memory keys, for an in-memory store.
@@ -36,7 +36,7 @@ impl Keys for Keyring {
         self
     }
 
-    async fn spread(&self, key: &DataKey, _to: &[Object<Member>]) -> Result<()> {
+    async fn distribute(&self, key: &DataKey, _to: &[Object<Member>]) -> Result<()> {
         self.add(key.clone());
         Ok(())
     }
@@ -58,17 +58,17 @@ pub(crate) fn current(api: &Api) -> Result<DataKey> {
     data_key::current(&api.store.snapshot(), ring(api)?)
 }
 
-pub(crate) fn status(api: &Api) -> Answer<KeyStatus> {
+pub(crate) fn status(api: &Api) -> ApiResult<KeyStatus> {
     Ok(data_key::status(&api.store.snapshot(), ring(api)?)?)
 }
 
 /// Activates a new key and re-encrypts all secrets with it.
-pub(crate) async fn rotate(api: &Api, caller: &Caller) -> Answer<KeyStatus> {
-    let deed = |verb| Deed { kind: "system", scope: Scope::Cluster, verb, name: "" };
-    let (key, keys) = (DataKey::new(edge::random_bytes()?), kept(api)?);
+pub(crate) async fn rotate(api: &Api, caller: &Caller) -> ApiResult<KeyStatus> {
+    let deed = |verb| AuditedAction { kind: "system", scope: Scope::Cluster, verb, name: "" };
+    let (key, keys) = (DataKey::new(entropy::random_bytes()?), kept(api)?);
     version::require(&api.store.snapshot(), SHARING, "another data key")?;
     let holders = data_key::holders(&api.store.snapshot());
-    keys.spread(&key, &holders).await?;
+    keys.distribute(&key, &holders).await?;
     commit::admitted(api, caller, deed("rotate-key"), None, |request| {
         Ok((data_key::switch(request, &key, &holders)?, ()))
     })

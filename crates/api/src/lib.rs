@@ -9,13 +9,13 @@
 //!                                                    └────────▶ watch ◀─────────────────────────────┘
 //! ```
 
-pub mod access;
 pub mod audit;
 pub mod auth;
+pub mod authz;
 pub mod cluster;
 pub mod config;
 mod console;
-mod edge;
+mod entropy;
 mod forward;
 pub mod gateway;
 pub mod graphql;
@@ -25,14 +25,14 @@ pub mod metrics;
 pub mod nodes;
 pub mod openapi;
 pub mod problem;
-mod rates;
+mod rate_limit;
 mod relay;
 pub mod resource;
 pub mod resource_metrics;
 pub mod rest;
+pub mod route_table;
 pub mod server;
 pub mod state;
-pub mod table;
 mod trace;
 mod verbs;
 pub mod watch;
@@ -40,13 +40,13 @@ pub mod watch;
 pub use cluster::{Cluster, Invite};
 pub use config::{ApiConfig, Readiness, TlsFiles};
 pub use console::ConsoleFiles;
-pub use edge::sha256_hex;
+pub use entropy::sha256_hex;
 pub use gateway::Gateway;
 pub use history::{History, Streams};
 pub use keys::Keys;
-pub use nodes::{Nodes, Upwards, ask};
+pub use nodes::{Nodes, Upstream, ask};
 pub use openapi::openapi;
-pub use rates::Rates;
+pub use rate_limit::RateLimits;
 pub use server::names::is_public_url;
 pub use server::{ForMembers, ServerHandle, serve};
 

@@ -13,8 +13,8 @@ use axum::response::{IntoResponse, Response};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
 use novacron_model::Error;
 
-use crate::problem::Answer;
-use crate::rest::call::Call;
+use crate::problem::ApiResult;
+use crate::rest::context::RequestContext;
 
 const LATENCY: &str = "novacron_api_request_seconds";
 const BUCKETS: [f64; 12] =
@@ -54,7 +54,7 @@ pub async fn upkeep() {
 }
 
 /// `GET /metrics`.
-pub async fn show(call: Call) -> Answer<Response> {
+pub async fn show(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     let missing = || Error::unavailable("another recorder collects this process's metrics");
     let handle = RECORDER.get().and_then(Option::as_ref).ok_or_else(missing)?;

@@ -46,17 +46,17 @@ pub async fn ask(nodes: &dyn Nodes, node: &str, own: &str, path: &str) -> Result
 
 /// A worker's connection to the API of a member with a replica.
 #[async_trait]
-pub trait Upwards: Send + Sync + 'static {
+pub trait Upstream: Send + Sync + 'static {
     /// Opens an HTTP/1.1 connection. The receiving member authenticates each caller itself.
     async fn connect(&self) -> Result<Box<dyn Duplex>>;
 }
 
 /// A standalone server.
 #[derive(Debug, Clone, Copy)]
-pub struct NoOthers;
+pub struct NoPeers;
 
 #[async_trait]
-impl Nodes for NoOthers {
+impl Nodes for NoPeers {
     fn serves(&self, _node: &str) -> bool {
         true
     }

@@ -15,11 +15,11 @@ mod sessions;
 
 use serde_json::{Map, Value, json};
 
-use crate::table::{self, Row};
+use crate::route_table::{self, Row};
 
 /// The document as a value.
 pub fn document() -> Value {
-    let rows = table::rows();
+    let rows = route_table::rows();
     let mut all = Map::new();
     for row in &rows {
         paths::add(&mut all, row);

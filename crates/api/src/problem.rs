@@ -30,16 +30,16 @@ pub struct Problem {
 
 /// An [`Error`] with its HTTP status.
 #[derive(Debug, Clone)]
-pub struct Refusal {
+pub struct ApiError {
     pub status: StatusCode,
     pub error: Error,
     /// Seconds to wait before retrying.
     pub retry_after: Option<u64>,
 }
 
-pub type Answer<T> = std::result::Result<T, Refusal>;
+pub type ApiResult<T> = std::result::Result<T, ApiError>;
 
-impl Refusal {
+impl ApiError {
     pub fn new(status: StatusCode, error: Error) -> Self {
         Self { status, error, retry_after: None }
     }
@@ -62,7 +62,7 @@ impl Refusal {
     }
 }
 
-impl From<Error> for Refusal {
+impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         Self::new(status_of(error.code), error)
     }
@@ -87,7 +87,7 @@ pub fn status_of(code: Code) -> StatusCode {
     }
 }
 
-impl IntoResponse for Refusal {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response<Body> {
         let Self { status, error, retry_after } = self;
         if status.is_server_error() {

@@ -18,13 +18,13 @@ use novacron_model::{Code, Error};
 
 use crate::auth::{ADDRESS, Peer, address_of, guard, origin};
 use crate::forward::exchange;
-use crate::nodes::Upwards;
-use crate::problem::{Answer, Refusal};
+use crate::nodes::Upstream;
+use crate::problem::{ApiError, ApiResult};
 use crate::state::Api;
 
 /// Marks a request whose caller was authorized by a member with a replica.
 #[derive(Debug, Clone, Copy)]
-pub struct Vouched;
+pub struct RelayedCaller;
 
 enum Way {
     Here,
@@ -38,7 +38,7 @@ pub async fn relay(State(api): State<Arc<Api>>, mut request: Request, next: Next
     match way(&api, &request) {
         Err(refusal) => return refusal.into_response(),
         Ok(Way::Here) => {}
-        Ok(Way::Up) => return pass_up(&api, &*upwards, request).await,
+        Ok(Way::Up) => return relay_upstream(&api, &*upwards, request).await,
         Ok(Way::Asked) => {
             let mut asked = Request::new(Body::empty());
             // This node's metrics cover all tenants, so they need the permission to read nodes.
@@ -50,17 +50,17 @@ pub async fn relay(State(api): State<Arc<Api>>, mut request: Request, next: Next
                     asked.headers_mut().insert(name, value.clone());
                 }
             }
-            let answer = pass_up(&api, &*upwards, asked).await;
+            let answer = relay_upstream(&api, &*upwards, asked).await;
             if !answer.status().is_success() {
                 return answer;
             }
-            request.extensions_mut().insert(Vouched);
+            request.extensions_mut().insert(RelayedCaller);
         }
     }
     next.run(request).await
 }
 
-fn way(api: &Api, request: &Request) -> Answer<Way> {
+fn way(api: &Api, request: &Request) -> ApiResult<Way> {
     let path = request.uri().path();
     let own = matches!(path, "/v1/system" | "/metrics");
     let signed = request.headers().contains_key(header::AUTHORIZATION);
@@ -93,7 +93,7 @@ fn is_order_to(node: &str, path: &str) -> bool {
     matches!(order, Some("/stop-guests" | "/start-guests"))
 }
 
-async fn pass_up(api: &Arc<Api>, upwards: &dyn Upwards, mut request: Request) -> Response {
+async fn relay_upstream(api: &Arc<Api>, upwards: &dyn Upstream, mut request: Request) -> Response {
     let address = address_of(&request).and_then(|it| HeaderValue::from_str(&it.to_string()).ok());
     request.headers_mut().remove(ADDRESS);
     if let Some(address) = address {
@@ -104,7 +104,7 @@ async fn pass_up(api: &Arc<Api>, upwards: &dyn Upwards, mut request: Request) ->
         exchange(api, stream, request, None).await
     };
     passed.await.unwrap_or_else(|error| {
-        Refusal::from(
+        ApiError::from(
             error.hint("`novacron cluster status` on a voter shows which nodes are reachable"),
         )
         .into_response()

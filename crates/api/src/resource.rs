@@ -19,38 +19,38 @@ use serde_json::Value;
 use serde_json::value::{RawValue, to_raw_value};
 use uuid::Uuid;
 
-use crate::access::concern::{self, Sight};
 use crate::auth::Caller;
-use crate::problem::{Answer, Refusal};
+use crate::authz::visibility::{self, Visibility};
+use crate::problem::{ApiError, ApiResult};
+use crate::route_table::Row;
 use crate::state::Api;
-use crate::table::Row;
 
 pub use typed::{Typed, live};
 
 /// An object in response form: secrets masked, derived fields and live progress filled in.
 #[derive(Debug, Clone)]
-pub struct Shown {
+pub struct RenderedObject {
     pub meta: Meta,
     /// The object, serialized once for all consumers.
     pub json: Box<RawValue>,
 }
 
-impl Shown {
-    pub fn value(&self) -> Answer<Value> {
+impl RenderedObject {
+    pub fn value(&self) -> ApiResult<Value> {
         let value = serde_json::from_str(self.json.get());
         value.map_err(|error| Error::internal(error.to_string()).into())
     }
 }
 
 /// Serializes a response value.
-pub fn to_json<T: Serialize>(value: &T) -> Answer<Box<RawValue>> {
+pub fn to_json<T: Serialize>(value: &T) -> ApiResult<Box<RawValue>> {
     to_raw_value(value).map_err(|error| Error::internal(error.to_string()).into())
 }
 
 /// The result of a create or update.
 #[derive(Debug, Clone)]
 pub struct Written {
-    pub shown: Shown,
+    pub shown: RenderedObject,
     /// The task that applies it, if there is one.
     pub task: Option<Uuid>,
 }
@@ -86,10 +86,15 @@ pub trait Operations: Send + Sync {
     fn prefix(&self, project: Option<Uuid>) -> String;
 
     /// Refuses names that no object of the kind can have.
-    fn check_name(&self, name: &str) -> Answer<()>;
+    fn check_name(&self, name: &str) -> ApiResult<()>;
 
     /// Assembles an object from its spec and status records.
-    fn show(&self, api: &Api, at: &Snapshot, records: &[&Record]) -> Answer<Option<Shown>>;
+    fn show(
+        &self,
+        api: &Api,
+        at: &Snapshot,
+        records: &[&Record],
+    ) -> ApiResult<Option<RenderedObject>>;
 
     async fn create(
         &self,
@@ -98,7 +103,7 @@ pub trait Operations: Send + Sync {
         project: Option<&str>,
         body: Value,
         idempotency: Option<idempotency::Claim>,
-    ) -> Answer<Written>;
+    ) -> ApiResult<Written>;
 
     async fn patch(
         &self,
@@ -107,7 +112,7 @@ pub trait Operations: Send + Sync {
         target: Target<'_>,
         patch: &Value,
         if_match: &IfMatch,
-    ) -> Answer<Written>;
+    ) -> ApiResult<Written>;
 
     async fn delete(
         &self,
@@ -116,38 +121,43 @@ pub trait Operations: Send + Sync {
         target: Target<'_>,
         options: DeleteOptions,
         if_match: &IfMatch,
-    ) -> Answer<Deleted>;
+    ) -> ApiResult<Deleted>;
 
-    fn preview_delete(&self, api: &Api, target: Target<'_>) -> Answer<DeletePreview>;
+    fn preview_delete(&self, api: &Api, target: Target<'_>) -> ApiResult<DeletePreview>;
 }
 
 /// The uid of a project by its name.
-pub fn project_uid(at: &Snapshot, name: &str) -> Answer<Uuid> {
-    ProjectName::new(name).map_err(|error| Refusal::malformed(error.at("project")))?;
+pub fn project_uid(at: &Snapshot, name: &str) -> ApiResult<Uuid> {
+    ProjectName::new(name).map_err(|error| ApiError::malformed(error.at("project")))?;
     Ok(object::expect::<Project>(at, None, name)?.meta.uid)
 }
 
 /// The scope part of a target's key.
-pub fn scope_uid(at: &Snapshot, project: Option<&str>) -> Answer<Option<Uuid>> {
+pub fn scope_uid(at: &Snapshot, project: Option<&str>) -> ApiResult<Option<Uuid>> {
     project.map(|name| project_uid(at, name)).transpose()
 }
 
 /// Reads one object, authorized and redacted for the caller.
-pub fn read(api: &Api, caller: &Caller, row: &Row, target: Target<'_>) -> Answer<Shown> {
-    concern::touch(api, caller, row, "read", target)?;
+pub fn read(
+    api: &Api,
+    caller: &Caller,
+    row: &Row,
+    target: Target<'_>,
+) -> ApiResult<RenderedObject> {
+    visibility::authorize_object(api, caller, row, "read", target)?;
     let at = api.store.snapshot();
     let shown = get(api, &at, row, target)?;
-    match Sight::of(&at, caller) {
+    match Visibility::of(&at, caller) {
         None => Ok(shown),
-        Some(sight) => sight.spare(row.kind, shown),
+        Some(sight) => sight.redact(row.kind, shown),
     }
 }
 
 /// Reads one object.
-pub fn get(api: &Api, at: &Snapshot, row: &Row, target: Target<'_>) -> Answer<Shown> {
+pub fn get(api: &Api, at: &Snapshot, row: &Row, target: Target<'_>) -> ApiResult<RenderedObject> {
     row.ops.check_name(target.name)?;
     let scope = scope_uid(at, target.project)?;
     let family = format!("{}{}", row.ops.prefix(scope), target.name);
-    let shown = row.ops.show(api, at, &at.family(&family))?;
+    let shown = row.ops.show(api, at, &at.object_records(&family))?;
     shown.ok_or_else(|| Error::not_found(row.kind, target.name).into())
 }

@@ -1,11 +1,13 @@
 //! VM and node metrics for REST, GraphQL and Prometheus: the gateway's readings plus capacities.
 
-use novacron_model::figures::{FigureList, FigureSummary, Figures, Hour, POINTS, Reading, STEP};
+use novacron_model::metrics::{
+    FigureList, FigureSummary, Figures, MetricHistory, POINTS, Reading, STEP,
+};
 use novacron_model::{Bytes, Error, Name, Node, Object, Seconds, Time, Vm};
 use novacron_store::object;
 
-use crate::edge;
-use crate::problem::{Answer, Refusal};
+use crate::entropy;
+use crate::problem::{ApiError, ApiResult};
 use crate::resource::{Target, Typed, scope_uid};
 use crate::rest::guests;
 use crate::rest::params::bad;
@@ -15,14 +17,14 @@ use crate::state::Api;
 pub const NAMES_MAX: usize = 200;
 
 /// A VM's metrics for the last hour, or since `from`.
-pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> Answer<Figures> {
+pub async fn of_vm(api: &Api, target: Target<'_>, from: Option<Time>) -> ApiResult<Figures> {
     let vm = guests::vm(api, target)?;
     let hour = api.gateway.vm_hour(&vm, from.unwrap_or_else(an_hour_ago)).await?;
     Ok(with_capacity(size_of_vm(&vm), hour))
 }
 
 /// A node's metrics for the last hour, or since `from`.
-pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> Answer<Figures> {
+pub async fn of_node(api: &Api, name: &str, from: Option<Time>) -> ApiResult<Figures> {
     Typed::<Node>::OPERATIONS.check_name(name)?;
     let node = object::expect::<Node>(&api.store.snapshot(), None, name)?;
     let hour = api.gateway.node_hour(&node, from.unwrap_or_else(an_hour_ago)).await?;
@@ -34,7 +36,7 @@ pub async fn of_vms(
     api: &Api,
     project: Option<&str>,
     names: Option<&[String]>,
-) -> Answer<FigureList> {
+) -> ApiResult<FigureList> {
     let at = api.store.snapshot();
     let scope = scope_uid(&at, project)?;
     let vms = match names {
@@ -53,20 +55,20 @@ pub async fn of_vms(
     let readings = api.gateway.vm_readings(&vms).await;
     let each = vms.iter().zip(readings);
     let items = each.map(|(vm, reading)| summary(&vm.meta.name, size_of_vm(vm), reading));
-    Ok(FigureList { step: Seconds(STEP), items: items.collect::<Answer<_>>()? })
+    Ok(FigureList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
 }
 
 /// The latest metrics of all nodes.
-pub async fn of_nodes(api: &Api) -> Answer<FigureList> {
+pub async fn of_nodes(api: &Api) -> ApiResult<FigureList> {
     let nodes = object::list::<Node>(&api.store.snapshot(), None);
     let readings = api.gateway.node_readings(&nodes).await;
     let each = nodes.iter().zip(readings);
     let items = each.map(|(node, reading)| summary(&node.meta.name, size_of_node(node), reading));
-    Ok(FigureList { step: Seconds(STEP), items: items.collect::<Answer<_>>()? })
+    Ok(FigureList { step: Seconds(STEP), items: items.collect::<ApiResult<_>>()? })
 }
 
 /// Parses the `since` parameter.
-pub fn parse_since(text: &str) -> Answer<Time> {
+pub fn parse_since(text: &str) -> ApiResult<Time> {
     text.parse().map_err(|_| bad("since", "not a time such as 2030-01-31T12:00:00Z"))
 }
 
@@ -84,8 +86,8 @@ pub fn size_of_node(node: &Object<Node>) -> (u32, Bytes) {
     node.status.report.as_ref().map_or((0, Bytes(0)), |report| (report.cpus, report.memory))
 }
 
-fn with_capacity((cpus, memory_max): (u32, Bytes), hour: Hour) -> Figures {
-    let Hour { now, points } = hour;
+fn with_capacity((cpus, memory_max): (u32, Bytes), hour: MetricHistory) -> Figures {
+    let MetricHistory { now, points } = hour;
     Figures { step: Seconds(STEP), cpus, memory_max, now, points }
 }
 
@@ -93,12 +95,12 @@ fn summary(
     name: &str,
     (cpus, memory_max): (u32, Bytes),
     reading: Reading,
-) -> Answer<FigureSummary> {
-    let name = Name::new(name).map_err(|error: Error| Refusal::from(error))?;
+) -> ApiResult<FigureSummary> {
+    let name = Name::new(name).map_err(|error: Error| ApiError::from(error))?;
     Ok(FigureSummary { name, cpus, memory_max, now: reading.now, trend: reading.trend })
 }
 
 fn an_hour_ago() -> Time {
     let span = i64::try_from(STEP).unwrap_or(0) * i64::try_from(POINTS).unwrap_or(0) * 1000;
-    Time(edge::now().0 - span)
+    Time(entropy::now().0 - span)
 }

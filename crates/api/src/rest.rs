@@ -1,7 +1,7 @@
 //! REST: the routes, generated from the route table, and their handlers.
 
-pub mod call;
 pub mod consoles;
+pub mod context;
 pub mod events;
 pub mod exports;
 pub mod guests;
@@ -27,13 +27,13 @@ use axum::routing::{get, post, put};
 use novacron_model::history::Stream;
 use novacron_model::{Code, Error, Scope};
 
-use crate::problem::Refusal;
+use crate::problem::ApiError;
+use crate::route_table::{self, Row};
 use crate::state::Api;
-use crate::table::{self, Row};
 
 /// All routes but the console's.
 pub fn routes() -> Router<Arc<Api>> {
-    let kinds = table::rows().into_iter().fold(Router::new(), resource);
+    let kinds = route_table::rows().into_iter().fold(Router::new(), resource);
     kinds
         .merge(guests())
         .merge(histories())
@@ -75,7 +75,7 @@ fn resource(routes: Router<Arc<Api>>, row: Row) -> Router<Arc<Api>> {
     if row.allows.create {
         collection = collection.post(move |call, body| objects::create(row, call, body));
     }
-    let mut object = get(async move |call: call::Call| objects::get(row, &call));
+    let mut object = get(async move |call: context::RequestContext| objects::get(row, &call));
     if row.allows.update {
         object = object.patch(move |call, body| objects::patch(row, call, body));
     }
@@ -124,7 +124,7 @@ fn histories() -> Router<Arc<Api>> {
             .route(&format!("{all}/verification"), get(move |call| history::verify(stream, call)))
             .route(
                 &format!("{all}/export"),
-                get(async move |call: call::Call| history::export(stream, &call)),
+                get(async move |call: context::RequestContext| history::export(stream, &call)),
             )
     })
 }
@@ -147,13 +147,13 @@ fn guests() -> Router<Arc<Api>> {
         )
 }
 
-async fn nothing_here() -> Refusal {
+async fn nothing_here() -> ApiError {
     Error::new(Code::NotFound, "there is nothing at this path")
         .hint("/v1/openapi.json lists the available paths")
         .into()
 }
 
-async fn method_not_allowed() -> Refusal {
+async fn method_not_allowed() -> ApiError {
     let error = Error::new(Code::Invalid, "this path does not take that method");
-    Refusal::new(axum::http::StatusCode::METHOD_NOT_ALLOWED, error.hint("see the Allow header"))
+    ApiError::new(axum::http::StatusCode::METHOD_NOT_ALLOWED, error.hint("see the Allow header"))
 }

@@ -1,7 +1,7 @@
 //! Listeners: TCP (plain on loopback, TLS elsewhere) and the unix socket, in front of one router.
 
 mod connection;
-pub mod handed;
+pub mod fd_passing;
 pub mod names;
 pub mod tls;
 mod unix;
@@ -23,17 +23,17 @@ use tokio_util::task::TaskTracker;
 use tower_http::catch_panic::CatchPanicLayer;
 use tower_http::set_header::SetResponseHeaderLayer;
 
-use crate::access::gate;
 use crate::audit::Denials;
-use crate::auth::attempts::Attempts;
+use crate::auth::lockout::Attempts;
 use crate::auth::passwords::Passwords;
 use crate::auth::tickets::Tickets;
 use crate::auth::{Peer, guard};
+use crate::authz::gate;
 use crate::config::ApiConfig;
 use crate::gateway::{Duplex, Gateway};
 use crate::history::Streams;
-use crate::problem::Refusal;
-use crate::rates::Limiter;
+use crate::problem::ApiError;
+use crate::rate_limit::Limiter;
 use crate::state::Api;
 use crate::{console, graphql, metrics, rest};
 use crate::{forward, relay, trace};
@@ -171,7 +171,7 @@ fn router(api: Arc<Api>) -> Router {
         .layer(middleware::from_fn_with_state(api.clone(), guard::guard))
         .layer(middleware::from_fn_with_state(api.clone(), relay::relay))
         .layer(CatchPanicLayer::custom(|_| {
-            axum::response::IntoResponse::into_response(Refusal::from(Error::internal(
+            axum::response::IntoResponse::into_response(ApiError::from(Error::internal(
                 "internal error while handling the request; the details are in the log",
             )))
         }))

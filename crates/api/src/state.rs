@@ -6,13 +6,13 @@ use novacron_store::Store;
 use tokio_util::sync::CancellationToken;
 
 use crate::audit::Denials;
-use crate::auth::attempts::Attempts;
+use crate::auth::lockout::Attempts;
 use crate::auth::passwords::Passwords;
 use crate::auth::tickets::Tickets;
 use crate::config::ApiConfig;
 use crate::gateway::Gateway;
 use crate::history::History;
-use crate::rates::Limiter;
+use crate::rate_limit::Limiter;
 use crate::server::tls::Authority;
 
 /// The API behind every listener.

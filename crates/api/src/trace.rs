@@ -8,7 +8,7 @@ use axum::http::{HeaderName, HeaderValue};
 use axum::middleware::Next;
 use axum::response::Response;
 
-use crate::edge;
+use crate::entropy;
 use crate::state::Api;
 
 const PARENT: HeaderName = HeaderName::from_static("traceparent");
@@ -36,7 +36,7 @@ pub fn resume<F: Future>(id: String, api: Arc<Api>, work: F) -> impl Future<Outp
 pub async fn follow(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let given = request.headers().get(PARENT).and_then(|parent| id(parent.to_str().ok()?));
     let id = given.unwrap_or_else(|| {
-        let id = edge::fresh_uid().simple().to_string();
+        let id = entropy::fresh_uid().simple().to_string();
         // The first half of the trace id serves as the parent id, which is unused.
         if let Ok(parent) = HeaderValue::from_str(&format!("00-{id}-{}-00", &id[..16])) {
             request.headers_mut().insert(PARENT, parent);

@@ -9,14 +9,14 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::access::concern;
-use crate::audit::Deed;
+use crate::audit::AuditedAction;
 use crate::auth::{Caller, links};
-use crate::problem::Answer;
-use crate::resource::{self, Shown, Target, body, commit};
+use crate::authz::visibility;
+use crate::problem::ApiResult;
+use crate::resource::{self, RenderedObject, Target, body, commit};
 use crate::rest::objects;
+use crate::route_table::{self, Row, Verb};
 use crate::state::Api;
-use crate::table::{self, Row, Verb};
 
 /// Executes a verb and returns its task, or the object if there is no task.
 pub async fn perform(
@@ -26,24 +26,27 @@ pub async fn perform(
     verb: &Verb,
     target: Target<'_>,
     body: Value,
-) -> Answer<Shown> {
+) -> ApiResult<RenderedObject> {
     row.ops.check_name(target.name)?;
-    concern::touch(api, caller, row, verb.name, target)?;
-    let order = Order::read(row.kind, verb.name, body)?;
-    if let Order::ResetPassword(reset) = &order {
+    visibility::authorize_object(api, caller, row, verb.name, target)?;
+    let order = VerbCommand::read(row.kind, verb.name, body)?;
+    if let VerbCommand::ResetPassword(reset) = &order {
         return links::invite(api, caller, target, reset).await;
     }
     // Tasks are project-scoped, even those for cluster-scoped objects.
-    let clusters = (verb.answer == table::Answer::Task).then_some(project::DEFAULT);
+    let clusters = (verb.answer == route_table::VerbResponse::Task).then_some(project::DEFAULT);
     let project = target.project.or(clusters);
-    let deed = Deed { kind: row.kind, scope: row.scope, verb: verb.name, name: target.name };
+    let deed =
+        AuditedAction { kind: row.kind, scope: row.scope, verb: verb.name, name: target.name };
     let ((), task) = commit::admitted(api, caller, deed, project, |request| {
         Ok((order.admit(request, target.name)?, ()))
     })
     .await?;
     match (verb.answer, task) {
-        (table::Answer::Task, Some(task)) => objects::task(api, project, &task.to_string()),
-        (table::Answer::Task, None) if row.kind == Task::KIND => {
+        (route_table::VerbResponse::Task, Some(task)) => {
+            objects::task(api, project, &task.to_string())
+        }
+        (route_table::VerbResponse::Task, None) if row.kind == Task::KIND => {
             objects::task(api, target.project, target.name)
         }
         _ => resource::get(api, &api.store.snapshot(), row, target),
@@ -59,7 +62,7 @@ type VmVerb =
     dyn Fn(&mut Request<'_>, &Object<Vm>) -> novacron_model::Result<Admitted> + Send + Sync;
 
 /// A verb with its body, checked.
-enum Order {
+enum VerbCommand {
     Vm(Box<VmVerb>),
     Node(Box<NodeVerb>),
     Member(MemberVerb),
@@ -69,8 +72,8 @@ enum Order {
     CancelTask,
 }
 
-impl Order {
-    fn read(kind: &str, verb: &str, body: Value) -> Answer<Self> {
+impl VerbCommand {
+    fn read(kind: &str, verb: &str, body: Value) -> ApiResult<Self> {
         let plain =
             |verb: fn(&mut Request<'_>, &Object<Vm>) -> novacron_model::Result<Admitted>| {
                 Ok(Self::Vm(Box::new(verb)))
@@ -111,12 +114,12 @@ impl Order {
     fn with<T: Serialize + DeserializeOwned + Send + Sync + 'static>(
         body: Value,
         verb: fn(&mut Request<'_>, &Object<Vm>, &T) -> novacron_model::Result<Admitted>,
-    ) -> Answer<Self> {
+    ) -> ApiResult<Self> {
         let body: T = body::strict(body)?;
         Ok(Self::Vm(Box::new(move |request, vm| verb(request, vm, &body))))
     }
 
-    fn admit(&self, request: &mut Request<'_>, name: &str) -> Answer<Admitted> {
+    fn admit(&self, request: &mut Request<'_>, name: &str) -> ApiResult<Admitted> {
         let scope = request.project.map(|project| project.meta.uid);
         match self {
             Self::Vm(verb) => {
@@ -152,10 +155,10 @@ mod tests {
 
     #[test]
     fn every_verb_of_the_table_leads_somewhere() {
-        for row in table::rows() {
+        for row in route_table::rows() {
             for verb in row.verbs {
                 let body = serde_json::json!({ "volume": "a", "snapshot": "a", "name": "a" });
-                let order = Order::read(row.kind, verb.name, body);
+                let order = VerbCommand::read(row.kind, verb.name, body);
                 let lost = order.is_err_and(|refusal| refusal.status.is_server_error());
                 assert!(!lost, "{} {}", row.kind, verb.name);
             }

@@ -12,13 +12,13 @@ pub mod sse;
 use novacron_store::Revision;
 use serde_json::Value;
 
-use crate::resource::Shown;
+use crate::resource::RenderedObject;
 
 /// A message from a feed.
 #[derive(Debug, Clone)]
 pub enum Notice {
     /// The current state of an object.
-    Object { kind: &'static str, object: Shown },
+    Object { kind: &'static str, object: RenderedObject },
     /// An object is gone, or has left the selection.
     Gone { kind: &'static str, name: String, uid: Option<uuid::Uuid> },
     /// The listing is complete.
@@ -33,7 +33,7 @@ pub enum Notice {
 
 /// A notice, with a revision to resume after if everything up to it has been delivered.
 #[derive(Debug, Clone)]
-pub struct Told {
+pub struct FeedItem {
     pub notice: Notice,
     pub id: Option<Revision>,
 }

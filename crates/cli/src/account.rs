@@ -4,7 +4,7 @@ use clap::Subcommand;
 use http::Method;
 use serde_json::{Value, json};
 
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::prompt;
@@ -45,7 +45,7 @@ async fn change_password(session: &Session) -> Result<()> {
         return Err(Failure::usage("the passwords do not match; nothing was changed"));
     }
     let body = json!({"password": present, "new_password": new});
-    session.client.call(Call::post("/v1/session/password", &body)).await?;
+    session.client.call(ApiRequest::post("/v1/session/password", &body)).await?;
     output::line("password changed; your other sessions are signed out")
 }
 
@@ -72,7 +72,7 @@ async fn add_second_factor(session: &Session) -> Result<()> {
 }
 
 async fn choose(session: &Session, choice: &Value) -> Result<Value> {
-    let call = Call::new(Method::PUT, "/v1/session/second-factor").json(choice);
+    let call = ApiRequest::new(Method::PUT, "/v1/session/second-factor").json(choice);
     Ok(session.client.call(call).await?.value)
 }
 

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use novacron_model::chain::{Head, Inspection, Line, Verification};
+use novacron_model::chain::{ChainEntry, Head, Verification, Verifier};
 use serde_json::{Value, json};
 
 use crate::args::typed;
@@ -70,10 +70,10 @@ fn inspect(path: &Path, head: Option<Head>) -> Result<Verification> {
         Failure::usage(format!("{} cannot be read: {why}", path.display()))
     };
     let file = File::open(path).map_err(|error| unreadable(&error))?;
-    let mut inspection = Inspection::expecting(head.into_iter().collect());
+    let mut inspection = Verifier::expecting(head.into_iter().collect());
     for line in BufReader::new(file).lines() {
         let line = line.map_err(|error| unreadable(&error))?;
-        let line: Line = serde_json::from_str(&line).map_err(|error| unreadable(&error))?;
+        let line: ChainEntry = serde_json::from_str(&line).map_err(|error| unreadable(&error))?;
         inspection.look(&line);
     }
     Ok(inspection.end())
@@ -81,11 +81,11 @@ fn inspect(path: &Path, head: Option<Head>) -> Result<Verification> {
 
 /// Prints the verification result, then fails if it contains any fault.
 fn report(session: &Session, seen: &Verification) -> Result<()> {
-    output::value(session.format, &json!(seen), || words(seen))?;
+    output::value(session.format, &json!(seen), || format_verification(seen))?;
     if seen.faults.is_empty() { Ok(()) } else { Err(Failure::silent(FAILED)) }
 }
 
-fn words(seen: &Verification) -> String {
+fn format_verification(seen: &Verification) -> String {
     let (Some(first), Some(head)) = (seen.first, seen.head) else {
         return "there are no entries".to_owned();
     };
@@ -169,7 +169,7 @@ mod tests {
         let head = Head { sequence: 9, hash: novacron_model::chain::Hash::default() };
         let whole =
             Verification { entries: 9, first: Some(1), head: Some(head), faults: Vec::new() };
-        assert!(words(&whole).ends_with(&format!("--head\n9:{}", "0".repeat(64))));
-        assert_eq!(words(&Verification::default()), "there are no entries");
+        assert!(format_verification(&whole).ends_with(&format!("--head\n9:{}", "0".repeat(64))));
+        assert_eq!(format_verification(&Verification::default()), "there are no entries");
     }
 }

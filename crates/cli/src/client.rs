@@ -43,7 +43,7 @@ pub struct Client {
 }
 
 /// An HTTP request to be sent.
-pub struct Call {
+pub struct ApiRequest {
     method: Method,
     path: String,
     headers: Vec<(HeaderName, String)>,
@@ -52,7 +52,7 @@ pub struct Call {
 
 /// A fully read HTTP response.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Answer {
+pub struct ApiResponse {
     pub status: StatusCode,
     /// ID of the task that the request created, if any.
     pub task: Option<String>,
@@ -61,7 +61,7 @@ pub struct Answer {
     pub value: Value,
 }
 
-impl Call {
+impl ApiRequest {
     pub fn new(method: Method, path: impl Into<String>) -> Self {
         let body = Empty::new().map_err(|never| match never {}).boxed_unsync();
         Self { method, path: path.into(), headers: Vec::new(), body }
@@ -120,24 +120,24 @@ impl Client {
 
     /// Sends a GET request for `path` and returns the JSON body.
     pub async fn get(&self, path: &str) -> Result<Value> {
-        Ok(self.call(Call::get(path)).await?.value)
+        Ok(self.call(ApiRequest::get(path)).await?.value)
     }
 
     /// Sends a request and reads the whole response. Error responses become a [`Failure`].
-    pub async fn call(&self, call: Call) -> Result<Answer> {
+    pub async fn call(&self, call: ApiRequest) -> Result<ApiResponse> {
         let (response, sender) = self.exchange(call).await?;
         let answer = answer(response).await?;
         *self.idle.lock().await = Some(sender);
         Ok(answer)
     }
 
-    /// Whether the client uses a unix socket, which [`Client::hand_over`] requires.
+    /// Whether the client uses a unix socket, which [`Client::send_with_fd`] requires.
     pub fn is_local(&self) -> bool {
         self.endpoint.is_local()
     }
 
     /// Sends a request together with an open file descriptor, on a new connection.
-    pub async fn hand_over(&self, call: Call, file: OwnedFd) -> Result<Answer> {
+    pub async fn send_with_fd(&self, call: ApiRequest, file: OwnedFd) -> Result<ApiResponse> {
         let request = self.request(call).await?;
         let stream = TokioIo::new(self.endpoint.dial_with(file).await?);
         answer(exchange(&mut handshake(stream).await?, request).await?).await
@@ -145,22 +145,22 @@ impl Client {
 
     /// Sends a request and returns the response body as a stream. Error responses become a
     /// [`Failure`].
-    pub async fn stream(&self, call: Call) -> Result<Incoming> {
+    pub async fn stream(&self, call: ApiRequest) -> Result<Incoming> {
         Ok(self.exchange(call).await?.0.into_body())
     }
 
     /// Like [`Client::stream`], for callers that also need the response headers.
-    pub async fn send(&self, call: Call) -> Result<Response<Incoming>> {
+    pub async fn send(&self, call: ApiRequest) -> Result<Response<Incoming>> {
         Ok(self.exchange(call).await?.0)
     }
 
-    async fn exchange(&self, call: Call) -> Result<(Response<Incoming>, SendRequest<Body>)> {
+    async fn exchange(&self, call: ApiRequest) -> Result<(Response<Incoming>, SendRequest<Body>)> {
         let request = self.request(call).await?;
         let mut sender = self.sender().await?;
         Ok((exchange(&mut sender, request).await?, sender))
     }
 
-    async fn request(&self, call: Call) -> Result<Request<Body>> {
+    async fn request(&self, call: ApiRequest) -> Result<Request<Body>> {
         let bearer = self.credential.bearer(&self.endpoint).await?;
         request(&self.endpoint, call, bearer.as_deref())
     }
@@ -176,13 +176,13 @@ impl Client {
 }
 
 /// Sends one request without credentials.
-async fn send_plain(endpoint: &Endpoint, call: Call) -> Result<Answer> {
+async fn send_plain(endpoint: &Endpoint, call: ApiRequest) -> Result<ApiResponse> {
     let request = request(endpoint, call, None)?;
     let mut sender = handshake(TokioIo::new(endpoint.dial().await?)).await?;
     answer(exchange(&mut sender, request).await?).await
 }
 
-fn request(endpoint: &Endpoint, call: Call, bearer: Option<&str>) -> Result<Request<Body>> {
+fn request(endpoint: &Endpoint, call: ApiRequest, bearer: Option<&str>) -> Result<Request<Body>> {
     let mut request =
         Request::builder().method(call.method).uri(call.path).header(HOST, endpoint.authority());
     if let Some(token) = bearer {
@@ -216,7 +216,7 @@ async fn exchange(
 }
 
 /// Reads a response completely and parses its JSON body.
-async fn answer(response: Response<Incoming>) -> Result<Answer> {
+async fn answer(response: Response<Incoming>) -> Result<ApiResponse> {
     let header = |name: HeaderName| {
         response.headers().get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
     };
@@ -229,7 +229,7 @@ async fn answer(response: Response<Incoming>) -> Result<Answer> {
             .map_err(|error| Failure::failed(format!("invalid JSON in the response: {error}")))?
     };
     let task = task.or_else(|| task_in(status, &value));
-    Ok(Answer { status, task, etag, value })
+    Ok(ApiResponse { status, task, etag, value })
 }
 
 /// The UID of the task in the body of a `202 Accepted` response.

@@ -11,17 +11,17 @@ use clap::{Args, Subcommand};
 use novacron_model::Member;
 use serde_json::json;
 
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::state::{self, RestoreArgs, StateCommand};
 use crate::table::{Column, age, labels, text};
-use crate::verbs::chosen::Chosen;
-use crate::verbs::several::Several;
+use crate::verbs::batch::BatchResult;
+use crate::verbs::selector::Selector;
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
 
-pub const NOUN: Noun = Noun::of::<Member>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Member>(&[
     Column::new("Name", |member, _| text(member, "/meta/name")),
     Column::new("Number", |member, _| text(member, "/spec/number")).right(),
     Column::new("Role", |member, _| text(member, "/spec/role")),
@@ -104,7 +104,7 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
         ClusterCommand::Promote(Names { names }) => each(session, &names, "promote").await,
         ClusterCommand::Demote(Names { names }) => each(session, &names, "demote").await,
         ClusterCommand::Remove(RemoveArgs { names, yes, force }) => {
-            let chosen = Chosen::named(names);
+            let chosen = Selector::named(names);
             let args = DeleteArgs { chosen, yes, force, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }
@@ -118,18 +118,18 @@ pub async fn run(session: &Session, command: ClusterCommand) -> Result<()> {
 }
 
 async fn activate(session: &Session) -> Result<()> {
-    let answer = session.client.call(Call::post("/v1/cluster/activate", &json!({}))).await?;
+    let answer = session.client.call(ApiRequest::post("/v1/cluster/activate", &json!({}))).await?;
     session.report(&text(&answer.value, "/summary"), &answer.value)
 }
 
 async fn each(session: &Session, names: &[String], verb: &str) -> Result<()> {
-    let mut several = Several::default();
+    let mut several = BatchResult::default();
     for name in names {
         let path = format!("{}/{verb}", NOUN.path(&session.project, name));
         if let Some(answer) =
-            several.take(session.client.call(Call::post(path, &json!({}))).await)?
+            several.take(session.client.call(ApiRequest::post(path, &json!({}))).await)?
         {
-            session.report(&format!("{} {verb}d", NOUN.called(name)), &answer.value)?;
+            session.report(&format!("{} {verb}d", NOUN.display_name(name)), &answer.value)?;
         }
     }
     several.end()

@@ -9,7 +9,7 @@ use hyper::body::{Body, Incoming};
 use novacron_model::FileMode;
 use tokio::io::AsyncWriteExt;
 
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::client::body::next;
 use crate::failure::{Failure, Result};
 use crate::output;
@@ -29,7 +29,7 @@ pub async fn save(
         if let Some(progress) = &mut progress {
             progress.at("preparing", 0, 0);
         }
-        let content = session.client.stream(Call::get(path)).await?;
+        let content = session.client.stream(ApiRequest::get(path)).await?;
         store(content, target, None, progress).await
     })
     .await

@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::client::path::query;
 use crate::client::sse::EventStream;
-use crate::client::{Call, segment};
+use crate::client::{ApiRequest, segment};
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::session::{Session, now};
@@ -81,7 +81,7 @@ pub async fn run(session: &Session, args: &EventsArgs) -> Result<()> {
 }
 
 async fn follow(session: &Session, path: &str, mut seen: u64) -> Result<()> {
-    let mut stream = EventStream::new(session.client.stream(Call::get(path)).await?);
+    let mut stream = EventStream::new(session.client.stream(ApiRequest::get(path)).await?);
     while let Some(message) = stream.next().await? {
         let Ok(event) = message.json() else { continue };
         // Messages other than events have no sequence number and are skipped.

@@ -5,12 +5,12 @@ use novacron_model::Grant;
 use serde_json::Value;
 
 use crate::failure::Result;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
 
-pub const NOUN: Noun = Noun::of::<Grant>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Grant>(&[
     Column::new("User", |grant, _| text(grant, "/spec/user/name")),
     Column::new("Role", |grant, _| text(grant, "/spec/role")),
     Column::new("Scope", |grant, _| place(grant)),

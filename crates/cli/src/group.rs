@@ -6,13 +6,13 @@ use serde_json::json;
 
 use crate::args::{LabelArgs, WaitArgs, draft};
 use crate::failure::Result;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, labels, text};
 use crate::task;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
-pub const NOUN: Noun = Noun::of::<Group>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Group>(&[
     Column::new("Name", |group, _| text(group, "/meta/name")),
     Column::new("Policy", |group, _| text(group, "/spec/policy").replace('_', "-")),
     Column::new("Domain", |group, _| text(group, "/spec/over") + "s"),
@@ -104,9 +104,9 @@ pub async fn run(session: &Session, command: GroupCommand) -> Result<()> {
             };
             let spec = json!({"policy": policy, "over": over, "preferred": prefer});
             let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
-            let sentence = format!("{} created", NOUN.called(&name));
+            let sentence = format!("{} created", NOUN.display_name(&name));
             let wait = WaitArgs::default();
-            task::conclude(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
+            task::wait_and_report(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
         }
         GroupCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         GroupCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),

@@ -75,10 +75,10 @@ pub struct FindArgs {
     #[arg(long, value_enum)]
     level: Option<Level>,
     /// Show only entries since this time: a duration (7d) or 2026-01-31T12:00:00Z
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, value_name = "WHEN", value_parser = parse_time)]
     since: Option<Time>,
     /// Show only entries before this time
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, value_name = "WHEN", value_parser = parse_time)]
     until: Option<Time>,
     /// Include all projects and cluster-wide entries
     #[arg(long)]
@@ -162,7 +162,7 @@ pub async fn save(session: &Session, stream: Stream, export: &ExportArgs) -> Res
 }
 
 /// Parses a point in time: a duration before now (`7d`), a timestamp, or a date in UTC.
-pub fn moment(text: &str) -> std::result::Result<Time, String> {
+pub fn parse_time(text: &str) -> std::result::Result<Time, String> {
     if let Ok(Seconds(ago)) = text.parse() {
         let ago = i64::try_from(ago).unwrap_or(i64::MAX).saturating_mul(1000);
         return Ok(Time(now().0.saturating_sub(ago)));
@@ -178,10 +178,10 @@ mod tests {
     #[test]
     fn moments_are_said_as_people_do() {
         let noon = "2026-01-31T12:00:00Z".parse::<Time>().unwrap();
-        assert_eq!(moment("2026-01-31T12:00:00Z"), Ok(noon));
-        assert_eq!(moment("2026-01-31"), Ok(Time(noon.0 - 12 * 3_600_000)));
-        let hour = now().since(moment("1h").unwrap());
+        assert_eq!(parse_time("2026-01-31T12:00:00Z"), Ok(noon));
+        assert_eq!(parse_time("2026-01-31"), Ok(Time(noon.0 - 12 * 3_600_000)));
+        let hour = now().since(parse_time("1h").unwrap());
         assert!((3_600_000..3_660_000).contains(&hour), "{hour}");
-        assert!(moment("yesterday").is_err());
+        assert!(parse_time("yesterday").is_err());
     }
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::args::LabelArgs;
 use crate::failure::Result;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, labels, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
@@ -15,9 +15,9 @@ pub mod catalogue;
 mod import;
 mod upload;
 
-pub use import::{bring, bring_vm};
+pub use import::{ensure_imported, import_vm_export};
 
-pub const NOUN: Noun = Noun::of::<Image>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Image>(&[
     Column::new("Name", |image, _| text(image, "/meta/name")),
     Column::new("State", |image, _| text(image, "/status/state")),
     Column::detail("Reason", |image, _| text(image, "/status/reason")),

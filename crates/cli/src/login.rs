@@ -7,7 +7,7 @@ use novacron_model::provider::{PENDING, SLOW_DOWN};
 use serde_json::{Value, json};
 
 use crate::client::login::tokens;
-use crate::client::{Answer, Call, Client};
+use crate::client::{ApiRequest, ApiResponse, Client};
 use crate::context::address::Address;
 use crate::context::file::{Context, Contexts};
 use crate::context::trust;
@@ -18,7 +18,7 @@ use crate::prompt;
 use crate::session::{LOCAL, Session, now};
 use crate::table::{self, Column, text};
 
-const FACTS: &[Column] = &[
+const DETAIL_COLUMNS: &[Column] = &[
     Column::new("User", |session, _| text(session, "/user")),
     Column::new("Full name", |session, _| text(session, "/account/full_name")),
     Column::new("Kind", |session, _| text(session, "/account/kind")),
@@ -66,7 +66,7 @@ pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
     output::line(format!("signed in as {who}; context \"{name}\" is in use"))
 }
 
-async fn by_password(client: &Client, args: LoginArgs) -> Result<Answer> {
+async fn by_password(client: &Client, args: LoginArgs) -> Result<ApiResponse> {
     let user = match args.user {
         Some(user) => user,
         None => prompt::line("Name: ")?,
@@ -76,10 +76,10 @@ async fn by_password(client: &Client, args: LoginArgs) -> Result<Answer> {
     if let Some(code) = args.code {
         asked["second_factor"] = code.into();
     }
-    match client.call(Call::post("/v1/session", &asked)).await {
+    match client.call(ApiRequest::post("/v1/session", &asked)).await {
         Err(failure) if failure.field.as_deref() == Some("second_factor") => {
             asked["second_factor"] = prompt::hidden("2FA code: ", "code")?.into();
-            client.call(Call::post("/v1/session", &asked)).await
+            client.call(ApiRequest::post("/v1/session", &asked)).await
         }
         answer => answer,
     }
@@ -87,8 +87,8 @@ async fn by_password(client: &Client, args: LoginArgs) -> Result<Answer> {
 
 /// Runs the OAuth device flow: polls until the user approves at the provider or the attempt expires
 /// (RFC 8628, section 3.5).
-async fn by_provider(client: &Client, name: &str) -> Result<Answer> {
-    let call = Call::post("/v1/session/attempts", &json!({"provider": name, "device": true}));
+async fn by_provider(client: &Client, name: &str) -> Result<ApiResponse> {
+    let call = ApiRequest::post("/v1/session/attempts", &json!({"provider": name, "device": true}));
     let begun = client.call(call).await?.value;
     let [url, code] = ["/url", "/user_code"].map(|field| table::one_line(&text(&begun, field)));
     output::note(format!("open {url}\nand confirm the code {code}"));
@@ -96,7 +96,7 @@ async fn by_provider(client: &Client, name: &str) -> Result<Answer> {
     let mut pause = Duration::from_secs(begun["interval"].as_u64().unwrap_or(0).clamp(1, 60));
     loop {
         tokio::time::sleep(pause).await;
-        match client.call(Call::post("/v1/session", &asked)).await {
+        match client.call(ApiRequest::post("/v1/session", &asked)).await {
             Err(failure) if failure.field.as_deref() == Some(PENDING) => {}
             Err(failure) if failure.field.as_deref() == Some(SLOW_DOWN) => {
                 pause += Duration::from_secs(5);
@@ -146,7 +146,7 @@ pub async fn logout(globals: &Globals) -> Result<()> {
     };
     let ended = Session::open(&Globals { context: Some(name.clone()), ..globals.clone() })?
         .client
-        .call(Call::delete("/v1/session"))
+        .call(ApiRequest::delete("/v1/session"))
         .await;
     // A denied request means that the session has already expired.
     if let Err(failure) = ended
@@ -164,5 +164,5 @@ pub async fn logout(globals: &Globals) -> Result<()> {
 
 pub async fn whoami(session: &Session) -> Result<()> {
     let who: Value = session.client.get("/v1/session").await?;
-    output::value(session.format, &who, || table::sheet(FACTS, &who, now()))
+    output::value(session.format, &who, || table::detail_view(DETAIL_COLUMNS, &who, now()))
 }

@@ -8,8 +8,8 @@ use serde_json::Value;
 
 use crate::client::path::query;
 use crate::failure::Result;
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
 use crate::table::{self, Column, NONE, seconds, text};
 
@@ -63,13 +63,13 @@ pub async fn nodes(session: &Session) -> Result<()> {
 }
 
 /// Prints the last hour of metrics of one VM or node.
-pub async fn print_last_hour(session: &Session, noun: &Noun, name: &str) -> Result<()> {
+pub async fn print_last_hour(session: &Session, noun: &ResourceKind, name: &str) -> Result<()> {
     let path = noun.path(&session.project, name) + "/figures";
     let metrics = session.client.get(&path).await?;
     let mut points: Vec<Value> =
         metrics["points"].as_array().map(Vec::as_slice).unwrap_or_default().to_vec();
     if session.is_table() && points.is_empty() {
-        output::note(format!("no metrics in the last hour for {}", noun.called(name)));
+        output::note(format!("no metrics in the last hour for {}", noun.display_name(name)));
         return Ok(());
     }
     for point in &mut points {

@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, WaitArgs, draft, put};
 use crate::failure::Result;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, labels, text};
 use crate::task;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
-pub const NOUN: Noun = Noun::of::<Network>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Network>(&[
     Column::new("Name", |network, _| text(network, "/meta/name")),
     Column::new("State", |network, _| text(network, "/status/state")),
     Column::detail("Reason", |network, _| text(network, "/status/reason")),
@@ -94,9 +94,9 @@ pub async fn run(session: &Session, command: NetworkCommand) -> Result<()> {
             put(&mut spec, "bridge", bridge);
             let draft = draft(&name, &labels, &spec);
             let answer = session.create(&NOUN, &draft).await?;
-            let sentence = format!("{} created", NOUN.called(&name));
+            let sentence = format!("{} created", NOUN.display_name(&name));
             let wait = WaitArgs::default();
-            task::conclude(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
+            task::wait_and_report(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
         }
         NetworkCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         NetworkCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),

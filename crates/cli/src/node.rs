@@ -12,12 +12,12 @@ use serde_json::{Value, json};
 use crate::args::{LabelArgs, put, typed};
 use crate::failure::Result;
 use crate::metrics;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, labels, size, text};
 use crate::verbs::{ListArgs, LogArgs, edit, list, logs, set};
 
-pub const NOUN: Noun = Noun::of::<Node>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Node>(&[
     Column::new("Name", |node, _| text(node, "/meta/name")),
     Column::new("State", |node, _| text(node, "/status/state")),
     Column::new("VMs", |node, _| text(node, "/status/allocated/vms")).right(),
@@ -39,7 +39,7 @@ pub const NOUN: Noun = Noun::of::<Node>(&[
     Column::detail("Zone", |node, _| text(node, "/spec/zone")),
     Column::detail("Accelerator reason", |node, _| reasons(node)),
     Column::detail("Guests", |node, _| held(node)),
-    Column::detail("Maintenance", |node, _| maintenance::written(node)),
+    Column::detail("Maintenance", |node, _| maintenance::format_plan(node)),
     Column::detail("Warnings", |node, _| remarks(node)),
     Column::detail("Labels", |node, _| labels(node)),
     Column::detail("UID", |node, _| text(node, "/meta/uid")),
@@ -185,7 +185,7 @@ fn cells(node: &Value) -> String {
     let say = |cell: &Value| {
         let (mut cpus, mut memory) = (text(cell, "/cpus"), size(cell, "/memory"));
         if let Some(used) = used(cell) {
-            memory = promised_of(&size(used, "/memory"), &size(used, "/memory_max"));
+            memory = allocated_of_total(&size(used, "/memory"), &size(used, "/memory_max"));
             if let Some(pinned) = used["pinned"].as_str().filter(|pinned| !pinned.is_empty()) {
                 cpus = format!("{cpus} ({pinned} pinned)");
             }
@@ -205,7 +205,7 @@ fn remarks(node: &Value) -> String {
 }
 
 /// Formats `allocated / total`.
-fn promised_of(promised: &str, there: &str) -> String {
+fn allocated_of_total(promised: &str, there: &str) -> String {
     if there == NONE { NONE.to_owned() } else { format!("{promised} / {there}") }
 }
 

@@ -6,12 +6,12 @@ use serde_json::json;
 
 use crate::args::{LabelArgs, draft, put};
 use crate::failure::Result;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, labels, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
-pub const NOUN: Noun = Noun::of::<Organization>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Organization>(&[
     Column::new("Name", |organization, _| text(organization, "/meta/name")),
     Column::new("Description", |organization, _| text(organization, "/spec/description")),
     Column::new("Labels", |organization, _| labels(organization)),
@@ -68,7 +68,7 @@ pub async fn run(session: &Session, command: OrganizationCommand) -> Result<()> 
             let mut spec = json!({});
             put(&mut spec, "description", description);
             let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
-            session.report(&format!("{} created", NOUN.called(&name)), &answer.value)
+            session.report(&format!("{} created", NOUN.display_name(&name)), &answer.value)
         }
         OrganizationCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         OrganizationCommand::Show { name } => {

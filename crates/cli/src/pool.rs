@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, WaitArgs, draft, put};
 use crate::failure::Result;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, labels, size, text};
 use crate::task;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
-pub const NOUN: Noun = Noun::of::<Pool>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Pool>(&[
     Column::new("Name", |pool, _| text(pool, "/meta/name")),
     Column::new("State", |pool, _| text(pool, "/status/state")),
     Column::detail("Reason", |pool, _| text(pool, "/status/reason")),
@@ -110,9 +110,9 @@ pub async fn run(session: &Session, command: PoolCommand) -> Result<()> {
             put(&mut spec, "path", path);
             put(&mut spec, "shared", shared.then_some(true));
             let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
-            let sentence = format!("{} created", NOUN.called(&name));
+            let sentence = format!("{} created", NOUN.display_name(&name));
             let wait = WaitArgs::default();
-            task::conclude(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
+            task::wait_and_report(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
         }
         PoolCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         PoolCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),

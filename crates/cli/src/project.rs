@@ -6,13 +6,13 @@ use serde_json::json;
 
 use crate::args::{LabelArgs, WaitArgs, draft, put};
 use crate::failure::Result;
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, labels, text};
 use crate::task;
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
-pub const NOUN: Noun = Noun::of::<Project>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Project>(&[
     Column::new("Name", |project, _| text(project, "/meta/name")),
     Column::new("Description", |project, _| text(project, "/spec/description")),
     Column::new("Placement", |project, _| text(project, "/spec/placement")),
@@ -92,9 +92,9 @@ pub async fn run(session: &Session, command: ProjectCommand) -> Result<()> {
             put(&mut spec, "description", description);
             put(&mut spec, "placement", placement.map(Policy::wire));
             let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
-            let sentence = format!("{} created", NOUN.called(&name));
+            let sentence = format!("{} created", NOUN.display_name(&name));
             let wait = WaitArgs::default();
-            task::conclude(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
+            task::wait_and_report(session, answer, &wait, &sentence, Some((&NOUN, &name))).await
         }
         ProjectCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         ProjectCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),

@@ -6,15 +6,15 @@ use novacron_model::Provider;
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, NOT_FOUND, Result};
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, joined, labels, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::{grant, output, prompt};
 
-const NOUN: Noun = Noun::of::<Provider>(&[
+const NOUN: ResourceKind = ResourceKind::of::<Provider>(&[
     Column::new("Name", |provider, _| text(provider, "/meta/name")),
     Column::new("Issuer", |provider, _| text(provider, "/spec/issuer")),
     Column::new("Organization", |provider, _| text(provider, "/spec/organization")),
@@ -27,7 +27,7 @@ const NOUN: Noun = Noun::of::<Provider>(&[
     Column::detail("Scopes", |provider, _| joined(provider, "/spec/scopes")),
     Column::detail("Groups claim", |provider, _| text(provider, "/spec/groups_claim")),
     Column::detail("Roles", |provider, _| {
-        let each: Vec<_> = roles(provider).iter().map(sentence).collect();
+        let each: Vec<_> = roles(provider).iter().map(format_mapping).collect();
         if each.is_empty() { NONE.to_owned() } else { each.join("; ") }
     }),
     Column::detail("Labels", |provider, _| labels(provider)),
@@ -145,10 +145,10 @@ pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
 /// than to the first user.
 async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<()> {
     let made = session.create(&NOUN, &draft(&args.name, &args.labels, spec)).await?.value;
-    let (called, uri) = (NOUN.called(&args.name), text(&made, "/status/redirect_uri"));
+    let (called, uri) = (NOUN.display_name(&args.name), text(&made, "/status/redirect_uri"));
     session
         .report(&format!("{called} created; register this redirect URI there:\n{uri}"), &made)?;
-    let trial = Call::post("/v1/session/attempts", &json!({"provider": args.name}));
+    let trial = ApiRequest::post("/v1/session/attempts", &json!({"provider": args.name}));
     if let Err(failure) = session.client.call(trial).await {
         output::note(format!("warning: {}", failure.message));
     }
@@ -158,7 +158,7 @@ async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<
 /// Grants a role to a provider's group (`has`), or revokes it.
 pub async fn assign(session: &Session, name: &str, role: &Value, has: bool) -> Result<()> {
     let path = NOUN.path("", name);
-    let read = session.client.call(Call::get(&path)).await?;
+    let read = session.client.call(ApiRequest::get(&path)).await?;
     let mut roles = roles(&read.value).to_vec();
     if !has && !roles.contains(role) {
         let message = format!("group {} does not have role {} there", role["group"], role["role"]);
@@ -168,10 +168,10 @@ pub async fn assign(session: &Session, name: &str, role: &Value, has: bool) -> R
     }
     roles.retain(|other| other != role);
     roles.extend(has.then(|| role.clone()));
-    let call = Call::patch(path, &json!({"spec": {"roles": roles}}));
+    let call = ApiRequest::patch(path, &json!({"spec": {"roles": roles}}));
     let answer = session.client.call(call.header(IF_MATCH, read.etag.unwrap_or_default())).await?;
     let when = if has { "from the next sign-in" } else { "(revoked)" };
-    session.report(&format!("{} {when}", sentence(role)), &answer.value)
+    session.report(&format!("{} {when}", format_mapping(role)), &answer.value)
 }
 
 fn roles(provider: &Value) -> &[Value] {
@@ -179,7 +179,7 @@ fn roles(provider: &Value) -> &[Value] {
 }
 
 /// `group "ops" is admin of project "team"`
-fn sentence(role: &Value) -> String {
+fn format_mapping(role: &Value) -> String {
     let place = grant::place(&json!({"spec": role}));
     format!("group {} is {} of {place}", role["group"], text(role, "/role"))
 }

@@ -1,20 +1,20 @@
 //! `novacron quota …`: resource quotas for projects, organizations, users and the whole system.
 
 use clap::{Args, Subcommand};
-use novacron_model::quota::{Counted, Holder};
+use novacron_model::quota::{QuotaResource, QuotaSubject};
 use novacron_model::{Bytes, Name, ProjectName, Quota, Seconds, Time};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put, typed};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
 use crate::table::{self, Column, NONE, age, text};
 use crate::verbs::{ListArgs, list};
 use crate::{output, project, prompt};
 
-pub const NOUN: Noun = Noun::of::<Quota>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Quota>(&[
     Column::new("Scope", |quota, _| text(quota, "/meta/name")),
     Column::new("Used", |quota, _| used(quota)),
     Column::new("Age", |quota, now| age(quota, "/meta/created", now)).right(),
@@ -72,22 +72,22 @@ pub struct HolderArgs {
 }
 
 impl HolderArgs {
-    fn holder(self, session: &Session) -> Result<Holder> {
+    fn holder(self, session: &Session) -> Result<QuotaSubject> {
         Ok(match self {
-            Self { organization: Some(name), .. } => Holder::Organization(name),
-            Self { user: Some(name), .. } => Holder::User(name),
-            Self { system: true, .. } => Holder::System,
-            _ => Holder::Project(ProjectName::new(&*session.project)?),
+            Self { organization: Some(name), .. } => QuotaSubject::Organization(name),
+            Self { user: Some(name), .. } => QuotaSubject::User(name),
+            Self { system: true, .. } => QuotaSubject::System,
+            _ => QuotaSubject::Project(ProjectName::new(&*session.project)?),
         })
     }
 }
 
 /// A resource and its limit; `None` removes the limit.
-type Limit = (Counted, Option<u64>);
+type Limit = (QuotaResource, Option<u64>);
 
 fn limit(text: &str) -> Result<Limit, String> {
     let (what, amount) = text.split_once('=').ok_or("write WHAT=AMOUNT, such as vms=10")?;
-    let what = typed::<Counted>(what)?;
+    let what = typed::<QuotaResource>(what)?;
     let amount = match amount {
         "none" => None,
         _ if what.is_bytes() => Some(typed::<Bytes>(amount)?.0),
@@ -112,11 +112,11 @@ pub async fn run(session: &Session, command: QuotaCommand) -> Result<()> {
         QuotaCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         QuotaCommand::Delete { holder, yes } => {
             let holder = holder.holder(session)?;
-            let question = format!("Remove all limits from {}?", holder.called());
+            let question = format!("Remove all limits from {}?", holder.display_name());
             prompt::confirm_on_terminal(&question, yes)?;
             let path = NOUN.path(&session.project, &holder.to_string());
-            let answer = session.client.call(Call::delete(path)).await?;
-            session.report(&format!("quota of {} removed", holder.called()), &answer.value)
+            let answer = session.client.call(ApiRequest::delete(path)).await?;
+            session.report(&format!("quota of {} removed", holder.display_name()), &answer.value)
         }
     }
 }
@@ -124,7 +124,7 @@ pub async fn run(session: &Session, command: QuotaCommand) -> Result<()> {
 /// Updates the quota, or creates it if it does not exist.
 async fn set(
     session: &Session,
-    holder: &Holder,
+    holder: &QuotaSubject,
     hard: &[Limit],
     soft: &[Limit],
     burst: Option<Seconds>,
@@ -141,7 +141,7 @@ async fn set(
     };
     let name = holder.to_string();
     let patch = json!({"spec": spec(|limits| changes(limits).collect())});
-    let answer = match session.client.call(Call::patch(NOUN.path("", &name), &patch)).await {
+    let answer = match session.client.call(ApiRequest::patch(NOUN.path("", &name), &patch)).await {
         Err(failure) if failure.exit == NOT_FOUND => {
             let spec =
                 spec(|limits| changes(limits).filter(|(_, amount)| !amount.is_null()).collect());
@@ -158,9 +158,11 @@ fn changes(limits: &[Limit]) -> impl Iterator<Item = (String, Value)> {
 
 /// Prints a quota. A caller who may not read quotas still sees those of their own projects, from
 /// the project status.
-async fn show(session: &Session, holder: &Holder) -> Result<()> {
+async fn show(session: &Session, holder: &QuotaSubject) -> Result<()> {
     let quota = match (session.read(&NOUN, &holder.to_string()).await, holder) {
-        (Err(failure), Holder::Project(name)) if matches!(failure.exit, NOT_FOUND | DENIED) => {
+        (Err(failure), QuotaSubject::Project(name))
+            if matches!(failure.exit, NOT_FOUND | DENIED) =>
+        {
             let project = session.read(&project::NOUN, name.as_str()).await?;
             let status = &project["status"];
             json!({"spec": {"hard": status["quota"]}, "status": {"used": status["used"]}})
@@ -185,11 +187,11 @@ fn since(row: &Value, now: Time) -> String {
 
 /// Formats one row for each resource that is in use or limited.
 fn sheet(quota: &Value) -> String {
-    let amount = |what: Counted, pointer: &str| {
+    let amount = |what: QuotaResource, pointer: &str| {
         let amount = quota.pointer(pointer)?.get(what.as_str())?.as_u64()?;
         Some(if what.is_bytes() { Bytes(amount).to_string() } else { amount.to_string() })
     };
-    let row = |what: Counted| {
+    let row = |what: QuotaResource| {
         let used = amount(what, "/status/used");
         let (soft, hard) = (amount(what, "/spec/soft"), amount(what, "/spec/hard"));
         let shown = used.is_some() || soft.is_some() || hard.is_some();
@@ -201,7 +203,7 @@ fn sheet(quota: &Value) -> String {
     };
     let rate =
         quota["spec"].get("requests").map(|rate| json!({"what": "requests/s", "hard": rate}));
-    let rows: Vec<Value> = Counted::ALL.into_iter().filter_map(row).chain(rate).collect();
+    let rows: Vec<Value> = QuotaResource::ALL.into_iter().filter_map(row).chain(rate).collect();
     let over = rows.iter().any(|row| row["over"].is_string());
     let columns = if over { ROWS } else { &ROWS[..ROWS.len() - 1] };
     table::list(columns, &rows, now())
@@ -211,7 +213,7 @@ fn sheet(quota: &Value) -> String {
 fn used(quota: &Value) -> String {
     let hard = quota.pointer("/spec/hard").and_then(Value::as_object);
     let of = |(name, limit): (&String, &Value)| {
-        let what: Counted = name.parse().ok()?;
+        let what: QuotaResource = name.parse().ok()?;
         let used = quota.pointer("/status/used").and_then(|used| used[name].as_u64());
         let (used, limit) = (used.unwrap_or(0), limit.as_u64()?);
         Some(if what.is_bytes() {
@@ -232,9 +234,9 @@ mod tests {
 
     #[test]
     fn a_limit_is_an_amount_of_something() {
-        assert_eq!(limit("vms=10"), Ok((Counted::Vms, Some(10))));
-        assert_eq!(limit("memory=1GiB"), Ok((Counted::Memory, Some(1 << 30))));
-        assert_eq!(limit("storage=none"), Ok((Counted::Storage, None)));
+        assert_eq!(limit("vms=10"), Ok((QuotaResource::Vms, Some(10))));
+        assert_eq!(limit("memory=1GiB"), Ok((QuotaResource::Memory, Some(1 << 30))));
+        assert_eq!(limit("storage=none"), Ok((QuotaResource::Storage, None)));
         for bad in ["vms", "vms=", "vms=-1", "cars=1", "memory=much"] {
             assert!(limit(bad).is_err(), "{bad}");
         }

@@ -5,15 +5,15 @@ use novacron_model::Role;
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, NOT_FOUND, Result};
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, labels, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::{grant, output, provider};
 
-pub const NOUN: Noun = Noun::of::<Role>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Role>(&[
     Column::new("Name", |role, _| text(role, "/meta/name")),
     Column::new("Description", |role, _| text(role, "/spec/description")),
     Column::new("Permissions", |role, _| permissions(role, " ")),
@@ -127,14 +127,14 @@ pub async fn run(session: &Session, command: RoleCommand) -> Result<()> {
         RoleCommand::Grant(args) => {
             let draft = json!({"meta": {}, "spec": args.spec(session)});
             let answer = session.create(&grant::NOUN, &draft).await?;
-            session.report(&format!("{} now", sentence(&answer.value)), &answer.value)
+            session.report(&format!("{} now", format_grant(&answer.value)), &answer.value)
         }
         RoleCommand::Revoke(args) => revoke(session, &args).await,
         RoleCommand::Create { name, permissions, description, labels } => {
             let mut spec = json!({"permissions": permissions});
             put(&mut spec, "description", description);
             let answer = session.create(&NOUN, &draft(&name, &labels, &spec)).await?;
-            session.report(&format!("{} created", NOUN.called(&name)), &answer.value)
+            session.report(&format!("{} created", NOUN.display_name(&name)), &answer.value)
         }
         RoleCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         RoleCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
@@ -170,7 +170,10 @@ async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
     };
     // The role may have been granted both directly and through a group.
     for grant in &held {
-        session.client.call(Call::delete(grant::NOUN.path("", &text(grant, "/meta/name")))).await?;
+        session
+            .client
+            .call(ApiRequest::delete(grant::NOUN.path("", &text(grant, "/meta/name"))))
+            .await?;
         if let Some(name) = text(grant, "/meta/owner").strip_prefix("provider ") {
             output::note(format!(
                 "a group of provider \"{name}\" grants it again at the next sign-in"
@@ -178,13 +181,13 @@ async fn revoke(session: &Session, args: &GrantArgs) -> Result<()> {
         }
     }
     if session.is_table() {
-        return output::line(format!("{} (revoked)", sentence(first)));
+        return output::line(format!("{} (revoked)", format_grant(first)));
     }
     session.report("", first)
 }
 
 /// `user "ana" is member of project "team"`
-fn sentence(grant: &Value) -> String {
+fn format_grant(grant: &Value) -> String {
     let (user, role) = (text(grant, "/spec/user/name"), text(grant, "/spec/role"));
     format!("user \"{user}\" is {role} of {}", grant::place(grant))
 }
@@ -200,7 +203,7 @@ mod tests {
             for (field, name) in place.as_object().unwrap() {
                 spec[field] = name.clone();
             }
-            sentence(&json!({ "spec": spec }))
+            format_grant(&json!({ "spec": spec }))
         };
         let project = grant(json!({"project": "acme:web"}));
         assert_eq!(project, "user \"ana\" is member of project \"acme:web\"");

@@ -8,15 +8,15 @@ use novacron_model::{Time, project};
 use serde_json::Value;
 
 use crate::client::login::Login;
-use crate::client::{Call, Client};
+use crate::client::{ApiRequest, Client};
 use crate::context::file::{Context, Contexts};
 use crate::failure::{Failure, Result};
 use crate::globals::{
     CONTEXT_ENV, DATA_DIR_ENV, Format, Globals, PROJECT_ENV, SOCKET_ENV, SYSTEM_DATA_DIR,
     TOKEN_ENV, variable,
 };
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::table;
 use crate::transport::Endpoint;
 
@@ -40,8 +40,10 @@ impl Session {
     pub fn open(globals: &Globals) -> Result<Self> {
         let (client, context_project) = match place(globals)? {
             // A worker forwards the token to a replica; other daemons trust any user of the socket.
-            Place::Socket(path) => (Client::new(Endpoint::Socket(path), variable(TOKEN_ENV)), None),
-            Place::Context(name, context) => {
+            ApiTarget::Socket(path) => {
+                (Client::new(Endpoint::Socket(path), variable(TOKEN_ENV)), None)
+            }
+            ApiTarget::Context(name, context) => {
                 let endpoint = context.endpoint()?;
                 let client = match context.session {
                     Some(tokens) => Client::signed_in(endpoint, Login::new(name, tokens)),
@@ -65,16 +67,21 @@ impl Session {
     }
 
     /// Fetches an object by name.
-    pub async fn read(&self, noun: &Noun, name: &str) -> Result<Value> {
+    pub async fn read(&self, noun: &ResourceKind, name: &str) -> Result<Value> {
         self.client.get(&noun.path(&self.project, name)).await
     }
 
     /// Creates an object. If the connection breaks it retries once, with the same idempotency key.
-    pub async fn create(&self, noun: &Noun, draft: &Value) -> Result<crate::client::Answer> {
+    pub async fn create(
+        &self,
+        noun: &ResourceKind,
+        draft: &Value,
+    ) -> Result<crate::client::ApiResponse> {
         let key = uuid::Uuid::new_v4().to_string();
         let header = http::HeaderName::from_static("idempotency-key");
         let call = || {
-            Call::post(noun.collection(&self.project), draft).header(header.clone(), key.clone())
+            ApiRequest::post(noun.collection(&self.project), draft)
+                .header(header.clone(), key.clone())
         };
         match self.client.call(call()).await {
             Err(failure) if failure.is_unreachable() => self.client.call(call()).await,
@@ -83,8 +90,8 @@ impl Session {
     }
 
     /// Prints an object as a detail view, or unchanged as JSON or YAML.
-    pub fn show(&self, noun: &Noun, object: &Value) -> Result<()> {
-        output::value(self.format, object, || table::sheet(noun.columns, object, now()))
+    pub fn show(&self, noun: &ResourceKind, object: &Value) -> Result<()> {
+        output::value(self.format, object, || table::detail_view(noun.columns, object, now()))
     }
 
     /// Prints `sentence` in table format, or `object` as JSON or YAML.
@@ -97,30 +104,30 @@ impl Session {
     }
 }
 
-enum Place {
+enum ApiTarget {
     Socket(PathBuf),
     Context(String, Context),
 }
 
-fn place(globals: &Globals) -> Result<Place> {
+fn place(globals: &Globals) -> Result<ApiTarget> {
     if let Some(name) = &globals.context {
         return named(name, globals);
     }
     if let Some(directory) = &globals.data_dir {
-        return Ok(Place::Socket(directory.join(SOCKET)));
+        return Ok(ApiTarget::Socket(directory.join(SOCKET)));
     }
     if let Some(path) = variable(SOCKET_ENV) {
-        return Ok(Place::Socket(path.into()));
+        return Ok(ApiTarget::Socket(path.into()));
     }
     if let Some(name) = variable(CONTEXT_ENV) {
         return named(&name, globals);
     }
     if variable(DATA_DIR_ENV).is_some() {
-        return Ok(Place::Socket(globals.data_dir().join(SOCKET)));
+        return Ok(ApiTarget::Socket(globals.data_dir().join(SOCKET)));
     }
     match Contexts::load()?.current {
         Some(name) => named(&name, globals),
-        None => Ok(Place::Socket(nearest(globals.data_dir().join(SOCKET)))),
+        None => Ok(ApiTarget::Socket(nearest(globals.data_dir().join(SOCKET)))),
     }
 }
 
@@ -130,15 +137,15 @@ fn nearest(own: PathBuf) -> PathBuf {
     if !own.exists() && system.exists() { system } else { own }
 }
 
-fn named(name: &str, globals: &Globals) -> Result<Place> {
+fn named(name: &str, globals: &Globals) -> Result<ApiTarget> {
     if name == LOCAL {
-        return Ok(Place::Socket(globals.data_dir().join(SOCKET)));
+        return Ok(ApiTarget::Socket(globals.data_dir().join(SOCKET)));
     }
     let context = Contexts::load()?.contexts.remove(name).ok_or_else(|| {
         Failure::usage(format!("context \"{name}\" does not exist"))
             .hint("see `novacron context list`, or add it with `novacron context add`")
     })?;
-    Ok(Place::Context(name.to_owned(), context))
+    Ok(ApiTarget::Context(name.to_owned(), context))
 }
 
 pub fn now() -> Time {

@@ -6,21 +6,21 @@ use novacron_model::Snapshot;
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, WaitArgs, draft};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
-use crate::noun::Noun;
 use crate::prompt;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, joined, labels, size, text};
 use crate::task;
-use crate::verbs::{Chosen, DeleteArgs, ListArgs, delete, list};
+use crate::verbs::{DeleteArgs, ListArgs, Selector, delete, list};
 use crate::vm;
 
 mod schedule;
 
 pub use schedule::facts;
 
-pub const NOUN: Noun = Noun::of::<Snapshot>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Snapshot>(&[
     Column::new("VM", |snapshot, _| text(snapshot, "/spec/vm")),
     Column::new("Snapshot", |snapshot, _| short(snapshot)),
     Column::new("State", |snapshot, _| text(snapshot, "/status/state")),
@@ -120,7 +120,7 @@ pub async fn run(session: &Session, command: SnapshotCommand) -> Result<()> {
         SnapshotCommand::Schedule(args) => schedule::run(session, &args).await,
         SnapshotCommand::Delete { which, yes, wait } => {
             let names = vec![which.name()];
-            let chosen = Chosen::named(names);
+            let chosen = Selector::named(names);
             let args = DeleteArgs { chosen, yes, wait, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }
@@ -136,24 +136,24 @@ async fn create(
     let name = which.name();
     let draft = draft(&name, labels, &json!({"vm": which.vm}));
     let answer = session.create(&NOUN, &draft).await?;
-    let sentence = format!("{} created", NOUN.called(&name));
-    task::conclude(session, answer, wait, &sentence, Some((&NOUN, &name))).await
+    let sentence = format!("{} created", NOUN.display_name(&name));
+    task::wait_and_report(session, answer, wait, &sentence, Some((&NOUN, &name))).await
 }
 
 fn confirm(which: &Which, yes: bool) -> Result<()> {
-    let vm = vm::NOUN.called(&which.vm);
+    let vm = vm::NOUN.display_name(&which.vm);
     let question =
         format!("{vm} will lose all data written since \"{}\". Restore?", which.snapshot);
     prompt::confirm(&question, yes)
 }
 
 async fn restore(session: &Session, which: &Which, stop: bool, wait: &WaitArgs) -> Result<()> {
-    let vm = vm::NOUN.called(&which.vm);
+    let vm = vm::NOUN.display_name(&which.vm);
     let path = vm::NOUN.path(&session.project, &which.vm) + "/restore";
-    let call = Call::post(path, &json!({"snapshot": which.snapshot, "stop": stop}));
+    let call = ApiRequest::post(path, &json!({"snapshot": which.snapshot, "stop": stop}));
     let answer = session.client.call(call).await?;
     let sentence = format!("{vm} restored to snapshot \"{}\"", which.snapshot);
-    task::conclude(session, answer, wait, &sentence, Some((&vm::NOUN, &which.vm))).await
+    task::wait_and_report(session, answer, wait, &sentence, Some((&vm::NOUN, &which.vm))).await
 }
 
 /// The snapshot's name without the VM prefix.

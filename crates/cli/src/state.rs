@@ -9,7 +9,7 @@ use hyper::body::Incoming;
 use novacron_model::Bytes;
 use tokio::io::AsyncWriteExt;
 
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::client::body::next;
 use crate::failure::{Failure, Result};
 use crate::output;
@@ -50,7 +50,7 @@ pub async fn run(session: &Session, command: StateCommand) -> Result<()> {
 }
 
 async fn back_up(session: &Session, target: &Path) -> Result<()> {
-    let mut content = session.client.stream(Call::get("/v1/system/backup")).await?;
+    let mut content = session.client.stream(ApiRequest::get("/v1/system/backup")).await?;
     if target == Path::new("-") {
         while let Some(bytes) = next(&mut content).await? {
             output::bytes(&bytes)?;

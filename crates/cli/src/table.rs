@@ -64,7 +64,7 @@ pub fn list(columns: &[Column], objects: &[Value], now: Time) -> String {
 }
 
 /// The detail view of one object, one field per line. Empty fields are omitted.
-pub fn sheet(columns: &[Column], object: &Value, now: Time) -> String {
+pub fn detail_view(columns: &[Column], object: &Value, now: Time) -> String {
     let facts: Vec<(&str, String)> = columns
         .iter()
         .filter(|column| column.detailed)
@@ -200,7 +200,7 @@ mod tests {
             Size:    1 GiB
             Note:    short
             Labels:  x=1"]]
-        .assert_eq(&sheet(COLUMNS, &objects()[0], Time(0)));
+        .assert_eq(&detail_view(COLUMNS, &objects()[0], Time(0)));
     }
 
     #[test]

@@ -6,13 +6,13 @@ use novacron_model::{Bytes, Seconds, Task};
 use serde_json::{Value, json};
 
 use crate::args::WaitArgs;
-use crate::client::{Answer, Call};
+use crate::client::{ApiRequest, ApiResponse};
 use crate::failure::Result;
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, duration, seconds, text};
-use crate::verbs::several::Several;
+use crate::verbs::batch::BatchResult;
 use crate::verbs::{ListArgs, list};
 
 mod progress;
@@ -21,7 +21,7 @@ mod wait;
 pub use progress::Progress;
 pub use wait::show;
 
-pub const NOUN: Noun = Noun::of::<Task>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Task>(&[
     Column::new("Task", |task, _| text(task, "/meta/name")),
     Column::new("State", |task, _| text(task, "/status/state")),
     Column::new("Action", |task, _| text(task, "/spec/action")),
@@ -84,7 +84,7 @@ pub async fn run(session: &Session, command: TaskCommand) -> Result<()> {
             session.show(&NOUN, &task)
         }
         TaskCommand::Wait { ids, timeout } => {
-            let mut several = Several::default();
+            let mut several = BatchResult::default();
             for id in &ids {
                 if let Some(task) = several.take(wait::until_done(session, id, timeout).await)? {
                     session.report(&format!("{}: done", described(&task)), &task)?;
@@ -94,7 +94,7 @@ pub async fn run(session: &Session, command: TaskCommand) -> Result<()> {
         }
         TaskCommand::Cancel { id } => {
             let path = format!("{}/cancel", NOUN.path(&session.project, &id));
-            let answer = session.client.call(Call::post(path, &json!({}))).await?;
+            let answer = session.client.call(ApiRequest::post(path, &json!({}))).await?;
             session.report(&format!("cancellation of task {id} requested"), &answer.value)
         }
     }
@@ -102,12 +102,12 @@ pub async fn run(session: &Session, command: TaskCommand) -> Result<()> {
 
 /// Waits for the response's task, then prints `sentence`. With JSON or YAML output it prints the
 /// target object (`of`) instead, or else the task.
-pub async fn conclude(
+pub async fn wait_and_report(
     session: &Session,
-    answer: Answer,
+    answer: ApiResponse,
     args: &WaitArgs,
     sentence: &str,
-    of: Option<(&Noun, &str)>,
+    of: Option<(&ResourceKind, &str)>,
 ) -> Result<()> {
     let Some(id) = answer.task else {
         return session.report(sentence, &answer.value);
@@ -133,7 +133,7 @@ pub async fn done(session: &Session, id: &str, timeout: Option<Seconds>) -> Resu
 }
 
 /// Waits for the response's task without printing a result.
-pub async fn finish(session: &Session, answer: Answer) -> Result<()> {
+pub async fn finish(session: &Session, answer: ApiResponse) -> Result<()> {
     match answer.task {
         Some(id) => wait::until_done(session, &id, None).await.map(drop),
         None => Ok(()),
@@ -189,12 +189,12 @@ fn method(method: &Value) -> String {
 
 fn of_migration(task: &Value, which: &str) -> String {
     let found = task.pointer(&format!("/status/migration/{which}"));
-    found.filter(|it| it.is_object()).map_or(NONE.to_owned(), passage)
+    found.filter(|it| it.is_object()).map_or(NONE.to_owned(), format_migration_stats)
 }
 
 /// Formats migration statistics: `182 MiB in 2.1 s, downtime 41 ms`. Downtime is omitted if it is
 /// zero, as for a stopped VM.
-pub fn passage(passage: &Value) -> String {
+pub fn format_migration_stats(passage: &Value) -> String {
     let number = |name: &str| passage[name].as_u64().unwrap_or(0);
     let (bytes, total) = (Bytes(number("bytes")), number("total_ms"));
     let tenths = total.div_ceil(100);

@@ -5,17 +5,17 @@ use novacron_model::{Seconds, Token};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put, typed};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
-use crate::noun::Noun;
 use crate::output;
 use crate::prompt;
+use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
 use crate::table::{Column, age, labels, text};
-use crate::verbs::several::Several;
+use crate::verbs::batch::BatchResult;
 use crate::verbs::{ListArgs, list};
 
-pub const NOUN: Noun = Noun::of::<Token>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Token>(&[
     Column::new("Name", |token, _| text(token, "/meta/name")),
     Column::new("Purpose", |token, _| text(token, "/spec/purpose")),
     Column::new("User", |token, _| text(token, "/spec/user/name")),
@@ -107,11 +107,11 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
 }
 
 async fn revoke(session: &Session, names: &[String]) -> Result<()> {
-    let mut several = Several::default();
+    let mut several = BatchResult::default();
     for name in names {
-        let call = Call::delete(NOUN.path(&session.project, name));
+        let call = ApiRequest::delete(NOUN.path(&session.project, name));
         if let Some(answer) = several.take(session.client.call(call).await)? {
-            session.report(&format!("{} revoked", NOUN.called(name)), &answer.value)?;
+            session.report(&format!("{} revoked", NOUN.display_name(name)), &answer.value)?;
         }
     }
     several.end()

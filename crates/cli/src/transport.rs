@@ -12,10 +12,10 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-use self::handing::Handing;
+use self::fd_passing::FdPassingStream;
 use crate::failure::{DENIED, Failure, Result};
 
-pub mod handing;
+pub mod fd_passing;
 pub mod socket;
 pub mod tls;
 
@@ -62,12 +62,12 @@ impl Endpoint {
     }
 
     /// Opens a connection that passes an open file descriptor with its first request.
-    pub async fn dial_with(&self, file: OwnedFd) -> Result<Handing> {
+    pub async fn dial_with(&self, file: OwnedFd) -> Result<FdPassingStream> {
         let Self::Socket(path) = self else {
             return Err(Failure::usage("file descriptors can be passed only to a local daemon"));
         };
         let stream = socket::connect(path).await.map_err(|error| no_daemon(path, &error))?;
-        Ok(Handing::new(stream, file))
+        Ok(FdPassingStream::new(stream, file))
     }
 
     /// The value of the `Host` header.

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use crate::client::path::query;
 use crate::failure::Result;
-use crate::history::{moment, place};
+use crate::history::{parse_time, place};
 use crate::session::{Session, now};
 use crate::table::{self, Column, text};
 use crate::{download, output};
@@ -28,10 +28,10 @@ fn hours(row: &Value, of: &str) -> String {
 #[derive(Debug, Clone, Args)]
 pub struct UsageArgs {
     /// Start of the report: a duration (7d) or 2026-01-01 [default: the first of the month]
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, value_name = "WHEN", value_parser = parse_time)]
     since: Option<Time>,
     /// End of the report (exclusive)
-    #[arg(long, value_name = "WHEN", value_parser = moment)]
+    #[arg(long, value_name = "WHEN", value_parser = parse_time)]
     until: Option<Time>,
     /// Period that each row covers, in UTC
     #[arg(long, value_parser = ["hour", "day", "month"], default_value = "month")]

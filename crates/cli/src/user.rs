@@ -5,15 +5,15 @@ use novacron_model::{Time, User};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, age, labels, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 
-pub const NOUN: Noun = Noun::of::<User>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<User>(&[
     Column::new("Name", |user, _| text(user, "/meta/name")),
     Column::new("Full name", |user, _| text(user, "/spec/full_name")),
     Column::new("Kind", |user, _| text(user, "/spec/kind")),
@@ -139,7 +139,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
             put(&mut spec, "kind", service.then_some("service"));
             put(&mut spec, "organization", organization);
             let mut user = session.create(&NOUN, &draft(&name, &labels, &spec)).await?.value;
-            let created = format!("{} created", NOUN.called(&name));
+            let created = format!("{} created", NOUN.display_name(&name));
             if service {
                 return session.report(&created, &user);
             }
@@ -171,8 +171,8 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
         }
         UserCommand::Unlock { name } => {
             let path = format!("{}/unlock", NOUN.path(&session.project, &name));
-            let user = session.client.call(Call::post(path, &json!({}))).await?.value;
-            session.report(&format!("{} unlocked", NOUN.called(&name)), &user)
+            let user = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
+            session.report(&format!("{} unlocked", NOUN.display_name(&name)), &user)
         }
     }
 }
@@ -181,7 +181,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<()> {
 async fn invite(session: &Session, name: &str, second_factor: bool) -> Result<Value> {
     let path = format!("{}/reset-password", NOUN.path(&session.project, name));
     let body = json!({"second_factor": second_factor});
-    Ok(session.client.call(Call::post(path, &body)).await?.value)
+    Ok(session.client.call(ApiRequest::post(path, &body)).await?.value)
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
 //! The verbs that all resource kinds share: list, show, set, edit, delete.
 
-pub mod chosen;
+pub mod batch;
 pub mod delete;
 pub mod edit;
 pub mod list;
 pub mod logs;
+pub mod selector;
 pub mod set;
-pub mod several;
 
-pub use chosen::Chosen;
 pub use delete::DeleteArgs;
 pub use list::ListArgs;
 pub use logs::LogArgs;
+pub use selector::Selector;

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use crate::failure::Result;
 use crate::metrics::{self, TopArgs};
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, joined, labels, size, text};
 use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list};
@@ -32,7 +32,7 @@ mod transfer;
 
 pub use hardware::{features, pending};
 
-pub const NOUN: Noun = Noun::of::<Vm>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Vm>(&[
     Column::new("Name", |vm, _| text(vm, "/meta/name")),
     Column::new("State", |vm, _| text(vm, "/status/state")),
     Column::detail("Reason", |vm, _| text(vm, "/status/reason")),
@@ -332,7 +332,7 @@ mod tests {
         vm["spec"]["disks"][1]["bus"] = json!("sata");
         vm["spec"]["nics"][0]["network"] = json!("lan");
         vm["spec"]["nics"][0]["model"] = json!("virtio");
-        let shown = table::sheet(NOUN.columns, &vm, Time(3_600_000));
+        let shown = table::detail_view(NOUN.columns, &vm, Time(3_600_000));
         let machine = shown.lines().skip_while(|line| !line.starts_with("Disks"));
         let machine: Vec<_> = machine.take_while(|line| !line.starts_with("Restart:")).collect();
         expect![[r"
@@ -345,7 +345,7 @@ mod tests {
             Boot order:  cd0, root"]]
         .assert_eq(&machine.join("\n"));
         (vm["spec"]["firmware"], vm["spec"]["tpm"]) = (json!("bios"), json!(false));
-        let shown = table::sheet(NOUN.columns, &vm, Time(3_600_000));
+        let shown = table::detail_view(NOUN.columns, &vm, Time(3_600_000));
         assert!(shown.contains("Firmware:    BIOS\nTPM:         no\n"), "{shown}");
     }
 
@@ -376,7 +376,7 @@ mod tests {
 
     #[test]
     fn info_tells_the_rest_and_no_guest_writes_to_the_terminal() {
-        let shown = table::sheet(NOUN.columns, &web(), Time(3_600_000));
+        let shown = table::detail_view(NOUN.columns, &web(), Time(3_600_000));
         assert!(!shown.contains('\u{1b}'));
         expect![[r"
             Name:      web

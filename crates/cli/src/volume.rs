@@ -8,11 +8,11 @@ use novacron_model::{Bytes, Volume};
 use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, WaitArgs, draft, put, typed};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::download;
 use crate::failure::{Failure, Result, reported};
-use crate::noun::Noun;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::table::{Column, NONE, age, labels, size, text};
 use crate::task;
@@ -20,9 +20,9 @@ use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
 use crate::vm;
 
 /// Polling interval while waiting for a resize.
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-pub const NOUN: Noun = Noun::of::<Volume>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<Volume>(&[
     Column::new("Name", |volume, _| text(volume, "/meta/name")),
     Column::new("State", |volume, _| text(volume, "/status/state")),
     Column::detail("Reason", |volume, _| text(volume, "/status/reason")),
@@ -274,8 +274,8 @@ async fn create(session: &Session, args: &CreateArgs) -> Result<()> {
     put(&mut spec, "format", args.format.map(DiskFormat::wire));
     args.limits.put(&mut spec);
     let answer = session.create(&NOUN, &draft(&args.name, &args.labels, &spec)).await?;
-    let sentence = format!("{} created", NOUN.called(&args.name));
-    task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
+    let sentence = format!("{} created", NOUN.display_name(&args.name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
 }
 
 async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
@@ -287,18 +287,19 @@ async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     let mut spec = json!({"source": source, "pool": pool, "format": format});
     put(&mut spec, "size", args.size.map(|size| size.0));
     let answer = session.create(&NOUN, &draft(&args.name, &args.labels, &spec)).await?;
-    let sentence = format!("{} created", NOUN.called(&args.name));
-    task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
+    let sentence = format!("{} created", NOUN.display_name(&args.name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
 }
 
 async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
     let patch = json!({"spec": {"size": args.size.0}});
-    let call = Call::patch(NOUN.path(&session.project, &args.name), &patch);
+    let call = ApiRequest::patch(NOUN.path(&session.project, &args.name), &patch);
     let answer = session.client.call(call).await?;
-    let (called, size) = (NOUN.called(&args.name), args.size);
+    let (called, size) = (NOUN.display_name(&args.name), args.size);
     if answer.task.is_some() {
         let (wait, sentence) = (args.wait.clone(), format!("{called} resized to {size}"));
-        return task::conclude(session, answer, &wait, &sentence, Some((&NOUN, &args.name))).await;
+        return task::wait_and_report(session, answer, &wait, &sentence, Some((&NOUN, &args.name)))
+            .await;
     }
     // No task was created, because this size had already been requested.
     let mut volume = answer.value;
@@ -307,7 +308,7 @@ async fn resize(session: &Session, args: &ResizeArgs) -> Result<()> {
     }
     let generation = number(&volume, "/meta/generation");
     while number(&volume, "/status/data/observed_generation") < generation {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         volume = session.read(&NOUN, &args.name).await?;
     }
     match ["error", "grow_error"].iter().find_map(|field| trouble(&volume, field)) {
@@ -343,7 +344,7 @@ async fn export(session: &Session, args: &ExportArgs) -> Result<()> {
     let snapshot = args.snapshot.as_deref().map(|snapshot| ("snapshot", snapshot));
     let query = query(format.into_iter().chain(snapshot));
     let path = NOUN.path(&session.project, &args.name) + "/export" + &query;
-    download::save(session, path, &args.file, Some(NOUN.called(&args.name))).await
+    download::save(session, path, &args.file, Some(NOUN.display_name(&args.name))).await
 }
 
 fn number(object: &Value, pointer: &str) -> u64 {
@@ -358,18 +359,20 @@ async fn attach(
     wait: &WaitArgs,
 ) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/attach";
-    let answer = session.client.call(Call::post(path, body)).await?;
-    let sentence = format!("{} attached to {}", NOUN.called(volume), vm::NOUN.called(vm));
-    task::conclude(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await?;
+    let answer = session.client.call(ApiRequest::post(path, body)).await?;
+    let sentence =
+        format!("{} attached to {}", NOUN.display_name(volume), vm::NOUN.display_name(vm));
+    task::wait_and_report(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await?;
     if !wait.no_wait && session.is_table() {
-        set::tell_pending(session, &session.read(&vm::NOUN, vm).await?);
+        set::print_pending_changes(session, &session.read(&vm::NOUN, vm).await?);
     }
     Ok(())
 }
 
 async fn detach(session: &Session, volume: &str, vm: &str, wait: &WaitArgs) -> Result<()> {
     let path = vm::NOUN.path(&session.project, vm) + "/detach";
-    let answer = session.client.call(Call::post(path, &json!({"volume": volume}))).await?;
-    let sentence = format!("{} detached from {}", NOUN.called(volume), vm::NOUN.called(vm));
-    task::conclude(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await
+    let answer = session.client.call(ApiRequest::post(path, &json!({"volume": volume}))).await?;
+    let sentence =
+        format!("{} detached from {}", NOUN.display_name(volume), vm::NOUN.display_name(vm));
+    task::wait_and_report(session, answer, wait, &sentence, Some((&vm::NOUN, vm))).await
 }

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::output;
 use crate::session::{Session, now};
@@ -12,7 +12,7 @@ use crate::table::{duration, text};
 const HALF_A_MINUTE: u64 = 30_000;
 
 pub async fn run(session: &Session) -> Result<()> {
-    let link = session.client.call(Call::post("/v1/sign-in-links", &json!({}))).await?.value;
+    let link = session.client.call(ApiRequest::post("/v1/sign-in-links", &json!({}))).await?.value;
     if session.is_table() {
         let expires = text(&link, "/expires").parse::<novacron_model::Time>();
         let life = expires

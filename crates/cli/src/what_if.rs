@@ -38,10 +38,10 @@ pub async fn run(session: &Session, what: WhatIf) -> Result<()> {
     };
     let path = format!("{}/{what}", node::NOUN.path(&session.project, &name));
     let rehearsal = session.client.get(&path).await?;
-    output::value(session.format, &rehearsal, || written(&rehearsal))
+    output::value(session.format, &rehearsal, || format_dry_run(&rehearsal))
 }
 
-fn written(rehearsal: &Value) -> String {
+fn format_dry_run(rehearsal: &Value) -> String {
     let vms = rehearsal["vms"].as_array().map(Vec::as_slice).unwrap_or_default();
     let summary = text(rehearsal, "/summary");
     if vms.is_empty() {
@@ -70,8 +70,8 @@ mod tests {
             VM   PROJECT  TARGET  REASON
             db   default  -       volume "data" is on node "n1"
             web  team     n2      -"#]]
-        .assert_eq(&written(&rehearsal));
+        .assert_eq(&format_dry_run(&rehearsal));
         rehearsal["vms"].as_array_mut().unwrap().remove(0);
-        assert!(written(&rehearsal).ends_with("TARGET\nweb  team     n2"));
+        assert!(format_dry_run(&rehearsal).ends_with("TARGET\nweb  team     n2"));
     }
 }

@@ -10,9 +10,9 @@ use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, object};
 use serde_json::Value;
 use uuid::Uuid;
 
+use crate::catalogue::Published;
+use crate::events::{self, EventDraft, display_ref};
 use crate::index::{self, Row, row};
-use crate::journal::{self, Note, called};
-use crate::published::Published;
 use crate::quota;
 
 /// The context of a request that is being admitted.
@@ -110,15 +110,16 @@ pub trait Resource: Kind {
 
 /// A project reference: the uid and name of the project that a request or object belongs to.
 #[derive(Debug, Clone)]
-pub(crate) struct Home {
+pub(crate) struct ProjectRef {
     pub uid: Uuid,
     pub name: ProjectName,
 }
 
-impl Home {
+impl ProjectRef {
     /// The project of a project-scoped object.
     pub fn of<K: Kind>(at: &Snapshot, object: &Object<K>) -> Result<Self> {
-        let missing = || Error::internal(format!("{} has no project", called(&object.reference())));
+        let missing =
+            || Error::internal(format!("{} has no project", display_ref(&object.reference())));
         let name = object.meta.project.clone().ok_or_else(missing)?;
         let project = object::expect::<Project>(at, None, name.as_str())?;
         Ok(Self { uid: project.meta.uid, name })
@@ -143,9 +144,9 @@ impl<'a> Request<'a> {
 
 impl Request<'_> {
     /// The project of the request.
-    pub(crate) fn home(&self) -> Result<Home> {
+    pub(crate) fn home(&self) -> Result<ProjectRef> {
         let project = self.project.ok_or_else(|| Error::internal("the request has no project"))?;
-        Ok(Home { uid: project.meta.uid, name: ProjectName::new(project.name())? })
+        Ok(ProjectRef { uid: project.meta.uid, name: ProjectName::new(project.name())? })
     }
 
     /// The scope in the keys of kind `K`: the project's uid, or `None` for cluster-scoped kinds.
@@ -171,9 +172,10 @@ impl Request<'_> {
                 .at("meta.name"));
         }
         // Remove sections that were written after an earlier object of this name was deleted.
-        txn.deletes.extend(self.at.family(&family).into_iter().map(|left| left.key.clone()));
+        txn.deletes
+            .extend(self.at.object_records(&family).into_iter().map(|left| left.key.clone()));
         if let (Some(_), Some(owner)) = (&project, self.project) {
-            unchanged(txn, None, owner);
+            require_unchanged(txn, None, owner);
         }
         let meta = Meta {
             name: draft.name,
@@ -223,7 +225,7 @@ impl Request<'_> {
     ) -> Result<()> {
         let object = Some(about.clone());
         let level = Level::Info;
-        journal::note(txn, self.now, Note { actor: self.actor, level, kind, object, text })
+        events::note(txn, self.now, EventDraft { actor: self.actor, level, kind, object, text })
     }
 
     /// Writes a new object and its creation event, without a task.
@@ -241,7 +243,7 @@ impl Request<'_> {
             txn,
             &format!("{}.created", K::KIND),
             &about,
-            format!("{} was created", called(&about)),
+            format!("{} was created", display_ref(&about)),
         )
     }
 
@@ -265,7 +267,7 @@ impl Request<'_> {
             txn,
             &format!("{}.updated", K::KIND),
             &about,
-            format!("{} was changed", called(&about)),
+            format!("{} was changed", display_ref(&about)),
         )
     }
 
@@ -278,7 +280,7 @@ impl Request<'_> {
             txn,
             &format!("{}.deleted", K::KIND),
             &about,
-            format!("{} was deleted", called(&about)),
+            format!("{} was deleted", display_ref(&about)),
         )
     }
 }
@@ -305,7 +307,7 @@ pub(crate) fn rewrite<K: Kind>(
 }
 
 /// Adds the precondition that the object's spec record is unchanged.
-pub(crate) fn unchanged<K: Kind>(txn: &mut Txn, scope: Option<Uuid>, object: &Object<K>) {
+pub(crate) fn require_unchanged<K: Kind>(txn: &mut Txn, scope: Option<Uuid>, object: &Object<K>) {
     let key = Key::from(key::object::<K>(scope, object.name()));
     let precondition = Precondition::At(key, object.meta.revision);
     if !txn.preconditions.contains(&precondition) {
@@ -314,7 +316,7 @@ pub(crate) fn unchanged<K: Kind>(txn: &mut Txn, scope: Option<Uuid>, object: &Ob
 }
 
 /// Adds the precondition that a record is unchanged since the snapshot, or still absent.
-pub(crate) fn unchanged_record(txn: &mut Txn, at: &Snapshot, key: &str) {
+pub(crate) fn require_unchanged_record(txn: &mut Txn, at: &Snapshot, key: &str) {
     txn.preconditions.push(match at.get(key) {
         Some(record) => Precondition::At(record.key.clone(), record.revision),
         None => Precondition::Absent(Key::new(key)),
@@ -322,14 +324,17 @@ pub(crate) fn unchanged_record(txn: &mut Txn, at: &Snapshot, key: &str) {
 }
 
 /// The index row that blocks the deletion of an object's project.
-pub(crate) fn kept_by_project(home: &Home) -> Row {
+pub(crate) fn kept_by_project(home: &ProjectRef) -> Row {
     row(index::PROJECT, &home.uid)
 }
 
 /// Rejects changes to an object that is being deleted.
 pub(crate) fn check_alive<K: Kind>(object: &Object<K>) -> Result<()> {
     if object.meta.deleting.is_some() {
-        return Err(Error::conflict(format!("{} is being deleted", called(&object.reference()))));
+        return Err(Error::conflict(format!(
+            "{} is being deleted",
+            display_ref(&object.reference())
+        )));
     }
     Ok(())
 }
@@ -346,13 +351,13 @@ fn check_identity<K: Kind>(old: &Object<K>, new: &Object<K>) -> Result<()> {
         ("meta.generation", was.generation == is.generation),
     ];
     match fields.iter().find(|(_, same)| !same) {
-        Some((field, _)) => Err(fixed(field)),
+        Some((field, _)) => Err(immutable_field(field)),
         None => Ok(()),
     }
 }
 
 /// The error for an attempt to change an immutable field.
-pub(crate) fn fixed(field: &str) -> Error {
+pub(crate) fn immutable_field(field: &str) -> Error {
     Error::invalid(field, format!("{field} cannot be changed"))
 }
 
@@ -388,7 +393,7 @@ pub(crate) fn named(families: &[Key]) -> String {
 
 /// Converts a final commit failure into a client error. A failed precondition is normally not
 /// final: the caller should admit the request again on a new snapshot.
-pub fn refusal(error: &CommitError) -> Error {
+pub fn commit_error(error: &CommitError) -> Error {
     match error {
         CommitError::Precondition { .. } => {
             Error::new(Code::PreconditionFailed, "the request conflicted with a concurrent change")

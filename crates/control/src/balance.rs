@@ -15,16 +15,16 @@ use novacron_model::request::BalanceRequest;
 use novacron_model::{Error, Name, Node, Object, Project, Result, Time, Vm};
 use novacron_store::{Snapshot, object};
 
-use crate::admission::Home;
+use crate::admission::ProjectRef;
 use crate::capacity::{self, Capacity};
-use crate::maintenance::ask;
+use crate::maintenance::requests;
 use crate::vm::node as node_of;
-use crate::{index, placing, scheduler};
+use crate::{index, scheduler, storage_placement};
 
-mod follow;
+mod execute;
 
-pub use follow::apply;
-pub(crate) use follow::plan;
+pub use execute::apply;
+pub(crate) use execute::plan;
 
 /// Minimum reduction of the imbalance, in thousandths, that justifies a move.
 const WORTH: u32 = 5;
@@ -39,7 +39,7 @@ pub fn propose(at: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Balanc
         return Err(Error::invalid("gain", "the gain must be between 1 and 100 percentage points"));
     }
     let gain = body.gain.map(|gain| gain * 10);
-    let mut scene = Scene::of(at);
+    let mut scene = BalanceContext::of(at);
     let before = scene.imbalance();
     let (mut moves, mut predicted) = (Vec::new(), before);
     let enough = |predicted: u32| gain.is_some_and(|gain| predicted + gain <= before);
@@ -92,7 +92,7 @@ impl Load {
     }
 }
 
-struct Scene {
+struct BalanceContext {
     /// The state with all moves found so far applied.
     at: Snapshot,
     loads: Vec<Load>,
@@ -100,7 +100,7 @@ struct Scene {
     vms: Vec<(Object<Vm>, usize)>,
 }
 
-impl Scene {
+impl BalanceContext {
     fn of(at: &Snapshot) -> Self {
         let load = |node: Object<Node>| {
             let runs = node.status.report.as_ref().is_some_and(|it| !it.hypervisors.is_empty());
@@ -111,7 +111,8 @@ impl Scene {
                 held: Capacity { cpu: held.cpu, memory: held.memory },
             })
         };
-        let loads: Vec<Load> = placing::ready_nodes(at).into_iter().filter_map(load).collect();
+        let loads: Vec<Load> =
+            storage_placement::ready_nodes(at).into_iter().filter_map(load).collect();
         let mut vms = Vec::new();
         for (number, load) in loads.iter().enumerate() {
             let mut here = object::indexed::<Vm>(at, index::NODE, load.node.as_str());
@@ -129,7 +130,9 @@ impl Scene {
     fn step(&mut self, now: Time) -> Result<Option<Move>> {
         for Candidate { predicted, vm, to } in self.candidates().into_iter().take(TRIES) {
             let ((vm, from), target) = (&self.vms[vm], self.loads[to].node.clone());
-            let Ok((_, next)) = ask::rehearse(&self.at, vm, Some(&target), now) else { continue };
+            let Ok((_, next)) = requests::dry_run_move(&self.at, vm, Some(&target), now) else {
+                continue;
+            };
             if !suits(&self.at, vm, &target)? {
                 continue;
             }
@@ -184,8 +187,8 @@ struct Candidate {
 
 fn may_move(at: &Snapshot, vm: &Object<Vm>) -> bool {
     let stays = vm.meta.deleting.is_some() || vm.status.away.is_some();
-    let project =
-        Home::of(at, vm).and_then(|home| object::expect::<Project>(at, None, home.name.as_str()));
+    let project = ProjectRef::of(at, vm)
+        .and_then(|home| object::expect::<Project>(at, None, home.name.as_str()));
     let spreads = project.is_ok_and(|it| it.spec.placement == PlacementPolicy::Spread);
     spreads && !stays && vm.status.migration.is_none()
 }
@@ -207,5 +210,5 @@ fn suits(at: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<bool> {
 
 /// The imbalance of the schedulable nodes.
 fn imbalance(at: &Snapshot) -> u32 {
-    Scene::of(at).imbalance()
+    BalanceContext::of(at).imbalance()
 }

@@ -64,7 +64,7 @@ fn meta(now: Time, uid: Uuid, name: &str, project: Option<ProjectName>) -> Meta 
         name: name.to_owned(),
         project,
         uid,
-        owner: crate::journal::CONTROL.to_owned(),
+        owner: crate::events::CONTROL.to_owned(),
         revision: 0,
         generation: 1,
         created: now,

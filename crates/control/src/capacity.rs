@@ -1,7 +1,7 @@
 //! Node capacity and allocation, kept in store counters whose limits are checked at commit.
 //!
 //! A VM keeps its allocation from placement until deletion, even while stopped, so a stopped VM can
-//! always be started again. Its [`Share`] includes its allocation in the node's NUMA [`cells`].
+//! always be started again. Its [`VmAllocation`] includes its allocation in the node's NUMA [`cells`].
 //! Code that places a VM reserves a share and records it in the placement; the release later uses
 //! that record.
 
@@ -16,7 +16,7 @@ use crate::index;
 
 pub(crate) mod cells;
 
-use cells::{Ask, CELL_CPU, CELL_MEMORY, Lack};
+use cells::{CELL_CPU, CELL_MEMORY, NumaMisfit, ResourceRequest};
 
 /// An amount of CPU and memory, such as the allocatable capacity of a node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,13 +53,13 @@ pub fn allocated(at: &Snapshot, node: &str) -> Allocation {
 
 /// The resources allocated to one VM on a node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Share {
+pub(crate) struct VmAllocation {
     pub cpu: MilliCpu,
     pub memory: Bytes,
     pub cells: Vec<CellShare>,
 }
 
-impl Share {
+impl VmAllocation {
     pub fn of(placement: &Placement) -> Self {
         let Placement { cpu, memory, cells, .. } = placement;
         Self { cpu: *cpu, memory: *memory, cells: cells.clone() }
@@ -78,7 +78,7 @@ impl Share {
 }
 
 /// The CPU and memory that a VM is charged on a node.
-pub(crate) fn size(node: &Object<Node>, ask: &Ask) -> Capacity {
+pub(crate) fn size(node: &Object<Node>, ask: &ResourceRequest) -> Capacity {
     let each = if ask.pinned { price(node).0 } else { 1000 };
     Capacity { cpu: MilliCpu(u64::from(ask.cpus) * each), memory: ask.memory }
 }
@@ -90,20 +90,20 @@ fn price(node: &Object<Node>) -> MilliCpu {
 
 /// Recomputes the allocation of a VM that stays on its node. `live` means that a running guest uses
 /// the current placement.
-pub(crate) fn reshare(
+pub(crate) fn reallocate(
     at: &Snapshot,
     node: &Object<Node>,
-    ask: &Ask,
+    ask: &ResourceRequest,
     placement: &Placement,
     live: bool,
-) -> Result<Share, Lack> {
+) -> Result<VmAllocation, NumaMisfit> {
     let size = size(node, ask);
-    let mut rooms = cells::rooms(at, node);
+    let mut rooms = cells::free_capacities(at, node);
     // The VM may keep its current allocation, even if the node's capacity has shrunk.
-    rooms.iter_mut().for_each(cells::Room::condone);
-    cells::give_back(&mut rooms, &placement.cells);
+    rooms.iter_mut().for_each(cells::CellCapacity::allow_current);
+    cells::release_cells(&mut rooms, &placement.cells);
     let cells = cells::refit(&rooms, ask, &placement.cells, live)?;
-    Ok(Share { cpu: size.cpu, memory: size.memory, cells })
+    Ok(VmAllocation { cpu: size.cpu, memory: size.memory, cells })
 }
 
 /// Returns a corrected allocation for a placed VM, with the counter updates. A correction is needed
@@ -113,10 +113,10 @@ pub(crate) fn reshare(
 pub(crate) fn settle(
     at: &Snapshot,
     node: &Object<Node>,
-    ask: &Ask,
+    ask: &ResourceRequest,
     placement: &Placement,
     live: bool,
-) -> Option<(Share, Vec<CounterAdd>)> {
+) -> Option<(VmAllocation, Vec<CounterAdd>)> {
     let size = size(node, ask);
     let less = size.cpu < placement.cpu || size.memory < placement.memory;
     let dearer = ask.pinned && size.cpu > placement.cpu;
@@ -125,7 +125,7 @@ pub(crate) fn settle(
     if !(less || dearer || uncounted) {
         return None;
     }
-    let share = reshare(at, node, ask, placement, live).ok()?;
+    let share = reallocate(at, node, ask, placement, live).ok()?;
     let adds = resize(node, placement, &share);
     let is_over =
         |add: &CounterAdd| add.max.is_some_and(|max| at.counter(&add.name) + add.delta > max);
@@ -133,28 +133,28 @@ pub(crate) fn settle(
 }
 
 /// Allocates a VM's share. The commit fails if it exceeds the capacity of the node or a cell.
-pub(crate) fn hold(node: &Object<Node>, share: &Share) -> Vec<CounterAdd> {
-    let mut adds = change(node, &Share::default(), share);
+pub(crate) fn allocate(node: &Object<Node>, share: &VmAllocation) -> Vec<CounterAdd> {
+    let mut adds = change(node, &VmAllocation::default(), share);
     adds.push(CounterAdd { name: counter(VMS, node.name()), delta: 1, min: None, max: None });
     adds
 }
 
 /// Changes the allocation of a placed VM.
-pub(crate) fn resize(node: &Object<Node>, from: &Placement, to: &Share) -> Vec<CounterAdd> {
-    change(node, &Share::of(from), to)
+pub(crate) fn resize(node: &Object<Node>, from: &Placement, to: &VmAllocation) -> Vec<CounterAdd> {
+    change(node, &VmAllocation::of(from), to)
 }
 
 /// Releases a VM's allocation.
 pub(crate) fn release(placement: &Placement) -> Vec<CounterAdd> {
     let Some(node) = &placement.node else { return Vec::new() };
-    let mut held = amounts(node.as_str(), &Share::of(placement));
+    let mut held = amounts(node.as_str(), &VmAllocation::of(placement));
     held.insert(counter(VMS, node.as_str()), 1);
     let back =
         |(name, amount): (String, i64)| CounterAdd { name, delta: -amount, min: None, max: None };
     held.into_iter().map(back).filter(|add| add.delta != 0).collect()
 }
 
-fn change(node: &Object<Node>, from: &Share, to: &Share) -> Vec<CounterAdd> {
+fn change(node: &Object<Node>, from: &VmAllocation, to: &VmAllocation) -> Vec<CounterAdd> {
     let (had, limits) = (amounts(node.name(), from), limits(node));
     let mut adds = amounts(node.name(), to);
     for (name, amount) in had {
@@ -169,7 +169,7 @@ fn change(node: &Object<Node>, from: &Share, to: &Share) -> Vec<CounterAdd> {
 }
 
 /// The amounts of an allocation, by counter name.
-fn amounts(node: &str, share: &Share) -> BTreeMap<String, i64> {
+fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
     let mut amounts = BTreeMap::from([
         (counter(CPU, node), signed(share.cpu.0)),
         (counter(MEMORY, node), signed(share.memory.0)),
@@ -198,7 +198,7 @@ fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
 }
 
 /// The error for a VM that does not fit in the NUMA cells of its node.
-pub(crate) fn unfit(node: &str, lack: Lack) -> Error {
+pub(crate) fn unfit(node: &str, lack: NumaMisfit) -> Error {
     let message = format!("the VM does not fit on node \"{node}\": {lack}");
     Error::new(Code::Exhausted, message).at(lack.field())
 }
@@ -241,12 +241,12 @@ pub fn recount(at: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
 }
 
 /// A VM's allocation on a node, either by placement or as the target of a migration.
-fn share(vm: &Object<Vm>, node: &str) -> Option<Share> {
+fn share(vm: &Object<Vm>, node: &str) -> Option<VmAllocation> {
     let (placement, migration) = (vm.status.placement.as_ref(), vm.status.migration.as_ref());
     let here =
         placement.filter(|placement| placement.node.as_ref().is_some_and(|it| it.as_str() == node));
     let coming = migration.filter(|migration| migration.to.as_str() == node);
-    here.map(Share::of).or(coming.map(Share::reserved))
+    here.map(VmAllocation::of).or(coming.map(VmAllocation::reserved))
 }
 
 const CPU: &str = "cpu";

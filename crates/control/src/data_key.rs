@@ -15,9 +15,9 @@ use novacron_store::{Key, Precondition, Put, Record, Snapshot, Txn, object};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::admission::{Admitted, Request, unchanged_record};
-use crate::journal::{self, Note};
-use crate::member::roll;
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::events::{self, EventDraft};
+use crate::member::numbers;
 
 /// Absent until the first rotation.
 const CURRENT: &str = "data-key/current";
@@ -46,7 +46,7 @@ pub fn current(at: &Snapshot, keys: &Keyring) -> Result<DataKey> {
 /// secret under the old key could be committed after the re-encryption.
 pub fn keep_current(at: &Snapshot, txn: &mut Txn) {
     if txn.puts.iter().any(|put| put.value.get().contains(SEALED)) {
-        unchanged_record(txn, at, CURRENT);
+        require_unchanged_record(txn, at, CURRENT);
     }
 }
 
@@ -65,7 +65,7 @@ pub fn switch(request: &Request<'_>, key: &DataKey, told: &[Object<Member>]) -> 
         return Err(Error::conflict(message).hint("try again"));
     }
     let mut txn = Txn::new();
-    roll::unchanged(&mut txn, request.at);
+    numbers::unchanged(&mut txn, request.at);
     txn.puts.push(Put::json(Key::new(CURRENT), &Current { id: key.id(), since: request.now })?);
     let tokens = object::list::<Token>(request.at, None);
     for session in tokens.iter().filter(|token| token.spec.purpose == TokenPurpose::Session) {
@@ -73,7 +73,7 @@ pub fn switch(request: &Request<'_>, key: &DataKey, told: &[Object<Member>]) -> 
     }
     let text = format!("the data key was rotated to {}; all users must sign in again", key.id());
     let (actor, level, kind) = (request.actor, Level::Info, "cluster.key_rotated");
-    journal::note(&mut txn, request.now, Note { actor, level, kind, object: None, text })?;
+    events::note(&mut txn, request.now, EventDraft { actor, level, kind, object: None, text })?;
     Ok(Admitted::done(txn))
 }
 

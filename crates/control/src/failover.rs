@@ -15,12 +15,12 @@ use novacron_model::vm::{Ha, Placement, Run, Runtime, VmState};
 use novacron_model::{Error, Level, Node, Object, Result, Seconds, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
-use crate::admission::{Home, unchanged_record};
+use crate::admission::{ProjectRef, require_unchanged_record};
+use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::fence::while_lost;
 use crate::index;
-use crate::journal::{self, CONTROL, Note, called};
 use crate::plan::Plan;
-use crate::scheduler::{self, Fleet};
+use crate::scheduler::{self, NodeCache};
 use crate::vm::{self, PLACEMENT, is_live};
 
 /// Retry interval for a lost node with VMs that may still fail over.
@@ -30,7 +30,7 @@ const RETRY_SOON: Seconds = Seconds(1);
 /// Maximum number of VMs whose reason is updated in one transaction.
 const BATCH: usize = 64;
 
-pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) -> Result<Plan> {
+pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut NodeCache) -> Result<Plan> {
     let Some(node) = object::by_key::<Node>(at, family)? else { return Ok(Plan::default()) };
     // The node has never had a health record, so its VMs have no reason to clear.
     if node.status.health.is_none() {
@@ -42,7 +42,7 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) ->
     vms.sort_by_key(|vm| vm.spec.restart_order);
     if !node.status.is_lost() {
         let said = vms.into_iter().map(|vm| (vm, None));
-        return say(at, &node, said).map(Plan::commit);
+        return report_reason(at, &node, said).map(Plan::commit);
     }
     let is_off = node.status.is_off();
     let lost = format!("node \"{}\" is {}", node.name(), if is_off { "fenced" } else { "lost" });
@@ -55,14 +55,14 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) ->
             wake = Some(wake.map_or(due, |wake: Time| wake.min(due)));
         }
         if may_leave(&vm, is_off) {
-            match rescue(at, &node, &vm, now, fleet) {
+            match fail_over(at, &node, &vm, now, fleet) {
                 Ok(txn) => return Ok(Plan::commit(txn)),
                 Err(why) => reason = format!("{lost}; {}", why.message),
             }
         }
         said.push((vm, Some(reason)));
     }
-    Ok(Plan { wake, ..Plan::commit(say(at, &node, said.into_iter())?) })
+    Ok(Plan { wake, ..Plan::commit(report_reason(at, &node, said.into_iter())?) })
 }
 
 /// Whether the VM should run and its old process is known to be dead, because the node's lease
@@ -88,31 +88,32 @@ fn rests(vm: &Object<Vm>) -> bool {
 }
 
 /// Places the VM on another node, or fails with the reason why none fits.
-fn rescue(
+fn fail_over(
     at: &Snapshot,
     lost: &Object<Node>,
     vm: &Object<Vm>,
     now: Time,
-    fleet: &mut Fleet,
+    fleet: &mut NodeCache,
 ) -> Result<Txn> {
     if vm.spec.tpm {
         return Err(Error::conflict("its TPM state is stored on that node"));
     }
-    let home = Home::of(at, vm)?;
+    let home = ProjectRef::of(at, vm)?;
     let family = key::object::<Vm>(Some(home.uid), vm.name());
     let assigned = scheduler::assign(at, &family, &home, vm, now, fleet)?;
     let mut txn = assigned.map_err(Error::conflict)?;
     while_lost(&mut txn, at, lost.name());
-    unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
+    require_unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
     let (about, state) = (vm.reference(), if lost.status.is_off() { "fenced" } else { "lost" });
-    let text = format!("{} is failing over: node \"{}\" is {state}", called(&about), lost.name());
+    let text =
+        format!("{} is failing over: node \"{}\" is {state}", display_ref(&about), lost.name());
     let (actor, level, kind, object) = (CONTROL, Level::Warning, "vm.rescued", Some(about));
-    journal::note(&mut txn, now, Note { actor, level, kind, object, text })?;
+    events::note(&mut txn, now, EventDraft { actor, level, kind, object, text })?;
     Ok(txn)
 }
 
 /// Updates the placement reason of the VMs whose stored reason differs.
-fn say(
+fn report_reason(
     at: &Snapshot,
     node: &Object<Node>,
     said: impl Iterator<Item = (Object<Vm>, Option<String>)>,
@@ -122,11 +123,11 @@ fn say(
         vm.status.placement.as_ref().is_some_and(|placement| placement.reason != *reason)
     };
     for (vm, reason) in said.filter(differs).take(BATCH) {
-        let home = Home::of(at, &vm)?;
+        let home = ProjectRef::of(at, &vm)?;
         let family = key::object::<Vm>(Some(home.uid), vm.name());
         let placement = Placement { reason, ..vm.status.placement.unwrap_or_default() };
         let section = key::section(&family, PLACEMENT);
-        unchanged_record(&mut txn, at, &section);
+        require_unchanged_record(&mut txn, at, &section);
         let rows = at.get(&section).map(|record| record.index.to_vec()).unwrap_or_default();
         object::put_section(&mut txn, at, &family, PLACEMENT, &placement, rows)?;
     }

@@ -15,9 +15,9 @@ use novacron_model::node::{Fence, NodeState};
 use novacron_model::{Error, Level, Name, Node, Object, Result, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, Request, unchanged_record};
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::events::{self, EventDraft};
 use crate::health::HEALTH;
-use crate::journal::{self, Note};
 use crate::member;
 
 /// Status section that records the operator's confirmation.
@@ -33,7 +33,7 @@ pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted>
     let (name, family) = (node.name(), key::object::<Node>(None, node.name()));
     let mut txn = Txn::new().require(Precondition::Present(Key::new(&family)));
     while_lost(&mut txn, request.at, name);
-    unchanged_record(&mut txn, request.at, &key::section(&family, FENCE));
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, FENCE));
     let fence = Fence { since: request.now, loss: health.losses };
     object::put_section(&mut txn, request.at, &family, FENCE, &fence, Vec::new())?;
     // After a cluster recovery, VMs no longer need to wait for this node to report.
@@ -41,7 +41,11 @@ pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted>
     let text =
         format!("node \"{name}\" is fenced: {} confirmed that its machine is off", request.actor);
     let (level, kind, object) = (Level::Warning, "node.fenced", Some(node.reference()));
-    journal::note(&mut txn, request.now, Note { actor: request.actor, level, kind, object, text })?;
+    events::note(
+        &mut txn,
+        request.now,
+        EventDraft { actor: request.actor, level, kind, object, text },
+    )?;
     Ok(Admitted::done(txn))
 }
 
@@ -70,5 +74,5 @@ pub(crate) fn is_off(at: &Snapshot, node: &Name) -> bool {
 
 /// Adds the precondition that the node's health record is unchanged.
 pub(crate) fn while_lost(txn: &mut Txn, at: &Snapshot, node: &str) {
-    unchanged_record(txn, at, &key::section(&key::object::<Node>(None, node), HEALTH));
+    require_unchanged_record(txn, at, &key::section(&key::object::<Node>(None, node), HEALTH));
 }

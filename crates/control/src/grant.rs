@@ -6,7 +6,7 @@ use novacron_model::{Error, Grant, Meta, Name, Object, Project, ProjectName, Res
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, unchanged};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged};
 use crate::index::{self, Row, row};
 use crate::{organization, provider, user};
 
@@ -84,7 +84,7 @@ pub(crate) fn role(at: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
             Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
         );
     };
-    unchanged(txn, None, &found);
+    require_unchanged(txn, None, &found);
     Ok(row(index::ROLE, &found.meta.uid))
 }
 
@@ -105,7 +105,7 @@ pub(crate) fn place(
             let found = found.ok_or_else(|| {
                 Error::invalid("spec.project", format!("project \"{name}\" does not exist"))
             })?;
-            unchanged(txn, None, &found);
+            require_unchanged(txn, None, &found);
             Ok(row(PLACE_INDEX, &found.meta.uid))
         }
         (Some(_), Some(_)) => Err(Error::invalid("spec.project", "a grant has only one scope")

@@ -14,8 +14,8 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{
-    Admitted, DeleteOptions, Home, Request, Resource, kept_by_project, named, unchanged,
-    unchanged_record,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, kept_by_project, named,
+    require_unchanged, require_unchanged_record,
 };
 use crate::index::{self, Row, row};
 use crate::vm::PLACEMENT;
@@ -25,7 +25,7 @@ const SEAT: &str = "seat";
 
 /// The VMs of a group on one node or in one zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Party {
+pub(crate) struct MembersAtLocation {
     pub count: u32,
     /// The alphabetically first VM name.
     pub first: String,
@@ -33,19 +33,19 @@ pub(crate) struct Party {
 
 /// One of a VM's groups, with the locations of the other group members.
 #[derive(Debug)]
-pub(crate) struct Company {
+pub(crate) struct GroupMembers {
     pub group: Object<Group>,
     /// Keyed by node or zone name.
-    pub others: BTreeMap<Name, Party>,
+    pub others: BTreeMap<Name, MembersAtLocation>,
 }
 
-impl Company {
+impl GroupMembers {
     /// Counts one more VM of the group on a node.
     pub fn add(&mut self, vm: &str, node: &Object<Node>) {
         let place = place_on(node, self.group.spec.over);
         let Some(place) = place.and_then(|place| Name::new(place).ok()) else { return };
         let party = self.others.entry(place);
-        let party = party.or_insert_with(|| Party { count: 0, first: vm.to_owned() });
+        let party = party.or_insert_with(|| MembersAtLocation { count: 0, first: vm.to_owned() });
         party.count += 1;
         if vm < party.first.as_str() {
             vm.clone_into(&mut party.first);
@@ -54,22 +54,30 @@ impl Company {
 }
 
 /// The groups that a VM belongs to.
-pub(crate) fn companies(at: &Snapshot, home: &Home, vm: &Object<Vm>) -> Result<Vec<Company>> {
+pub(crate) fn members_by_group(
+    at: &Snapshot,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<Vec<GroupMembers>> {
     let own = key::object::<Vm>(Some(home.uid), vm.name());
     let mut companies = Vec::new();
     for name in &vm.spec.groups {
         if let Some(group) = object::get::<Group>(at, Some(home.uid), name.as_str())? {
-            let others = parties(at, &group, &own);
-            companies.push(Company { group, others });
+            let others = members_by_location(at, &group, &own);
+            companies.push(GroupMembers { group, others });
         }
     }
     Ok(companies)
 }
 
 /// The locations of a group's VMs, excluding the VM with the key `but`.
-fn parties(at: &Snapshot, group: &Object<Group>, but: &str) -> BTreeMap<Name, Party> {
+fn members_by_location(
+    at: &Snapshot,
+    group: &Object<Group>,
+    but: &str,
+) -> BTreeMap<Name, MembersAtLocation> {
     let name = beside(group.meta.uid);
-    let mut parties: BTreeMap<Name, Party> = BTreeMap::new();
+    let mut parties: BTreeMap<Name, MembersAtLocation> = BTreeMap::new();
     for family in at.indexed(index::GROUP, &group.meta.uid.to_string(), "") {
         let placement = at.get(&key::section(family.as_str(), PLACEMENT));
         let rows = placement.into_iter().flat_map(|record| record.index.iter());
@@ -78,7 +86,9 @@ fn parties(at: &Snapshot, group: &Object<Group>, but: &str) -> BTreeMap<Name, Pa
         if family.as_str() != but {
             let first = family.as_str().rsplit('/').next().unwrap_or_default();
             let party = parties.entry(place);
-            party.or_insert_with(|| Party { count: 0, first: first.to_owned() }).count += 1;
+            party
+                .or_insert_with(|| MembersAtLocation { count: 0, first: first.to_owned() })
+                .count += 1;
         }
     }
     parties
@@ -128,7 +138,7 @@ pub(crate) fn rows<'a>(
 pub(crate) fn keep_rule(
     txn: &mut Txn,
     at: &Snapshot,
-    home: &Home,
+    home: &ProjectRef,
     group: &Object<Group>,
     family: &str,
     node: &Object<Node>,
@@ -136,7 +146,7 @@ pub(crate) fn keep_rule(
     if group.spec.preferred {
         return Ok(());
     }
-    unchanged(txn, Some(home.uid), group);
+    require_unchanged(txn, Some(home.uid), group);
     match (group.spec.policy, place_on(node, group.spec.over)) {
         (GroupPolicy::AntiAffinity, Some(place)) => {
             let place = format!("{}/{place}", word(group.spec.over));
@@ -146,7 +156,7 @@ pub(crate) fn keep_rule(
         (GroupPolicy::AntiAffinity, None) => {}
         (GroupPolicy::Affinity, _) => {
             let group = key::object::<Group>(Some(home.uid), group.name());
-            unchanged_record(txn, at, &key::section(&group, SEAT));
+            require_unchanged_record(txn, at, &key::section(&group, SEAT));
             object::put_section(txn, at, &group, SEAT, &family.to_owned(), Vec::new())?;
         }
     }
@@ -182,7 +192,7 @@ impl Resource for Group {
 
     fn complete(at: &Snapshot, group: &mut Object<Self>) {
         let vms = at.indexed(index::GROUP, &group.meta.uid.to_string(), "").len();
-        let parties = parties(at, group, "");
+        let parties = members_by_location(at, group, "");
         group.status.vms = u64::try_from(vms).unwrap_or(u64::MAX);
         group.status.reason = broken(group, &parties);
     }
@@ -190,7 +200,7 @@ impl Resource for Group {
 
 /// Describes how the group's rule is violated, if it is. That can happen if VMs were placed before
 /// the rule applied, or if the rule is only preferred.
-fn broken(group: &Object<Group>, parties: &BTreeMap<Name, Party>) -> Option<String> {
+fn broken(group: &Object<Group>, parties: &BTreeMap<Name, MembersAtLocation>) -> Option<String> {
     let over = word(group.spec.over);
     match group.spec.policy {
         GroupPolicy::Affinity => {

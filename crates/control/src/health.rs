@@ -12,7 +12,7 @@
 //! Before its daemon restarts, a node announces a planned absence (`node#absence`). It is not
 //! declared lost until that period has also expired.
 //!
-//! Each leader starts with an empty [`Roster`] and writes a *tenure* record. Every health change
+//! Each leader starts with an empty [`LeaseTable`] and writes a *tenure* record. Every health change
 //! requires that record, so changes from a deposed leader are rejected. No node is declared lost
 //! until a full lease period has passed under the new leader, because the previous one may have
 //! granted leases until the end.
@@ -20,15 +20,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use novacron_model::lease::{LEASE, SUSPICION, outlasted};
+use novacron_model::lease::{LEASE, SUSPECT_AFTER, with_clock_drift};
 use novacron_model::node::{Health, NodeState};
 use novacron_model::{Error, Level, Member, Node, Object, Result, Time, key};
 use novacron_store::{Key, Precondition, Put, Record, Revision, Snapshot, Txn, object};
 use serde_json::value::to_raw_value;
 
-use crate::admission::unchanged_record;
+use crate::admission::require_unchanged_record;
+use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, OPEN, row};
-use crate::journal::{self, CONTROL, Note};
 
 /// The current leader and its start time. Each leader writes it before it changes any node's
 /// health.
@@ -55,14 +55,14 @@ pub fn is_current(at: &Snapshot, tenure: Revision) -> bool {
 
 /// One leader's in-memory lease state for all nodes. Times use its monotonic clock.
 #[derive(Debug)]
-pub struct Roster {
+pub struct LeaseTable {
     tenure: Revision,
     begun: Duration,
-    nodes: BTreeMap<String, Heard>,
+    nodes: BTreeMap<String, NodeLease>,
 }
 
 #[derive(Debug, Default)]
-struct Heard {
+struct NodeLease {
     /// When the node last requested a renewal.
     last: Option<Duration>,
     /// The revision of the node's absence record, and when it was first seen.
@@ -73,13 +73,13 @@ struct Heard {
 
 /// A change of one node's health state, ready to commit.
 #[derive(Debug)]
-pub struct Verdict {
+pub struct HealthChange {
     pub node: String,
     pub state: NodeState,
     pub txn: Txn,
 }
 
-impl Roster {
+impl LeaseTable {
     /// Creates the lease state for the tenure that began at this revision.
     pub fn new(tenure: Revision, now: Duration) -> Self {
         Self { tenure, begun: now, nodes: BTreeMap::new() }
@@ -103,13 +103,19 @@ impl Roster {
     }
 
     /// Returns the health changes that are due. `own` is the leader's node, which is always ready.
-    pub fn judge(&mut self, at: &Snapshot, own: &str, now: Duration, time: Time) -> Vec<Verdict> {
+    pub fn judge(
+        &mut self,
+        at: &Snapshot,
+        own: &str,
+        now: Duration,
+        time: Time,
+    ) -> Vec<HealthChange> {
         let prefix = key::prefix::<Node>(None);
         let records: Vec<&Record> = at.scan(&prefix, &prefix).collect();
         let nodes: Vec<Object<Node>> = records
-            .chunk_by(|one, next| one.key.family() == next.key.family())
+            .chunk_by(|one, next| one.key.object_key() == next.key.object_key())
             .filter(|family| {
-                !self.is_well(at, &family[0].key.family()[prefix.len()..], family, now)
+                !self.is_healthy(at, &family[0].key.object_key()[prefix.len()..], family, now)
             })
             .filter_map(|family| object::assemble(family).ok()?)
             .collect();
@@ -119,7 +125,7 @@ impl Roster {
 
     /// Fast path: whether a member is ready and has renewed recently. Nearly all nodes are, and
     /// their reports need not be decoded.
-    fn is_well(&self, at: &Snapshot, node: &str, family: &[&Record], now: Duration) -> bool {
+    fn is_healthy(&self, at: &Snapshot, node: &str, family: &[&Record], now: Duration) -> bool {
         let last =
             self.nodes.get(node).filter(|heard| !heard.condemned).and_then(|heard| heard.last);
         let is_calm = |record: &&Record| match record.key.section() {
@@ -127,7 +133,7 @@ impl Roster {
                 .is_ok_and(|health| health.state == NodeState::Ready),
             section => section != Some(ABSENCE),
         };
-        last.is_some_and(|last| now.saturating_sub(last) < SUSPICION)
+        last.is_some_and(|last| now.saturating_sub(last) < SUSPECT_AFTER)
             && family.iter().all(is_calm)
             && at.get(&key::object::<Member>(None, node)).is_some()
     }
@@ -139,7 +145,7 @@ impl Roster {
         own: &str,
         now: Duration,
         time: Time,
-    ) -> Option<Verdict> {
+    ) -> Option<HealthChange> {
         let before = node.status.health.clone();
         let was = before.as_ref().map_or(NodeState::Ready, |health| health.state);
         let state = if node.name() == own {
@@ -165,27 +171,27 @@ impl Roster {
         let txn = self.txn(at, node, &health, time).inspect_err(|error| {
             tracing::warn!(%error, node = node.name(), "cannot update node health");
         });
-        Some(Verdict { node: node.name().to_owned(), state, txn: txn.ok()? })
+        Some(HealthChange { node: node.name().to_owned(), state, txn: txn.ok()? })
     }
 
     /// The time at which the node is declared lost if it does not renew.
     fn deadline(&mut self, at: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
         let record = at.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
         let heard = self.nodes.entry(node.name().to_owned()).or_default();
-        let deadline = heard.last.unwrap_or(self.begun) + outlasted(LEASE);
+        let deadline = heard.last.unwrap_or(self.begun) + with_clock_drift(LEASE);
         let Some((absence, record)) = node.status.absence.zip(record) else { return deadline };
         let known = heard.absent.filter(|(revision, _)| *revision == record.revision);
         let (_, since) = *heard.absent.insert(known.unwrap_or((record.revision, now)));
-        deadline.max(since + outlasted(Duration::from_secs(absence.seconds.0)))
+        deadline.max(since + with_clock_drift(Duration::from_secs(absence.seconds.0)))
     }
 
     fn state(&self, node: &str, was: NodeState, now: Duration, deadline: Duration) -> NodeState {
         let last = self.nodes.get(node).and_then(|heard| heard.last);
         let silence = now.saturating_sub(last.unwrap_or(self.begun));
         match was {
-            _ if last.is_some() && silence < SUSPICION => NodeState::Ready,
+            _ if last.is_some() && silence < SUSPECT_AFTER => NodeState::Ready,
             _ if now >= deadline => NodeState::Lost,
-            NodeState::Ready if silence >= SUSPICION => NodeState::Suspect,
+            NodeState::Ready if silence >= SUSPECT_AFTER => NodeState::Suspect,
             was => was,
         }
     }
@@ -196,7 +202,7 @@ impl Roster {
             .require(Precondition::At(Key::new(TENURE), self.tenure))
             .require(Precondition::Present(Key::new(&family)));
         for section in [HEALTH, ABSENCE] {
-            unchanged_record(&mut txn, at, &key::section(&family, section));
+            require_unchanged_record(&mut txn, at, &key::section(&family, section));
         }
         let lost = (health.state == NodeState::Lost).then(|| row(index::LOST, OPEN));
         let rows = lost.into_iter().collect();
@@ -219,12 +225,12 @@ impl Roster {
             }
         };
         let object = Some(node.reference());
-        journal::note(&mut txn, now, Note { actor: CONTROL, level, kind, object, text })?;
+        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
         Ok(txn)
     }
 
     /// Notes that a health change was committed, so earlier in-flight changes can no longer commit.
-    pub fn stored(&mut self, verdict: &Verdict) {
+    pub fn stored(&mut self, verdict: &HealthChange) {
         if verdict.state == NodeState::Ready
             && let Some(heard) = self.nodes.get_mut(&verdict.node)
         {

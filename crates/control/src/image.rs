@@ -10,13 +10,13 @@ use novacron_store::{Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{
-    Admitted, DeleteOptions, Home, Request, Resource, check_alive, check_notes, fixed,
-    kept_by_project, named, rewrite, unchanged_record,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_alive, check_notes,
+    immutable_field, kept_by_project, named, require_unchanged_record, rewrite,
 };
+use crate::events::display_ref;
 use crate::index::{self, Row, row};
-use crate::journal::called;
 use crate::plan::Plan;
-use crate::{placing, reference, task};
+use crate::{reference, storage_placement, task};
 
 const URL_BYTES_MAX: usize = 2048;
 const OS_BYTES_MAX: usize = 128;
@@ -36,7 +36,7 @@ impl Resource for Image {
             ("spec.pool", old.spec.pool != new.spec.pool),
         ];
         if let Some((field, _)) = changed.iter().find(|(_, changed)| *changed) {
-            return Err(fixed(field).hint("import another image"));
+            return Err(immutable_field(field).hint("import another image"));
         }
         check(&new.spec)
     }
@@ -51,7 +51,7 @@ impl Resource for Image {
         }
         let mut txn = Txn::new();
         used_by_none(request, &mut txn, old)?;
-        let task = placing::begin_deletion(request, &mut txn, old)?;
+        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 }
@@ -97,7 +97,7 @@ pub(crate) fn used_by_none(
     Ok(())
 }
 
-fn rows(home: &Home, spec: &ImageSpec) -> Vec<Row> {
+fn rows(home: &ProjectRef, spec: &ImageSpec) -> Vec<Row> {
     vec![kept_by_project(home), row(index::POOL, &spec.pool)]
 }
 
@@ -106,7 +106,7 @@ fn rows(home: &Home, spec: &ImageSpec) -> Vec<Row> {
 fn renew(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     failed: &Object<Image>,
     draft: Draft<Image>,
 ) -> Result<Object<Image>> {
@@ -118,14 +118,14 @@ fn renew(
     let rows = rows(home, &image.spec);
     rewrite(txn, request.at, Some(home.uid), failed, &image, Some(rows))?;
     let family = key::object::<Image>(Some(home.uid), failed.name());
-    for record in request.at.family(&family) {
+    for record in request.at.object_records(&family) {
         if record.key.section().is_some() {
-            unchanged_record(txn, request.at, record.key.as_str());
+            require_unchanged_record(txn, request.at, record.key.as_str());
             txn.deletes.push(record.key.clone());
         }
     }
     let about = image.reference();
-    let text = format!("the import of {} was restarted", called(&about));
+    let text = format!("the import of {} was restarted", display_ref(&about));
     request.note(txn, "image.renewed", &about, text)?;
     Ok(image)
 }
@@ -141,21 +141,21 @@ pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
         if held.into_iter().any(there) {
             return Ok(Plan::default());
         }
-        let txn = placing::finalise(at, &image, family, &image.spec.pool, location)?;
+        let txn = storage_placement::finalise(at, &image, family, &image.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    let pool = placing::shared(at, &image.spec.pool)?;
+    let pool = storage_placement::shared(at, &image.spec.pool)?;
     if let Some(location) = location {
         let txn = match &pool {
-            Some(pool) => placing::hand_on(at, &image, family, pool, location)?,
+            Some(pool) => storage_placement::reassign(at, &image, family, pool, location)?,
             None => None,
         };
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    let node = placing::emptiest_node(at, pool.as_ref());
+    let node = storage_placement::emptiest_node(at, pool.as_ref());
     let Some(node) = node else { return Ok(Plan::default()) };
     let mut txn = Txn::new();
-    placing::locate(&mut txn, at, &image, family, &node)?;
+    storage_placement::locate(&mut txn, at, &image, family, &node)?;
     Ok(Plan::commit(txn))
 }
 

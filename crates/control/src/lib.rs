@@ -10,8 +10,8 @@
 //!
 //! [`Resource`] creates, updates and deletes objects of any kind. Other operations are free
 //! functions ([`vm::start`], [`vm::attach`], [`task::cancel`], [`token::issue`],
-//! [`session::trade`], [`member::join`] …). The caller commits [`Admitted::txn`]. If a precondition
-//! fails, it takes a new snapshot, reads the object again and retries. [`refusal`] converts
+//! [`session::exchange_code`], [`member::join`] …). The caller commits [`Admitted::txn`]. If a precondition
+//! fails, it takes a new snapshot, reads the object again and retries. [`commit_error`] converts
 //! failures that cannot be retried into client errors.
 //!
 //! # Planners
@@ -54,9 +54,9 @@ pub mod admission;
 pub mod balance;
 pub mod bootstrap;
 pub mod capacity;
-pub mod coming;
-mod copying;
+pub mod catalogue;
 pub mod data_key;
+mod events;
 mod failover;
 pub mod fence;
 pub mod grant;
@@ -65,7 +65,6 @@ pub mod health;
 pub mod image;
 pub mod index;
 pub mod join_token;
-mod journal;
 pub mod maintenance;
 pub mod member;
 pub mod metering;
@@ -73,27 +72,28 @@ mod migration;
 pub mod network;
 pub mod node;
 pub mod organization;
-mod placing;
+pub mod pending_image;
 pub mod plan;
 mod planners;
 pub mod pool;
 pub mod project;
 pub mod provider;
-pub mod published;
 pub mod quota;
 mod reference;
 pub mod role;
 pub mod scheduler;
 pub mod session;
 pub mod snapshot;
+mod storage_placement;
 pub mod task;
 pub mod token;
 pub mod user;
 pub mod vm;
 pub mod volume;
+mod volume_copy;
 pub mod worker;
 
-pub use admission::{Admitted, DeleteOptions, Request, Resource, refusal};
+pub use admission::{Admitted, DeleteOptions, Request, Resource, commit_error};
 pub use bootstrap::bootstrap;
 pub use plan::Plan;
-pub use planners::{Planners, audit, families, plan_all, related};
+pub use planners::{Planners, audit, object_keys, plan_all, related};

@@ -18,21 +18,21 @@ use novacron_model::{Error, Node, Object, Result, Task, Time, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{Admitted, Request, unchanged_record};
+use crate::admission::{Admitted, Request, require_unchanged_record};
 use crate::index::{self, OPEN, row};
 use crate::plan::Plan;
 use crate::task;
 
-pub(crate) mod ask;
-mod back;
-mod follow;
-mod leave;
-mod rehearse;
+mod dry_run;
+mod evacuate;
+mod move_back;
+mod progress;
+pub(crate) mod requests;
 
-pub use follow::live;
-pub use rehearse::rehearse;
+pub use dry_run::dry_run_drain;
+pub use progress::live;
 
-pub(crate) use follow::{judge, log};
+pub(crate) use progress::{evaluate, log};
 
 /// Status section with the desired maintenance state.
 const MAINTENANCE: &str = "maintenance";
@@ -91,7 +91,7 @@ fn put(
 ) -> Result<Admitted> {
     let family = key::object::<Node>(None, node.name());
     txn.preconditions.push(Precondition::Present(Key::new(&family)));
-    unchanged_record(&mut txn, request.at, &key::section(&family, MAINTENANCE));
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, MAINTENANCE));
     let rows = vec![row(index::MAINTENANCE, OPEN)];
     object::put_section(&mut txn, request.at, &family, MAINTENANCE, wanted, rows)?;
     let text = format!("node \"{}\" {what}", node.name());
@@ -119,7 +119,7 @@ pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) 
 
 fn end(txn: &mut Txn, at: &Snapshot, family: &str) {
     let section = key::section(family, MAINTENANCE);
-    unchanged_record(txn, at, &section);
+    require_unchanged_record(txn, at, &section);
     txn.deletes.push(Key::from(section));
 }
 
@@ -128,13 +128,13 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
     let Some(node) = object::by_key::<Node>(at, family)? else { return Ok(Plan::default()) };
     let Some(wanted) = &node.status.maintenance else { return Ok(Plan::default()) };
     let mut plan = if wanted.returning {
-        back::plan(at, family, &node, wanted, now)?
+        move_back::plan(at, family, &node, wanted, now)?
     } else {
-        leave::plan(at, &node, wanted, now)?
+        evacuate::plan(at, &node, wanted, now)?
     };
     // Do not take the step if the drain or restore has changed meanwhile.
     if let Some(txn) = &mut plan.txn {
-        unchanged_record(txn, at, &key::section(family, MAINTENANCE));
+        require_unchanged_record(txn, at, &key::section(family, MAINTENANCE));
     }
     Ok(plan)
 }

@@ -10,17 +10,17 @@
 //! same state, one is rejected and planned again.
 
 mod join;
+mod learner;
+pub(crate) mod numbers;
 mod recover;
-mod recruit;
 mod remove;
-pub(crate) mod roll;
 pub mod version;
 mod voters;
 
 pub use join::{Joined, Joining, join};
+pub use learner::add_learner;
+pub use numbers::was_given;
 pub use recover::recover;
-pub use recruit::recruit;
-pub use roll::was_given;
 pub use voters::{Candidate, voters};
 
 pub(crate) use recover::await_no_more;
@@ -32,8 +32,8 @@ use novacron_store::version::{KNOWN, RECRUITS};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, rewrite};
-use crate::journal::{self, Note};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field, rewrite};
+use crate::events::{self, EventDraft};
 use crate::node;
 
 /// Creates the node's member if the cluster has no members yet, or updates its address; otherwise
@@ -89,14 +89,14 @@ fn settle_in(at: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> R
         |member: &Object<Member>| member.name() == name.as_str() && member.spec.number == number;
     if members.iter().all(is_own) && members.len() == 1 {
         let mut txn = Txn::new();
-        roll::leap(&mut txn, at)?;
+        numbers::leap(&mut txn, at)?;
         return Ok(txn);
     }
     let namesake = members.iter().find(|member| member.name() == name.as_str());
     let mut txn = match namesake {
         Some(namesake) => {
             let mut txn = Txn::new();
-            roll::leap(&mut txn, at)?;
+            numbers::leap(&mut txn, at)?;
             let mut own = namesake.clone();
             own.spec = MemberSpec {
                 number,
@@ -125,24 +125,24 @@ fn first(
 ) -> Result<Txn> {
     let mut txn = Txn::new();
     if object::list::<Member>(at, None).is_empty() {
-        roll::enter(&mut txn, at, number)?;
+        numbers::enter(&mut txn, at, number)?;
         version::raise(&mut txn, KNOWN)?;
     } else {
-        roll::leap(&mut txn, at)?;
+        numbers::leap(&mut txn, at)?;
     }
     let meta = node::registered(name, uid, now);
     let role = MemberRole::Auto;
     let spec = MemberSpec { number, address: address.to_owned(), role, replica: true };
     let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
     object::create(&mut txn, None, &member, Vec::new())?;
-    let formed = Note {
+    let formed = EventDraft {
         actor: &member.meta.owner,
         level: Level::Info,
         kind: "member.joined",
         object: Some(member.reference()),
         text: format!("node \"{name}\" formed the cluster"),
     };
-    journal::note(&mut txn, now, formed)?;
+    events::note(&mut txn, now, formed)?;
     Ok(txn)
 }
 
@@ -173,18 +173,22 @@ impl Resource for Member {
         new: Object<Self>,
     ) -> Result<Admitted> {
         if old.spec.number != new.spec.number {
-            return Err(fixed("spec.number"));
+            return Err(immutable_field("spec.number"));
         }
         if old.spec.address != new.spec.address {
-            return Err(fixed("spec.address").hint("a node reports its address when it starts"));
+            return Err(
+                immutable_field("spec.address").hint("a node reports its address when it starts")
+            );
         }
         if old.spec.replica != new.spec.replica {
-            return Err(fixed("spec.replica").hint("a member gets a replica to become a voter"));
+            return Err(
+                immutable_field("spec.replica").hint("a member gets a replica to become a voter")
+            );
         }
         let mut txn = Txn::new();
         if old.spec.role != new.spec.role {
             check_role(request, &mut txn, old, new.spec.role)?;
-            roll::touch(&mut txn, request.at)?;
+            numbers::touch(&mut txn, request.at)?;
         }
         request.put_changed(&mut txn, old, &new, None)?;
         Ok(Admitted::done(txn))

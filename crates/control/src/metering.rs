@@ -7,14 +7,14 @@
 
 use std::collections::BTreeMap;
 
-use novacron_model::quota::{Counted, Holder};
+use novacron_model::quota::{QuotaResource, QuotaSubject};
 use novacron_model::usage::{Consumption, HOUR, KEEP, MeterEntry, STREAM, UsagePeriod};
 use novacron_model::{Bytes, Project, ProjectName, Result, Seconds, Time, Vm, key};
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::admission::unchanged_record;
+use crate::admission::require_unchanged_record;
 use crate::{index, quota};
 
 /// How often to call [`plan`]. A change is metered up to this much later than it happened.
@@ -81,13 +81,14 @@ fn holding(at: &Snapshot, project: &ProjectName, uid: Uuid) -> Holding {
     struct Runtime {
         hardware: Option<Holding>,
     }
-    let storage = quota::used(at, &Holder::Project(project.clone())).remove(&Counted::Storage);
+    let storage =
+        quota::used(at, &QuotaSubject::Project(project.clone())).remove(&QuotaResource::Storage);
     let mut all = Holding { storage: Bytes(storage.unwrap_or(0)), ..Holding::default() };
     let prefix = key::prefix::<Vm>(Some(uid));
     for record in at.scan(&prefix, &prefix).filter(|record| record.key.section() == Some("runtime"))
     {
         if let Ok(Runtime { hardware: Some(guest) }) = serde_json::from_str(record.value.get())
-            && !is_lost(at, record.key.family())
+            && !is_lost(at, record.key.object_key())
         {
             all.cpus = all.cpus.saturating_add(guest.cpus);
             all.memory.0 = all.memory.0.saturating_add(guest.memory.0);
@@ -102,7 +103,7 @@ fn is_lost(at: &Snapshot, vm: &str) -> bool {
     let node = placement.and_then(|it| it.index.iter().find(|(name, _)| name == index::NODE));
     node.is_none_or(|(_, node)| {
         let mut lost = at.index_keys(index::LOST, index::OPEN, "");
-        lost.any(|health| health.family().rsplit('/').next() == Some(node))
+        lost.any(|health| health.object_key().rsplit('/').next() == Some(node))
     })
 }
 
@@ -112,7 +113,7 @@ fn step(at: &Snapshot, mut meter: Meter, holding: Holding, now: Time) -> Result<
         return Ok(None);
     }
     let (mut txn, key) = (Txn::new(), Key::from(format!("{METERS}{}", meter.hour.uid)));
-    unchanged_record(&mut txn, at, key.as_str());
+    require_unchanged_record(&mut txn, at, key.as_str());
     for hour in ended.into_iter().filter(counts) {
         txn.tell(STREAM, KEEP, &hour)?;
     }

@@ -30,15 +30,15 @@ use novacron_model::vm::{
 use novacron_model::{Error, Level, Name, Node, Object, Result, Task, Time, Vm, key};
 use novacron_store::{CommitError, Key, Snapshot, Txn, object};
 
-use self::next::{Next, Seen, next};
-use crate::admission::{Home, Request, unchanged, unchanged_record};
-use crate::capacity::Share;
+use self::next::{MigrationState, Next, next};
+use crate::admission::{ProjectRef, Request, require_unchanged, require_unchanged_record};
+use crate::capacity::VmAllocation;
+use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index::{self, Row, row};
-use crate::journal::{self, CONTROL, Note, called};
 use crate::plan::Plan;
-use crate::scheduler::Berth;
+use crate::scheduler::Assignment;
 use crate::vm::PLACEMENT;
-use crate::{capacity, fence, refusal, scheduler, task};
+use crate::{capacity, commit_error, fence, scheduler, task};
 
 pub(crate) use self::method::channels;
 
@@ -53,8 +53,8 @@ pub(crate) fn plan(
     migration: &Migration,
     now: Time,
 ) -> Result<Plan> {
-    let home = Home::of(at, vm)?;
-    let seen = Seen::of(at, &home, vm, migration, now)?;
+    let home = ProjectRef::of(at, vm)?;
+    let seen = MigrationState::of(at, &home, vm, migration, now)?;
     let copies = matches!(migration.step, MigrationStep::Copy | MigrationStep::PostCopy);
     let txn = match next(&seen) {
         Next::Wait if copies && !migration.still => prepare_switch(at, family, &seen)?,
@@ -71,7 +71,7 @@ pub(crate) fn plan(
                 Err(CommitError::Precondition { .. }) => {
                     undo(at, family, &home, migration, overtaken(&migration.to))?
                 }
-                Err(why) => undo(at, family, &home, migration, refusal(&why))?,
+                Err(why) => undo(at, family, &home, migration, commit_error(&why))?,
             }
         }
         Next::Over => end(at, family, &home, &seen)?,
@@ -93,7 +93,7 @@ fn overtaken(to: &Name) -> Error {
 fn undo(
     at: &Snapshot,
     family: &str,
-    home: &Home,
+    home: &ProjectRef,
     migration: &Migration,
     why: Error,
 ) -> Result<Txn> {
@@ -102,9 +102,14 @@ fn undo(
 }
 
 /// Enters the copy step and records the forecast in the task.
-fn begin_copy(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn> {
+fn begin_copy(
+    at: &Snapshot,
+    family: &str,
+    home: &ProjectRef,
+    seen: &MigrationState<'_>,
+) -> Result<Txn> {
     let pace = seen.source.and_then(|side| side.pace);
-    let sets_out = method::set_out(seen.migration, pace, seen.now);
+    let sets_out = method::choose_method(seen.migration, pace, seen.now);
     let mut txn = enter(at, family, home, &sets_out)?;
     if sets_out.forecast.is_some() {
         task::note_migration(&mut txn, at, home, sets_out.task, &migrated(&sets_out))?;
@@ -114,12 +119,12 @@ fn begin_copy(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Resu
 
 /// Enters the post-copy step, in which the source guest halts permanently once a switch is prepared
 /// for this step.
-fn split(at: &Snapshot, family: &str, home: &Home, migration: &Migration) -> Result<Txn> {
+fn split(at: &Snapshot, family: &str, home: &ProjectRef, migration: &Migration) -> Result<Txn> {
     let split = Migration { step: MigrationStep::PostCopy, split: true, ..migration.clone() };
     let mut txn = enter(at, family, home, &split)?;
     // A concurrent cancellation either commits first or is rejected.
     let task = key::object::<Task>(Some(home.uid), &migration.task.to_string());
-    unchanged_record(&mut txn, at, &task);
+    require_unchanged_record(&mut txn, at, &task);
     Ok(txn.delete(key::section(family, SWITCH)))
 }
 
@@ -138,18 +143,18 @@ fn is_gone(at: &Snapshot, node: &Name) -> bool {
 pub(crate) fn enter(
     at: &Snapshot,
     family: &str,
-    home: &Home,
+    home: &ProjectRef,
     migration: &Migration,
 ) -> Result<Txn> {
     let mut txn = Txn::new();
-    unchanged_record(&mut txn, at, &key::section(family, MIGRATION));
+    require_unchanged_record(&mut txn, at, &key::section(family, MIGRATION));
     object::put_section(&mut txn, at, family, MIGRATION, migration, rows(home, migration))?;
     Ok(txn)
 }
 
 /// Index rows that show the VM and its disks' images to the target, protect the destination pools
 /// from deletion, and wake this planner when the task or either node changes.
-fn rows(home: &Home, migration: &Migration) -> Vec<Row> {
+fn rows(home: &ProjectRef, migration: &Migration) -> Vec<Row> {
     let task = key::object::<Task>(Some(home.uid), &migration.task.to_string());
     let nodes =
         [&migration.from, &migration.to].map(|node| key::object::<Node>(None, node.as_str()));
@@ -164,24 +169,29 @@ fn rows(home: &Home, migration: &Migration) -> Vec<Row> {
 }
 
 /// Stores the switch transaction for the target to commit.
-fn prepare_switch(at: &Snapshot, family: &str, seen: &Seen<'_>) -> Result<Txn> {
+fn prepare_switch(at: &Snapshot, family: &str, seen: &MigrationState<'_>) -> Result<Txn> {
     let mut txn = Txn::new();
     if at.get(&key::section(family, SWITCH)).is_some() {
         return Ok(txn);
     }
-    let switch = switch(at, family, &Home::of(at, seen.vm)?, seen)?;
-    unchanged_record(&mut txn, at, &key::section(family, MIGRATION));
+    let switch = switch(at, family, &ProjectRef::of(at, seen.vm)?, seen)?;
+    require_unchanged_record(&mut txn, at, &key::section(family, MIGRATION));
     object::put_section(&mut txn, at, family, SWITCH, &switch, Vec::new())?;
     Ok(txn)
 }
 
 /// Builds the transaction that assigns the VM to the target. It becomes invalid as soon as the
 /// migration takes another step.
-fn switch(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn> {
-    let Seen { vm, migration, now, .. } = *seen;
+fn switch(
+    at: &Snapshot,
+    family: &str,
+    home: &ProjectRef,
+    seen: &MigrationState<'_>,
+) -> Result<Txn> {
+    let MigrationState { vm, migration, now, .. } = *seen;
     let node = object::expect::<Node>(at, None, migration.to.as_str())?;
     let ties = scheduler::moving(at, home, vm, migration.pool.as_ref())?;
-    let berth = Berth { node, share: Share::reserved(migration) };
+    let berth = Assignment { node, share: VmAllocation::reserved(migration) };
     let mut txn = scheduler::place(at, family, home, vm, &berth, &ties, now)?;
     if txn.is_empty() {
         return Err(Error::unavailable(format!("node \"{}\" has not reported yet", migration.to)));
@@ -198,7 +208,7 @@ fn switch(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<T
 /// Counter updates that release the VM's reservation on the target.
 fn reserved(migration: &Migration) -> Vec<novacron_store::CounterAdd> {
     let mut placement = Placement { node: Some(migration.to.clone()), ..Placement::default() };
-    Share::reserved(migration).write(&mut placement);
+    VmAllocation::reserved(migration).write(&mut placement);
     capacity::release(&placement)
 }
 
@@ -224,9 +234,9 @@ pub(crate) fn note_arrival(
     now: Time,
 ) -> Result<()> {
     let (about, Migrated { from, to, .. }) = (vm.reference(), migrated);
-    let text = format!("{} migrated from node \"{from}\" to node \"{to}\"", called(&about));
+    let text = format!("{} migrated from node \"{from}\" to node \"{to}\"", display_ref(&about));
     let (level, kind, object) = (Level::Info, "vm.migrated", Some(about));
-    journal::note(txn, now, Note { actor: CONTROL, level, kind, object, text })
+    events::note(txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
 }
 
 fn migrated(migration: &Migration) -> Migrated {
@@ -236,10 +246,10 @@ fn migrated(migration: &Migration) -> Migrated {
 }
 
 /// Ends the migration: deletes its sections and records the outcome in its task.
-fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn> {
+fn end(at: &Snapshot, family: &str, home: &ProjectRef, seen: &MigrationState<'_>) -> Result<Txn> {
     let migration = seen.migration;
     let mut txn = Txn { frees: true, ..Txn::new() };
-    unchanged_record(&mut txn, at, &key::section(family, MIGRATION));
+    require_unchanged_record(&mut txn, at, &key::section(family, MIGRATION));
     clear(&mut txn, at, family);
     if before_switch(migration) {
         txn.counters.extend(reserved(migration));
@@ -250,9 +260,9 @@ fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn>
         }
     }
     let mut error = seen.failure();
-    if let Some(why) = error.as_mut().filter(|_| seen.is_torn()) {
+    if let Some(why) = error.as_mut().filter(|_| seen.lost_guest()) {
         why.message.push_str("; the guest's memory is lost, and it restarts from its disks");
-        start_anew(&mut txn, at, family, seen)?;
+        restart_migration(&mut txn, at, family, seen)?;
     }
     let state = match &error {
         None => TaskState::Succeeded,
@@ -274,15 +284,20 @@ fn end(at: &Snapshot, family: &str, home: &Home, seen: &Seen<'_>) -> Result<Txn>
 
 /// Increments the epoch, which invalidates any remaining guest process. The VM's node then starts a
 /// new guest, regardless of the restart policy.
-fn start_anew(txn: &mut Txn, at: &Snapshot, family: &str, seen: &Seen<'_>) -> Result<()> {
+fn restart_migration(
+    txn: &mut Txn,
+    at: &Snapshot,
+    family: &str,
+    seen: &MigrationState<'_>,
+) -> Result<()> {
     let mut placement = seen.vm.status.placement.clone().unwrap_or_default();
     placement.epoch += 1;
-    unchanged_record(txn, at, &key::section(family, PLACEMENT));
+    require_unchanged_record(txn, at, &key::section(family, PLACEMENT));
     object::put_section(txn, at, family, PLACEMENT, &placement, scheduler::rows_of(at, family))?;
     let about = seen.vm.reference();
-    let text = format!("{} lost its memory in a post-copy and is restarting", called(&about));
+    let text = format!("{} lost its memory in a post-copy and is restarting", display_ref(&about));
     let (level, kind, object) = (Level::Warning, "vm.torn", Some(about));
-    journal::note(txn, seen.now, Note { actor: CONTROL, level, kind, object, text })
+    events::note(txn, seen.now, EventDraft { actor: CONTROL, level, kind, object, text })
 }
 
 /// Deletes all migration sections, including any written after an earlier migration ended.
@@ -297,14 +312,14 @@ pub(crate) fn void(txn: &mut Txn, at: &Snapshot, family: &str, vm: &Object<Vm>, 
     let left = vm.status.left.iter().map(|left| format!("{LEFT}/{}", left.node));
     txn.deletes.extend(left.map(|section| Key::from(key::section(family, &section))));
     let Some(migration) = &vm.status.migration else { return };
-    unchanged_record(txn, at, &key::section(family, MIGRATION));
+    require_unchanged_record(txn, at, &key::section(family, MIGRATION));
     clear(txn, at, family);
     if before_switch(migration) {
         txn.counters.extend(reserved(migration));
     }
     let error = Some(Error::conflict("the cluster was recovered from an earlier state"));
     let outcome = Outcome { state: TaskState::Failed, finished: now, error };
-    let concluded = Home::of(at, vm)
+    let concluded = ProjectRef::of(at, vm)
         .and_then(|home| task::conclude(at, &home, migration.task, &outcome, &migrated(migration)));
     // An unreadable task must not block the recovery.
     txn.merge(concluded.unwrap_or_default());
@@ -335,7 +350,7 @@ pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, vm: Option<Object<Vm>
         return Err(Error::conflict("the migration cannot be cancelled any more"));
     };
     let family = key::object::<Vm>(Some(request.home()?.uid), vm.name());
-    unchanged_record(txn, request.at, &key::section(&family, MIGRATION));
+    require_unchanged_record(txn, request.at, &key::section(&family, MIGRATION));
     Ok(())
 }
 
@@ -351,13 +366,13 @@ pub(crate) fn check_none(vm: &Object<Vm>) -> Result<()> {
 pub(crate) fn check_none_of(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     volume: &Object<novacron_model::Volume>,
 ) -> Result<()> {
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     if let Some(vm) = object::get::<Vm>(at, Some(home.uid), attachment.vm.as_str())? {
         check_none(&vm)?;
-        unchanged(txn, Some(home.uid), &vm);
+        require_unchanged(txn, Some(home.uid), &vm);
     }
     Ok(())
 }

@@ -4,7 +4,9 @@ use novacron_model::request::Draft;
 use novacron_model::{Error, Network, Object, Result, network};
 use novacron_store::{Precondition, Txn};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, kept_by_project, named};
+use crate::admission::{
+    Admitted, DeleteOptions, Request, Resource, immutable_field, kept_by_project, named,
+};
 use crate::index::{self, row};
 
 impl Resource for Network {
@@ -20,12 +22,11 @@ impl Resource for Network {
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         if old.spec.kind != new.spec.kind {
-            return Err(fixed("spec.kind"));
+            return Err(immutable_field("spec.kind"));
         }
         if old.spec.bridge != new.spec.bridge {
-            return Err(
-                fixed("spec.bridge").hint("create another network, and move the NICs to it")
-            );
+            return Err(immutable_field("spec.bridge")
+                .hint("create another network, and move the NICs to it"));
         }
         Ok(())
     }

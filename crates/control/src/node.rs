@@ -7,7 +7,7 @@ use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource};
-use crate::journal::{self, Note};
+use crate::events::{self, EventDraft};
 use crate::{capacity, vm};
 
 const OVERCOMMIT: std::ops::RangeInclusive<f64> = 0.1..=64.0;
@@ -22,14 +22,14 @@ pub fn register(at: &Snapshot, now: Time, uid: Uuid, name: &Name, spec: NodeSpec
     let meta = registered(name, uid, now);
     let node = Object::<Node> { meta, spec, status: NodeStatus::default() };
     object::create(&mut txn, None, &node, Vec::new())?;
-    let joined = Note {
+    let joined = EventDraft {
         actor: &node.meta.owner,
         level: Level::Info,
         kind: "node.joined",
         object: Some(node.reference()),
         text: format!("node \"{name}\" joined"),
     };
-    journal::note(&mut txn, now, joined)?;
+    events::note(&mut txn, now, joined)?;
     Ok(txn)
 }
 

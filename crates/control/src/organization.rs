@@ -1,12 +1,12 @@
 //! Admission of organizations. An organization can be deleted once it has no projects and no users.
 
 use novacron_model::organization::{self, OrganizationStatus};
-use novacron_model::quota::Holder;
+use novacron_model::quota::QuotaSubject;
 use novacron_model::request::Draft;
 use novacron_model::{Error, Name, Object, Organization, Result};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, named, unchanged};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, named, require_unchanged};
 use crate::index::{self, Row, row};
 use crate::{grant, quota, token};
 
@@ -17,7 +17,7 @@ pub(crate) fn kept_by(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) ->
         return Err(Error::invalid(field, format!("organization \"{name}\" does not exist"))
             .hint("list organizations with `novacron organization list`"));
     };
-    unchanged(txn, None, &found);
+    require_unchanged(txn, None, &found);
     Ok(row(index::ORGANIZATION, &found.meta.uid))
 }
 
@@ -60,7 +60,7 @@ impl Resource for Organization {
         }
         let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
         grant::forget(request.at, &mut txn, old.meta.uid);
-        quota::forget(request.at, &mut txn, &Holder::Organization(Name::new(name)?));
+        quota::forget(request.at, &mut txn, &QuotaSubject::Organization(Name::new(name)?));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }

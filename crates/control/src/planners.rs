@@ -7,12 +7,12 @@ use novacron_model::{
 };
 use novacron_store::{Key, Precondition, Snapshot as At, Txn, object};
 
-use crate::admission::Home;
+use crate::admission::ProjectRef;
+use crate::events::{self, CONTROL, EventDraft};
 use crate::index::{self, OPEN};
-use crate::journal::{self, CONTROL, Note};
-use crate::placing::{self, LOCATION};
 use crate::plan::Plan;
-use crate::scheduler::Fleet;
+use crate::scheduler::NodeCache;
+use crate::storage_placement::{self, LOCATION};
 use crate::{
     capacity, failover, image, join_token, maintenance, quota, snapshot, task, token, vm, volume,
 };
@@ -24,10 +24,10 @@ const AUDIT_EVERY: Seconds = Seconds(3600);
 const PUT_OFF: Seconds = Seconds(60);
 
 /// The keys of all objects, for the first round after startup.
-pub fn families(at: &At) -> Vec<Key> {
+pub fn object_keys(at: &At) -> Vec<Key> {
     let mut families: Vec<Key> = Vec::new();
     for record in at.scan("", "") {
-        let family = record.key.family();
+        let family = record.key.object_key();
         if families.last().is_none_or(|last| last.as_str() != family) {
             families.push(Key::new(family));
         }
@@ -40,7 +40,7 @@ pub fn families(at: &At) -> Vec<Key> {
 /// saves work and never changes a plan.
 #[derive(Debug, Default)]
 pub struct Planners {
-    fleet: Fleet,
+    fleet: NodeCache,
 }
 
 impl Planners {
@@ -55,10 +55,10 @@ impl Planners {
 /// Reconciles one object once. Repeatedly committing the plan and reconciling again converges to a
 /// plan without a transaction.
 pub fn plan_all(at: &At, family: &Key, now: Time) -> Plan {
-    plan(at, family, now, &mut Fleet::default())
+    plan(at, family, now, &mut NodeCache::default())
 }
 
-fn plan(at: &At, family: &Key, now: Time, fleet: &mut Fleet) -> Plan {
+fn plan(at: &At, family: &Key, now: Time, fleet: &mut NodeCache) -> Plan {
     let name = family.as_str();
     if at.get(name).is_none() {
         return orphans(at, family);
@@ -92,7 +92,7 @@ fn counted(at: &At, family: &str, mut plan: Plan, now: Time) -> Plan {
 }
 
 /// Plans failover for a node first, then maintenance.
-fn node(at: &At, name: &str, now: Time, fleet: &mut Fleet) -> Result<Plan> {
+fn node(at: &At, name: &str, now: Time, fleet: &mut NodeCache) -> Result<Plan> {
     let plan = failover::plan(at, name, now, fleet)?;
     if plan.is_idle() { maintenance::plan(at, name, now) } else { Ok(plan) }
 }
@@ -117,8 +117,8 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
             let node = name.rsplit('/').next().unwrap_or_default();
             related.extend(at.indexed(index::NODE, node, ""));
             related.extend(at.indexed(index::PENDING, OPEN, ""));
-            related.extend(placing::families_without::<Volume>(at, LOCATION));
-            related.extend(placing::families_without::<Image>(at, LOCATION));
+            related.extend(storage_placement::object_keys_without::<Volume>(at, LOCATION));
+            related.extend(storage_placement::object_keys_without::<Image>(at, LOCATION));
             related.extend(at.indexed(index::LOST, OPEN, ""));
         }
         // A member awaited after a recovery may have returned.
@@ -126,7 +126,7 @@ pub fn related(at: &At, family: &Key) -> Vec<Key> {
         // More nodes may be able to access the pool now.
         Pool::KIND => {
             related.extend(at.indexed(index::LOST, OPEN, ""));
-            let pool = object::bare::<Pool>(at, name).ok().flatten();
+            let pool = object::get_spec::<Pool>(at, name).ok().flatten();
             if let Some(pool) = pool.filter(|pool| pool.spec.shared) {
                 related.extend(at.indexed(index::PENDING, OPEN, ""));
                 related.extend(at.indexed(index::POOL, pool.name(), ""));
@@ -184,7 +184,7 @@ fn waiting_peers(at: &At, vm: &str) -> Vec<Key> {
 fn waiting_vm(at: &At, family: &str) -> Option<Key> {
     let volume = object::by_key::<Volume>(at, family).ok()??;
     let attachment = volume.status.attachment.as_ref().filter(|_| volume.status.location.is_none());
-    let home = Home::of(at, &volume).ok()?;
+    let home = ProjectRef::of(at, &volume).ok()?;
     Some(Key::from(key::object::<Vm>(Some(home.uid), attachment?.vm.as_str())))
 }
 
@@ -196,7 +196,7 @@ pub fn audit(at: &At, now: Time) -> Plan {
         capacity::recount(at, node.name()).into_iter().try_for_each(|(name, counted, held)| {
             let text = format!("counter {name} is {counted}, but VM allocations total {held}");
             let (level, kind, object) = (Level::Error, "node.miscounted", Some(node.reference()));
-            journal::note(&mut txn, now, Note { actor: CONTROL, level, kind, object, text })
+            events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
         })
     });
     let counted = noted.and_then(|()| quota::recount(at, &mut txn, now));
@@ -206,7 +206,7 @@ pub fn audit(at: &At, now: Time) -> Plan {
 
 /// Deletes sections that were written after their object was deleted.
 fn orphans(at: &At, family: &Key) -> Plan {
-    let left = at.family(family.as_str());
+    let left = at.object_records(family.as_str());
     let mut txn = Txn { frees: true, ..Txn::new() };
     txn.deletes.extend(left.into_iter().map(|record| record.key.clone()));
     txn.preconditions.push(Precondition::Absent(family.clone()));

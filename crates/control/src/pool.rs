@@ -5,7 +5,7 @@ use novacron_model::request::Draft;
 use novacron_model::{Error, Object, Pool, Result, pool};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, named};
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field, named};
 use crate::index::{self, row};
 
 const PATH_BYTES_MAX: usize = 1024;
@@ -29,13 +29,13 @@ impl Resource for Pool {
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         if old.spec.kind != new.spec.kind {
-            return Err(fixed("spec.kind"));
+            return Err(immutable_field("spec.kind"));
         }
         if old.spec.path != new.spec.path {
-            return Err(fixed("spec.path"));
+            return Err(immutable_field("spec.path"));
         }
         if old.spec.shared != new.spec.shared {
-            return Err(fixed("spec.shared").hint("create another pool"));
+            return Err(immutable_field("spec.shared").hint("create another pool"));
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! Admission of projects. A project is created with a default network and can be deleted once it is
 //! empty.
 
-use novacron_model::quota::Holder;
+use novacron_model::quota::QuotaSubject;
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::{
     Error, Kind, Name, Network, Object, Project, ProjectName, Result, Task, network, organization,
@@ -71,14 +71,14 @@ impl Resource for Project {
         }
         txn.counters.extend(crate::task::forget_all(request.at, uid));
         grant::forget(request.at, &mut txn, uid);
-        quota::forget(request.at, &mut txn, &Holder::Project(ProjectName::new(name)?));
+        quota::forget(request.at, &mut txn, &QuotaSubject::Project(ProjectName::new(name)?));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))
     }
 
     fn complete(at: &Snapshot, project: &mut Object<Self>) {
         let Ok(name) = ProjectName::new(project.name()) else { return };
-        let holder = Holder::Project(name);
+        let holder = QuotaSubject::Project(name);
         project.status.used = quota::used(at, &holder);
         project.status.quota = quota::hard(at, &holder);
     }

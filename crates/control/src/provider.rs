@@ -9,7 +9,9 @@ use novacron_model::{Error, Object, Provider, Result, User};
 use novacron_store::version::SHARING;
 use novacron_store::{Key, Put, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, unchanged_record};
+use crate::admission::{
+    Admitted, DeleteOptions, Request, Resource, immutable_field, require_unchanged_record,
+};
 use crate::member::version;
 use crate::{index, organization};
 
@@ -37,16 +39,16 @@ impl Resource for Provider {
         mut new: Object<Self>,
     ) -> Result<Admitted> {
         if old.spec.kind != new.spec.kind || old.spec.issuer != new.spec.issuer {
-            return Err(fixed("spec.issuer")
+            return Err(immutable_field("spec.issuer")
                 .hint("a different issuer has different users; create a new provider for it"));
         }
         if old.spec.organization != new.spec.organization {
-            return Err(fixed("spec.organization"));
+            return Err(immutable_field("spec.organization"));
         }
         let mut txn = Txn::new();
         let rows = admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
-        unchanged_record(&mut txn, request.at, changes(old).as_str());
+        require_unchanged_record(&mut txn, request.at, changes(old).as_str());
         for user in users(request.at, old) {
             roles::withdraw(request, &mut txn, &new, &user)?;
         }
@@ -66,7 +68,7 @@ impl Resource for Provider {
                 Error::conflict(message).hint("--force deletes them too and keeps their objects")
             );
         }
-        unchanged_record(&mut txn, request.at, changes(old).as_str());
+        require_unchanged_record(&mut txn, request.at, changes(old).as_str());
         for user in &users {
             txn.merge(User::delete(request, user, options)?.txn);
         }

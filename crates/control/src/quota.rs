@@ -4,13 +4,13 @@
 //! to store counters. Their limits are checked at commit, so concurrent requests cannot exceed a
 //! quota together. To count a new kind, add it to [`amounts`]; the kind's own code needs no change.
 //!
-//! The counter `quota/HOLDER/WHAT` is the usage of a [`Holder`]. [`recount`] corrects missing
+//! The counter `quota/HOLDER/WHAT` is the usage of a [`QuotaSubject`]. [`recount`] corrects missing
 //! counts, for example in a state written by an earlier version.
 
 use std::collections::BTreeMap;
 
 use novacron_model::project::organization_of;
-use novacron_model::quota::{Amounts, Counted, Holder, QuotaSpec, QuotaStatus};
+use novacron_model::quota::{Amounts, QuotaResource, QuotaSpec, QuotaStatus, QuotaSubject};
 use novacron_model::request::Draft;
 use novacron_model::token::TokenPurpose;
 use novacron_model::{
@@ -23,8 +23,8 @@ use novacron_store::{CounterAdd, Key, Precondition, Put, Snapshot as At, Txn, ob
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use crate::admission::{Admitted, Request, Resource, unchanged, unchanged_record};
-use crate::journal::{self, CONTROL, Note};
+use crate::admission::{Admitted, Request, Resource, require_unchanged, require_unchanged_record};
+use crate::events::{self, CONTROL, EventDraft};
 use crate::member::version;
 
 const COUNTERS: &str = "quota/";
@@ -69,30 +69,30 @@ fn amounts(kind: &str, spec: &RawValue) -> Option<Amounts> {
     match kind {
         Vm::KIND => {
             let Machine { cpus, memory } = serde_json::from_str(spec.get()).ok()?;
-            let (vms, cpus) = ((Counted::Vms, 1), (Counted::Cpus, cpus));
-            Some(Amounts::from([vms, cpus, (Counted::Memory, memory.0)]))
+            let (vms, cpus) = ((QuotaResource::Vms, 1), (QuotaResource::Cpus, cpus));
+            Some(Amounts::from([vms, cpus, (QuotaResource::Memory, memory.0)]))
         }
         Volume::KIND => {
             let Disk { size } = serde_json::from_str(spec.get()).ok()?;
-            Some(Amounts::from([(Counted::Volumes, 1), (Counted::Storage, size.0)]))
+            Some(Amounts::from([(QuotaResource::Volumes, 1), (QuotaResource::Storage, size.0)]))
         }
-        Snapshot::KIND => one(Counted::Snapshots),
-        Image::KIND => one(Counted::Images),
-        Network::KIND => one(Counted::Networks),
-        Group::KIND => one(Counted::Groups),
-        Project::KIND => one(Counted::Projects),
-        User::KIND => one(Counted::Users),
-        Grant::KIND => one(Counted::Grants),
+        Snapshot::KIND => one(QuotaResource::Snapshots),
+        Image::KIND => one(QuotaResource::Images),
+        Network::KIND => one(QuotaResource::Networks),
+        Group::KIND => one(QuotaResource::Groups),
+        Project::KIND => one(QuotaResource::Projects),
+        User::KIND => one(QuotaResource::Users),
+        Grant::KIND => one(QuotaResource::Grants),
         Token::KIND => {
             let Credential { purpose } = serde_json::from_str(spec.get()).ok()?;
-            if purpose == TokenPurpose::Api { one(Counted::Tokens) } else { None }
+            if purpose == TokenPurpose::Api { one(QuotaResource::Tokens) } else { None }
         }
         _ => None,
     }
 }
 
 /// Changes in usage, per holder.
-type Tally = BTreeMap<Holder, BTreeMap<Counted, i64>>;
+type Tally = BTreeMap<QuotaSubject, BTreeMap<QuotaResource, i64>>;
 
 /// Adds a record's amounts for each of its holders. Returns whether the record is counted.
 fn tally(tally: &mut Tally, kind: &str, record: &RawValue, sign: i64) -> bool {
@@ -127,7 +127,7 @@ struct Whose {
 }
 
 impl Whose {
-    fn holders(&self, kind: &str, spec: &RawValue) -> impl Iterator<Item = Holder> {
+    fn holders(&self, kind: &str, spec: &RawValue) -> impl Iterator<Item = QuotaSubject> {
         /// The optional scope in the spec of users, grants and tokens, which belong to no project.
         #[derive(Default, Deserialize)]
         struct Place {
@@ -142,11 +142,11 @@ impl Whose {
         let inside = inside.or_else(|| (kind == Project::KIND).then_some(&*self.name));
         let organization = organization.or_else(|| Name::new(organization_of(inside?)).ok());
         let holders = [
-            Some(Holder::System),
-            organization.map(Holder::Organization),
-            project.map(Holder::Project),
+            Some(QuotaSubject::System),
+            organization.map(QuotaSubject::Organization),
+            project.map(QuotaSubject::Project),
             // Owners such as `uid 1000` and `token ci` are not users.
-            Name::new(&*self.owner).ok().map(Holder::User),
+            Name::new(&*self.owner).ok().map(QuotaSubject::User),
         ];
         holders.into_iter().flatten()
     }
@@ -199,14 +199,14 @@ fn count(
     at: &At,
     txn: &mut Txn,
     now: Time,
-    holder: &Holder,
-    amounts: &BTreeMap<Counted, i64>,
+    holder: &QuotaSubject,
+    amounts: &BTreeMap<QuotaResource, i64>,
 ) -> Result<()> {
     let family = key::object::<Quota>(None, &holder.to_string());
     let quota = object::by_key::<Quota>(at, &family)?;
     let grows = amounts.values().any(|delta| *delta > 0);
     if grows {
-        unchanged_record(txn, at, &family);
+        require_unchanged_record(txn, at, &family);
     }
     let mut over = quota.as_ref().map(|quota| quota.status.over.clone()).unwrap_or_default();
     for (what, delta) in amounts {
@@ -233,14 +233,14 @@ fn count(
 }
 
 /// The effective limit: the hard limit, or the soft limit once its burst period has expired.
-fn most(quota: &Object<Quota>, what: Counted, now: Time) -> Option<i64> {
+fn most(quota: &Object<Quota>, what: QuotaResource, now: Time) -> Option<i64> {
     let since = quota.status.over.get(&what);
     let lapsed = since.is_some_and(|since| since.plus(quota.spec.burst) <= now);
     let soft = limit(&quota.spec.soft, what).filter(|_| lapsed);
     limit(&quota.spec.hard, what).into_iter().chain(soft).min()
 }
 
-fn limit(limits: &Amounts, what: Counted) -> Option<i64> {
+fn limit(limits: &Amounts, what: QuotaResource) -> Option<i64> {
     limits.get(&what).map(|limit| i64::try_from(*limit).unwrap_or(i64::MAX))
 }
 
@@ -248,21 +248,21 @@ fn warn(
     txn: &mut Txn,
     now: Time,
     mut object: Option<ObjectRef>,
-    holder: &Holder,
-    what: Counted,
+    holder: &QuotaSubject,
+    what: QuotaResource,
     after: i64,
 ) -> Result<()> {
     let amount = what.amount(u64::try_from(after).unwrap_or_default());
-    let text = format!("{} has {amount} now, more than its soft limit", holder.called());
-    if let (Some(quota), Holder::Project(name)) = (&mut object, holder) {
+    let text = format!("{} has {amount} now, more than its soft limit", holder.display_name());
+    if let (Some(quota), QuotaSubject::Project(name)) = (&mut object, holder) {
         // Make the event visible to the project's members.
         quota.project = Some(name.clone());
     }
     let (level, kind) = (Level::Warning, "quota.exceeded");
-    journal::note(txn, now, Note { actor: CONTROL, level, kind, object, text })
+    events::note(txn, now, EventDraft { actor: CONTROL, level, kind, object, text })
 }
 
-fn counter(holder: &Holder, what: Counted) -> String {
+fn counter(holder: &QuotaSubject, what: QuotaResource) -> String {
     format!("{COUNTERS}{holder}/{}", what.as_str())
 }
 
@@ -272,18 +272,18 @@ pub(crate) fn refusal(counter: &str, limit: i64) -> Option<Error> {
     Some(exceeded(&holder.parse().ok()?, what.parse().ok()?, limit))
 }
 
-fn exceeded(holder: &Holder, what: Counted, limit: i64) -> Error {
+fn exceeded(holder: &QuotaSubject, what: QuotaResource, limit: i64) -> Error {
     let amount = what.amount(u64::try_from(limit).unwrap_or_default());
     let message = match holder {
         // Do not reveal the usage of other tenants.
-        Holder::System => format!("the system-wide quota of {} is exhausted", what.as_str()),
-        _ => format!("{} may have no more than {amount}", holder.called()),
+        QuotaSubject::System => format!("the system-wide quota of {} is exhausted", what.as_str()),
+        _ => format!("{} may have no more than {amount}", holder.display_name()),
     };
     Error::new(Code::Exhausted, message).hint("delete unused resources, or ask for a larger quota")
 }
 
 /// The current usage of a holder.
-pub(crate) fn used(at: &At, holder: &Holder) -> Amounts {
+pub(crate) fn used(at: &At, holder: &QuotaSubject) -> Amounts {
     let prefix = format!("{COUNTERS}{holder}/");
     let counted = at.counters(&prefix).filter_map(|(name, amount)| {
         Some((name[prefix.len()..].parse().ok()?, u64::try_from(amount).ok()?))
@@ -292,13 +292,13 @@ pub(crate) fn used(at: &At, holder: &Holder) -> Amounts {
 }
 
 /// The hard limits of a holder.
-pub(crate) fn hard(at: &At, holder: &Holder) -> Amounts {
+pub(crate) fn hard(at: &At, holder: &QuotaSubject) -> Amounts {
     let quota = object::get::<Quota>(at, None, &holder.to_string()).ok().flatten();
     quota.map(|quota| quota.spec.hard).unwrap_or_default()
 }
 
 /// Whether any quota that applies to the VM limits this resource.
-pub(crate) fn limits(at: &At, vm: &Object<Vm>, what: Counted) -> bool {
+pub(crate) fn limits(at: &At, vm: &Object<Vm>, what: QuotaResource) -> bool {
     let Meta { name, owner, project, .. } = vm.meta.clone();
     let whose = Whose { name, owner, project };
     let mut quotas = whose
@@ -309,7 +309,7 @@ pub(crate) fn limits(at: &At, vm: &Object<Vm>, what: Counted) -> bool {
 
 /// A holder's rate limit in requests per second. Called for every request, so it decodes only that
 /// field.
-pub fn requests(at: &At, holder: &Holder) -> Option<u32> {
+pub fn requests(at: &At, holder: &QuotaSubject) -> Option<u32> {
     #[derive(Deserialize)]
     struct Record {
         spec: Rate,
@@ -342,7 +342,7 @@ pub(crate) fn recount(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
     if missing.is_empty() {
         return Ok(());
     }
-    unchanged_record(txn, at, RECOUNTED);
+    require_unchanged_record(txn, at, RECOUNTED);
     txn.puts.push(Put::json(Key::new(RECOUNTED), &now)?);
     let add = |(name, delta)| CounterAdd { name, delta, min: None, max: None };
     txn.counters.extend(missing.into_iter().map(add));
@@ -350,10 +350,10 @@ pub(crate) fn recount(at: &At, txn: &mut Txn, now: Time) -> Result<()> {
 }
 
 /// Deletes the quota of a holder that is being deleted.
-pub(crate) fn forget(at: &At, txn: &mut Txn, holder: &Holder) {
+pub(crate) fn forget(at: &At, txn: &mut Txn, holder: &QuotaSubject) {
     let family = key::object::<Quota>(None, &holder.to_string());
-    unchanged_record(txn, at, &family);
-    txn.deletes.extend(at.family(&family).into_iter().map(|record| record.key.clone()));
+    require_unchanged_record(txn, at, &family);
+    txn.deletes.extend(at.object_records(&family).into_iter().map(|record| record.key.clone()));
 }
 
 impl Resource for Quota {
@@ -386,10 +386,10 @@ impl Resource for Quota {
 }
 
 /// Requires that the quota's holder exists and is unchanged at commit.
-fn exists(at: &At, txn: &mut Txn, holder: &Holder) -> Result<()> {
+fn exists(at: &At, txn: &mut Txn, holder: &QuotaSubject) -> Result<()> {
     fn held<K: Kind>(at: &At, txn: &mut Txn, name: &str) -> Result<()> {
         let found = object::get::<K>(at, None, name)?;
-        unchanged(
+        require_unchanged(
             txn,
             None,
             &found.ok_or_else(|| Error::not_found(K::KIND, name).at("meta.name"))?,
@@ -397,10 +397,10 @@ fn exists(at: &At, txn: &mut Txn, holder: &Holder) -> Result<()> {
         Ok(())
     }
     match holder {
-        Holder::System => Ok(()),
-        Holder::Organization(name) => held::<Organization>(at, txn, name.as_str()),
-        Holder::Project(name) => held::<Project>(at, txn, name.as_str()),
-        Holder::User(name) => held::<User>(at, txn, name.as_str()),
+        QuotaSubject::System => Ok(()),
+        QuotaSubject::Organization(name) => held::<Organization>(at, txn, name.as_str()),
+        QuotaSubject::Project(name) => held::<Project>(at, txn, name.as_str()),
+        QuotaSubject::User(name) => held::<User>(at, txn, name.as_str()),
     }
 }
 
@@ -409,7 +409,7 @@ fn check(at: &At, spec: &QuotaSpec) -> Result<()> {
         .hard
         .keys()
         .chain(spec.soft.keys())
-        .any(|what| matches!(what, Counted::Users | Counted::Grants))
+        .any(|what| matches!(what, QuotaResource::Users | QuotaResource::Grants))
     {
         version::require(at, SHARING, "a quota of users or grants")?;
     }
@@ -420,8 +420,9 @@ fn check(at: &At, spec: &QuotaSpec) -> Result<()> {
         )
         .hint("leave it out for no limit"));
     }
-    let beyond =
-        |(what, soft): &(&Counted, &u64)| spec.hard.get(what).is_some_and(|hard| hard < *soft);
+    let beyond = |(what, soft): &(&QuotaResource, &u64)| {
+        spec.hard.get(what).is_some_and(|hard| hard < *soft)
+    };
     match spec.soft.iter().find(beyond) {
         None => Ok(()),
         Some((what, _)) => {

@@ -7,8 +7,8 @@ use novacron_model::{Error, Group, Image, Kind, Name, Network, Object, Pool, Res
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{Home, Request, unchanged};
-use crate::coming;
+use crate::admission::{ProjectRef, Request, require_unchanged};
+use crate::pending_image;
 
 pub(crate) fn pool(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<()> {
     find::<Pool>(at, txn, None, name.as_str(), field).map(drop)
@@ -17,7 +17,7 @@ pub(crate) fn pool(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Re
 pub(crate) fn network(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Network>> {
@@ -27,7 +27,7 @@ pub(crate) fn network(
 pub(crate) fn group(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Group>> {
@@ -38,7 +38,7 @@ pub(crate) fn group(
 pub(crate) fn image(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Image>> {
@@ -51,7 +51,7 @@ pub(crate) fn image(
 pub(crate) fn image_to_come(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     name: &ImageName,
     field: &str,
 ) -> Result<Object<Image>> {
@@ -60,7 +60,7 @@ pub(crate) fn image_to_come(
     }
     let image: Object<Image> = find(request.at, txn, Some(home.uid), name.as_str(), field)?;
     let published = matches!(image.spec.source, ImageSource::Catalogue(_));
-    if !(published && coming::is_awaited(&image)) {
+    if !(published && pending_image::is_awaited(&image)) {
         check_ready(&image, field)?;
     }
     Ok(image)
@@ -88,6 +88,6 @@ fn find<K: Kind>(
         return Err(Error::invalid(field, format!("{kind} \"{name}\" does not exist"))
             .hint(format!("see `novacron {} list`", K::KIND)));
     };
-    unchanged(txn, scope, &found);
+    require_unchanged(txn, scope, &found);
     Ok(found)
 }

@@ -15,9 +15,9 @@ use novacron_model::{
 };
 use novacron_store::{Snapshot, Txn, object};
 
-use crate::admission::{Admitted, Request, unchanged, unchanged_record};
+use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
+use crate::events::{self, EventDraft};
 use crate::index;
-use crate::journal::{self, Note};
 use crate::token;
 use crate::user::sign_in::from;
 
@@ -47,7 +47,7 @@ pub enum Renewal {
 
 /// Exchanges the one-time code of a sign-in link for a session, and returns the session's name. The
 /// same transaction deletes the code's token, so only one of two concurrent exchanges succeeds.
-pub fn trade(
+pub fn exchange_code(
     request: &mut Request<'_>,
     code_hash: &str,
     address: Option<IpAddr>,
@@ -82,10 +82,10 @@ pub(crate) fn open(
     let who = user.map_or_else(|| "a browser".to_owned(), |user| user.name().to_owned());
     if let Some(user) = user {
         let family = key::object::<User>(None, user.name());
-        unchanged_record(txn, request.at, &family);
+        require_unchanged_record(txn, request.at, &family);
         let last = LastSignIn { at: request.now, address };
         object::put_section(txn, request.at, &family, SIGN_IN, &last, Vec::new())?;
-        make_room(txn, request.at, user);
+        evict_oldest(txn, request.at, user);
     }
     let local = user.is_some_and(|user| user.status.identity.is_none());
     let lifetime = if local { LIFETIME } else { SHORT_LIFETIME };
@@ -108,11 +108,11 @@ pub(crate) fn open(
     let text = format!("{who} signed in{}", from(address));
     let (object, kind, level) = (user.map(Object::reference), "user.signed_in", Level::Info);
     let actor = user.map_or(request.actor, Object::name);
-    journal::note(txn, request.now, Note { actor, level, kind, object, text })?;
+    events::note(txn, request.now, EventDraft { actor, level, kind, object, text })?;
     Ok(name)
 }
 
-fn make_room(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
+fn evict_oldest(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
     let mut sessions = tokens(at, user);
     sessions.retain(|token| token.spec.purpose == TokenPurpose::Session);
     sessions.sort_by_key(|session| session.meta.created);
@@ -133,7 +133,7 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
     let session = object::get::<Token>(request.at, None, name)?;
     let session = session.filter(|session| {
         session.spec.purpose == TokenPurpose::Session
-            && token::lets_in(request.at, request.now, session)
+            && token::is_valid(request.at, request.now, session)
     });
     let ended = || Error::new(Code::Unauthenticated, "the session has ended").hint("sign in again");
     let session = session.ok_or_else(ended)?;
@@ -144,7 +144,7 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
         return Ok((Admitted::done(txn), Renewal::Next(newest.number)));
     }
     let family = key::object::<Token>(None, name);
-    unchanged_record(&mut txn, request.at, &key::section(&family, RENEWED));
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, RENEWED));
     // A higher number is valid too: this snapshot may be stale or restored from a backup.
     if number < newest.number {
         object::remove(&mut txn, request.at, None, &session);
@@ -153,7 +153,7 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
         return Ok((Admitted::done(txn), Renewal::Stolen));
     }
     let next = Renewed { number: number + 1, at: request.now };
-    unchanged(&mut txn, None, &session);
+    require_unchanged(&mut txn, None, &session);
     object::put_section(&mut txn, request.at, &family, RENEWED, &next, Vec::new())?;
     Ok((Admitted::done(txn), Renewal::Next(next.number)))
 }
@@ -165,7 +165,7 @@ fn stolen(request: &Request<'_>, txn: &mut Txn, session: &Object<Token>) -> Resu
         format!("a session of {who} was ended: its refresh token was reused and may be stolen");
     let (kind, level) = ("session.stolen", Level::Warning);
     let object = Some(session.reference());
-    journal::note(txn, request.now, Note { actor: request.actor, level, kind, object, text })
+    events::note(txn, request.now, EventDraft { actor: request.actor, level, kind, object, text })
 }
 
 /// Whether the session is valid and this is its latest sequence number.
@@ -173,7 +173,7 @@ pub fn is_newest(at: &Snapshot, now: Time, name: &str, number: u64) -> bool {
     let session = object::get::<Token>(at, None, name).ok().flatten();
     session.is_some_and(|session| {
         let newest = session.status.renewed.as_ref().map_or(0, |renewed| renewed.number);
-        token::lets_in(at, now, &session) && newest == number
+        token::is_valid(at, now, &session) && newest == number
     })
 }
 
@@ -186,7 +186,7 @@ pub(crate) fn end_all(
     which: impl Fn(&Object<Token>) -> bool,
 ) {
     let family = key::object::<User>(None, user.name());
-    unchanged_record(txn, at, &key::section(&family, SIGN_IN));
+    require_unchanged_record(txn, at, &key::section(&family, SIGN_IN));
     let ended = tokens(at, user).into_iter().filter(which);
     ended.for_each(|token| object::remove(txn, at, None, &token));
 }

@@ -8,11 +8,12 @@ use novacron_model::{Error, Kind, Name, Node, Object, Result, Snapshot, Time, Vm
 use novacron_store::{Key, Snapshot as At, Txn, object};
 
 use crate::admission::{
-    Admitted, DeleteOptions, Request, Resource, check_alive, fixed, kept_by_project, unchanged,
+    Admitted, DeleteOptions, Request, Resource, check_alive, immutable_field, kept_by_project,
+    require_unchanged,
 };
 use crate::index::{self, row};
 use crate::plan::Plan;
-use crate::{copying, placing, task};
+use crate::{storage_placement, task, volume_copy};
 
 impl Resource for Snapshot {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
@@ -38,10 +39,10 @@ impl Resource for Snapshot {
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         check_alive(old)?;
         if old.spec.vm != new.spec.vm {
-            return Err(fixed("spec.vm"));
+            return Err(immutable_field("spec.vm"));
         }
         if old.spec.parent != new.spec.parent {
-            return Err(fixed("spec.parent"));
+            return Err(immutable_field("spec.parent"));
         }
         Ok(())
     }
@@ -55,8 +56,8 @@ impl Resource for Snapshot {
             return task::again(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        copying::none_from(request.at, &mut txn, old)?;
-        let task = placing::begin_deletion(request, &mut txn, old)?;
+        volume_copy::none_from(request.at, &mut txn, old)?;
+        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 }
@@ -68,10 +69,10 @@ pub(crate) fn take(
     vm: &Object<Vm>,
     draft: DraftMeta,
 ) -> Result<Object<Snapshot>> {
-    crate::vm::check_stays(vm)?;
+    crate::vm::check_not_deleting_or_migrating(vm)?;
     check_power(request.at, vm)?;
     let home = request.home()?;
-    unchanged(txn, Some(home.uid), vm);
+    require_unchanged(txn, Some(home.uid), vm);
     let meta = request.new_meta::<Snapshot>(txn, draft)?;
     let spec = SnapshotSpec { vm: Name::new(vm.name())?, parent: parent(request.at, vm) };
     let snapshot = Object::<Snapshot> { meta, spec, status: SnapshotStatus::default() };
@@ -126,9 +127,9 @@ pub(crate) fn plan(at: &At, family: &str, now: Time) -> Result<Plan> {
     let Some(snapshot) = object::by_key::<Snapshot>(at, family)? else {
         return Ok(Plan::default());
     };
-    let home = crate::admission::Home::of(at, &snapshot)?;
+    let home = crate::admission::ProjectRef::of(at, &snapshot)?;
     if snapshot.meta.deleting.is_none() {
-        let served = copying::served(at, &home, &snapshot, now)?;
+        let served = volume_copy::served(at, &home, &snapshot, now)?;
         return Ok(served.map(Plan::commit).unwrap_or_default());
     }
     let vm = object::get::<Vm>(at, Some(home.uid), snapshot.spec.vm.as_str())?;
@@ -136,7 +137,7 @@ pub(crate) fn plan(at: &At, family: &str, now: Time) -> Result<Plan> {
     let alive = at.get(family).is_some_and(|record| record.index.contains(&mine));
     let node = vm.as_ref().and_then(crate::vm::node);
     let cleaned = match node {
-        Some(node) => placing::is_cleaned(at, family, node),
+        Some(node) => storage_placement::is_cleaned(at, family, node),
         None => at.get(&key::section(family, key::CLEANED)).is_some(),
     };
     if alive && !cleaned {

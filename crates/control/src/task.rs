@@ -10,16 +10,16 @@ use novacron_model::{Error, Kind, Level, Meta, Object, Result, Task, Time, key};
 use novacron_store::{CounterAdd, Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
-use crate::admission::{Admitted, DeleteOptions, Home, Request, Resource};
+use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource};
+use crate::events::{self, EventDraft, display_ref};
 use crate::index::{self, OPEN, row};
-use crate::journal::{self, Note, called};
 use crate::plan::Plan;
 use crate::{balance, maintenance};
 
 mod cancel;
+mod cleanup;
 mod goal;
 mod prune;
-mod remains;
 
 pub use cancel::cancel;
 pub(crate) use prune::{forget_all, oldest};
@@ -166,8 +166,8 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
     if task.spec.action == Action::Balance {
         return balance::plan(at, family, &task, now);
     }
-    let home = Home::of(at, &task)?;
-    let outcome = match goal::judge(at, &home, &task, now)? {
+    let home = ProjectRef::of(at, &task)?;
+    let outcome = match goal::evaluate(at, &home, &task, now)? {
         Verdict::Wait => return Ok(Plan::default()),
         Verdict::Done => Outcome { state: TaskState::Succeeded, finished: now, error: None },
         Verdict::Failed(error) => {
@@ -180,7 +180,7 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
     }
     let mut txn = end(at, &home, family, &task, &outcome)?;
     if outcome.state == TaskState::Failed {
-        remains::clear(at, &home, &task, now, &mut txn)?;
+        cleanup::clear(at, &home, &task, now, &mut txn)?;
     }
     if task.spec.action == Action::Drain {
         object::put_section(&mut txn, at, family, "log", &task.status.log, Vec::new())?;
@@ -191,7 +191,7 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
 /// Ends a task and appends it to the history. `task` must be final except for its outcome.
 pub(crate) fn end(
     at: &Snapshot,
-    home: &Home,
+    home: &ProjectRef,
     family: &str,
     task: &Object<Task>,
     outcome: &Outcome,
@@ -208,15 +208,15 @@ pub(crate) fn end(
     if let (TaskState::Failed, Some(error)) = (outcome.state, &outcome.error) {
         let target = &task.spec.target;
         let text =
-            format!("{} of {} failed: {error}", goal::noun(task.spec.action), called(target));
-        let note = Note {
+            format!("{} of {} failed: {error}", goal::noun(task.spec.action), display_ref(target));
+        let note = EventDraft {
             actor: &task.meta.owner,
             level: Level::Error,
             kind: "task.failed",
             object: Some(target.clone()),
             text,
         };
-        journal::note(&mut txn, outcome.finished, note)?;
+        events::note(&mut txn, outcome.finished, note)?;
     }
     Ok(txn)
 }
@@ -224,7 +224,7 @@ pub(crate) fn end(
 /// Ends a migration's task. Only the migration planner knows the outcome.
 pub(crate) fn conclude(
     at: &Snapshot,
-    home: &Home,
+    home: &ProjectRef,
     task: Uuid,
     outcome: &Outcome,
     migrated: &Migrated,
@@ -244,7 +244,7 @@ pub(crate) fn conclude(
 pub(crate) fn note_migration(
     txn: &mut Txn,
     at: &Snapshot,
-    home: &Home,
+    home: &ProjectRef,
     task: Uuid,
     migrated: &Migrated,
 ) -> Result<()> {

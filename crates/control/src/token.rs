@@ -6,7 +6,7 @@ use novacron_model::token::{HASH_INDEX, TokenLimits, TokenPurpose, TokenSpec, To
 use novacron_model::{Error, Object, Project, Result, Role, Seconds, Time, Token, User};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, Request, Resource, fixed, unchanged};
+use crate::admission::{Admitted, Request, Resource, immutable_field, require_unchanged};
 use crate::index::{self, Row, row};
 use crate::plan::Plan;
 use crate::user;
@@ -29,11 +29,11 @@ pub fn issue(
 /// Finds the valid token whose secret has this hex SHA-256.
 pub fn find(at: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Token>> {
     let token = object::indexed::<Token>(at, HASH_INDEX, secret_hash).into_iter().next()?;
-    lets_in(at, now, &token).then_some(token)
+    is_valid(at, now, &token).then_some(token)
 }
 
 /// Whether a token is valid: it has not expired, and its user, if any, is active.
-pub fn lets_in(at: &Snapshot, now: Time, token: &Object<Token>) -> bool {
+pub fn is_valid(at: &Snapshot, now: Time, token: &Object<Token>) -> bool {
     token.spec.expires.is_none_or(|expires| expires > now)
         && token
             .spec
@@ -66,16 +66,16 @@ impl Resource for Token {
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         if old.spec.purpose != new.spec.purpose {
-            return Err(fixed("spec.purpose"));
+            return Err(immutable_field("spec.purpose"));
         }
         if old.spec.expires != new.spec.expires {
-            return Err(fixed("spec.expires").hint("create a new token"));
+            return Err(immutable_field("spec.expires").hint("create a new token"));
         }
         if old.spec.user != new.spec.user {
-            return Err(fixed("spec.user").hint("create a new token"));
+            return Err(immutable_field("spec.user").hint("create a new token"));
         }
         if TokenLimits::of(&old.spec) != TokenLimits::of(&new.spec) {
-            return Err(fixed("spec.role").hint("create a new token"));
+            return Err(immutable_field("spec.role").hint("create a new token"));
         }
         check_description(&new.spec.description)
     }
@@ -122,7 +122,7 @@ fn limits(at: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>>
         let message = format!("project \"{name}\" does not exist");
         return Err(Error::invalid("spec.project", message));
     };
-    unchanged(txn, None, &project);
+    require_unchanged(txn, None, &project);
     Ok(Some(row(PLACE_INDEX, &project.meta.uid)))
 }
 

@@ -6,13 +6,15 @@ pub mod backoff;
 pub mod credentials;
 pub mod sign_in;
 
-use novacron_model::quota::Holder;
+use novacron_model::quota::QuotaSubject;
 use novacron_model::request::{DeletePreview, Draft};
 use novacron_model::user::{UserSpec, UserStatus};
 use novacron_model::{Error, Name, Object, Result, Token, User, UserRef};
 use novacron_store::{Key, Snapshot, Txn, object};
 
-use crate::admission::{Admitted, DeleteOptions, Request, Resource, fixed, unchanged};
+use crate::admission::{
+    Admitted, DeleteOptions, Request, Resource, immutable_field, require_unchanged,
+};
 use crate::{grant, index, organization, quota};
 
 const TEXT_BYTES_MAX: usize = 256;
@@ -41,7 +43,7 @@ pub(crate) fn named(at: &Snapshot, txn: &mut Txn, user: &UserRef) -> Result<User
     let found = object::get::<User>(at, None, user.name.as_str())?;
     let found = found.filter(|found| user.uid.is_nil() || user.uid == found.meta.uid);
     let found = found.ok_or_else(|| unknown(user.name.as_str()))?;
-    unchanged(txn, None, &found);
+    require_unchanged(txn, None, &found);
     Ok(UserRef { name: user.name.clone(), uid: found.meta.uid })
 }
 
@@ -68,10 +70,10 @@ impl Resource for User {
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
         if old.spec.kind != new.spec.kind {
-            return Err(fixed("spec.kind"));
+            return Err(immutable_field("spec.kind"));
         }
         if old.spec.organization != new.spec.organization {
-            return Err(fixed("spec.organization"));
+            return Err(immutable_field("spec.organization"));
         }
         check(&new.spec)
     }
@@ -88,7 +90,7 @@ impl Resource for User {
             object::remove(&mut txn, request.at, None, &token);
         }
         grant::forget(request.at, &mut txn, old.meta.uid);
-        quota::forget(request.at, &mut txn, &Holder::User(Name::new(old.name())?));
+        quota::forget(request.at, &mut txn, &QuotaSubject::User(Name::new(old.name())?));
         txn.deletes.push(Key::from(credentials::key(old.meta.uid)));
         request.remove(&mut txn, old)?;
         Ok(Admitted::done(txn))

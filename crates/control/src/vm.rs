@@ -17,10 +17,9 @@ use serde_json::Value;
 
 use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_alive};
 use crate::plan::Plan;
-use crate::scheduler::{self, Fleet};
-use crate::{coming, migration};
+use crate::scheduler::{self, NodeCache};
+use crate::{migration, pending_image};
 
-mod along;
 mod attach;
 mod check;
 mod clone;
@@ -28,22 +27,23 @@ mod create;
 mod delete;
 mod disks;
 mod finalise;
-mod follow;
 mod ha;
 mod hardware;
-mod machine;
+mod image_defaults;
 mod migrate;
 mod ports;
+mod power;
 mod schedule;
+mod storage_migration;
+mod sync_spec;
 mod update;
-mod verbs;
 
 pub use attach::{attach, detach};
 pub use clone::clone;
 pub use migrate::migrate;
+pub use power::{pause, reset, restart, restore, resume, start, stop};
+pub(crate) use power::{stop_order, turn};
 pub use update::revert;
-pub use verbs::{pause, reset, restart, restore, resume, start, stop};
-pub(crate) use verbs::{stop_order, turn};
 
 /// Status section with the one-shot commands, such as restart and reset.
 pub(crate) const ORDERS: &str = "orders";
@@ -52,7 +52,7 @@ pub(crate) const PLACEMENT: &str = "placement";
 
 impl Resource for Vm {
     fn fill_draft(request: &Request<'_>, draft: &mut Value) -> Result<()> {
-        machine::fill(request, draft)
+        image_defaults::fill(request, draft)
     }
 
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
@@ -82,7 +82,7 @@ impl Resource for Vm {
 
 /// The VM planner. Handles deletion, migration, guest-initiated state changes, released resources,
 /// placement and scheduled snapshots.
-pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) -> Result<Plan> {
+pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut NodeCache) -> Result<Plan> {
     let Some(vm) = object::by_key::<Vm>(at, family)? else { return Ok(Plan::default()) };
     if vm.meta.deleting.is_some() {
         return Ok(finalise::plan(at, family, &vm, now)?.map(Plan::commit).unwrap_or_default());
@@ -93,13 +93,13 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) ->
     if let Some(txn) = migration::forget_lost(at, family, &vm) {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = follow::plan(at, &vm, now)? {
+    if let Some(txn) = sync_spec::plan(at, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = attach::let_go(at, &vm, now)? {
+    if let Some(txn) = attach::release_detached(at, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = hardware::settle(at, family, &vm)? {
+    if let Some(txn) = hardware::resolve_hardware(at, family, &vm)? {
         return Ok(Plan::commit(txn));
     }
     if let Some(txn) = scheduler::settle(at, family, &vm)? {
@@ -108,14 +108,14 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut Fleet) ->
     if node(&vm).is_some() {
         return schedule::plan(at, family, &vm, now);
     }
-    if let Some(txn) = coming::settle(at, &vm)? {
+    if let Some(txn) = pending_image::resolve_pending(at, &vm)? {
         return Ok(Plan::commit(txn));
     }
     scheduler::plan(at, family, &vm, now, fleet)
 }
 
 /// Rejects a VM that is being deleted or migrated.
-pub(crate) fn check_stays(vm: &Object<Vm>) -> Result<()> {
+pub(crate) fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
     check_alive(vm)?;
     migration::check_none(vm)
 }
@@ -147,7 +147,7 @@ pub(crate) fn put_spec(
     mut new: Object<Vm>,
     rows: Option<Vec<crate::index::Row>>,
 ) -> Result<Object<Vm>> {
-    let home = crate::admission::Home::of(at, old)?;
+    let home = crate::admission::ProjectRef::of(at, old)?;
     new.meta.generation = old.meta.generation + 1;
     crate::admission::rewrite(txn, at, Some(home.uid), old, &new, rows)?;
     Ok(new)

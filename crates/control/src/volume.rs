@@ -10,13 +10,13 @@ use novacron_model::{Bytes, Error, Image, Name, Object, Result, Vm, Volume, key}
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
 use crate::admission::{
-    Admitted, DeleteOptions, Home, Request, Resource, check_alive, fixed, kept_by_project,
-    unchanged_record,
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_alive, immutable_field,
+    kept_by_project, require_unchanged_record,
 };
-use crate::coming::{self, Coming, is_awaited};
 use crate::index::{self, Row, row};
+use crate::pending_image::{self, SourceState, is_awaited};
 use crate::plan::Plan;
-use crate::{copying, migration, placing, published, reference, task};
+use crate::{catalogue, migration, reference, storage_placement, task, volume_copy};
 
 /// Status section that says which VM holds a volume.
 pub(crate) const ATTACHMENT: &str = "attachment";
@@ -28,15 +28,16 @@ impl Resource for Volume {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let mut spec = draft.spec;
-        published::settle(request, &mut txn, &mut spec.image, "spec.image")?;
+        catalogue::settle(request, &mut txn, &mut spec.image, "spec.image")?;
         let home = request.home()?;
-        let copying = copying::settle(request, &mut txn, &home, &mut spec, "spec", None)?;
-        let rows = settle(request, &mut txn, &home, &mut spec, "spec")?;
+        let copying =
+            volume_copy::resolve_source(request, &mut txn, &home, &mut spec, "spec", None)?;
+        let rows = resolve_spec(request, &mut txn, &home, &mut spec, "spec")?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let volume = Object::<Self> { meta, spec, status: VolumeStatus::default() };
         request.put_new(&mut txn, &volume, rows)?;
         if let Some(copying) = &copying {
-            copying::begin(&mut txn, request.at, &home, &volume, copying)?;
+            volume_copy::begin(&mut txn, request.at, &home, &volume, copying)?;
         }
         let task = task::begin(request, &mut txn, Action::Create, &volume, 0)?;
         Ok(Admitted::task(txn, task))
@@ -56,7 +57,7 @@ impl Resource for Volume {
             ("spec.image_disk", old.spec.image_disk != new.spec.image_disk),
         ];
         if let Some((field, _)) = changed.iter().find(|(_, changed)| *changed) {
-            return Err(fixed(field).hint("create another volume"));
+            return Err(immutable_field(field).hint("create another volume"));
         }
         let mut txn = Txn::new();
         if old.spec != new.spec {
@@ -64,7 +65,7 @@ impl Resource for Volume {
         }
         if old.spec.size != new.spec.size {
             check_grown(old, new.spec.size)?;
-            copying::none_from(request.at, &mut txn, old)?;
+            volume_copy::none_from(request.at, &mut txn, old)?;
         }
         check_limits(new.spec.limits.as_ref(), "spec.limits")?;
         request.put_changed(&mut txn, old, &new, None)?;
@@ -87,8 +88,8 @@ impl Resource for Volume {
         }
         let mut txn = Txn::new();
         held_by_none(request, &mut txn, old)?;
-        copying::none_from(request.at, &mut txn, old)?;
-        let task = placing::begin_deletion(request, &mut txn, old)?;
+        volume_copy::none_from(request.at, &mut txn, old)?;
+        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -99,15 +100,17 @@ impl Resource for Volume {
             return;
         }
         if let Some(location) = &status.location {
-            let home = Home::of(at, volume);
-            let coming = home.and_then(|home| coming::to_node(at, &home, volume, &location.node));
+            let home = ProjectRef::of(at, volume);
+            let coming =
+                home.and_then(|home| pending_image::to_node(at, &home, volume, &location.node));
             volume.status.reason = coming.ok().flatten();
             return;
         }
-        let coming = Home::of(at, volume).and_then(|home| coming::of_volume(at, &home, volume));
+        let coming =
+            ProjectRef::of(at, volume).and_then(|home| pending_image::of_volume(at, &home, volume));
         volume.status.reason = match coming {
-            Ok(Coming::Waiting(reason)) => Some(reason),
-            Ok(Coming::Failed(error)) => Some(error.message),
+            Ok(SourceState::Waiting(reason)) => Some(reason),
+            Ok(SourceState::Failed(error)) => Some(error.message),
             _ => None,
         };
     }
@@ -115,10 +118,10 @@ impl Resource for Volume {
 
 /// Validates a new volume's spec, fills in its size, and returns its index rows. `path` is the
 /// spec's field path in the request.
-pub(crate) fn settle(
+pub(crate) fn resolve_spec(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     spec: &mut VolumeSpec,
     path: &str,
 ) -> Result<Vec<Row>> {
@@ -276,42 +279,42 @@ pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
     let Some(volume) = object::by_key::<Volume>(at, family)? else { return Ok(Plan::default()) };
     let location = volume.status.location.as_ref();
     if volume.meta.deleting.is_some() {
-        let txn = placing::finalise(at, &volume, family, &volume.spec.pool, location)?;
+        let txn = storage_placement::finalise(at, &volume, family, &volume.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
     if let Some(location) = location {
-        let txn = match copying::finish(family, &volume) {
+        let txn = match volume_copy::finish(family, &volume) {
             Some(txn) => Some(txn),
-            None => hand_on(at, &volume, family, location)?,
+            None => reassign(at, &volume, family, location)?,
         };
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    let home = Home::of(at, &volume)?;
-    if coming::of_volume(at, &home, &volume)? != Coming::Here {
+    let home = ProjectRef::of(at, &volume)?;
+    if pending_image::of_volume(at, &home, &volume)? != SourceState::Here {
         return Ok(Plan::default());
     }
     let Some(node) = node_for(at, &volume)? else { return Ok(Plan::default()) };
     if volume.spec.size == Bytes(0) {
-        let sized = coming::size(at, &home, &volume, Bytes(0))?;
+        let sized = pending_image::size(at, &home, &volume, Bytes(0))?;
         return Ok(sized.map(Plan::commit).unwrap_or_default());
     }
     let mut txn = Txn::new();
     // The volume must be on its VM's node, also if it is attached concurrently.
-    unchanged_record(&mut txn, at, &key::section(family, ATTACHMENT));
-    placing::locate(&mut txn, at, &volume, family, &node)?;
+    require_unchanged_record(&mut txn, at, &key::section(family, ATTACHMENT));
+    storage_placement::locate(&mut txn, at, &volume, family, &node)?;
     Ok(Plan::commit(txn))
 }
 
 /// Reassigns an unattached volume in a shared pool if needed. Attached volumes move with their VM.
-fn hand_on(
+fn reassign(
     at: &Snapshot,
     volume: &Object<Volume>,
     family: &str,
     location: &Location,
 ) -> Result<Option<Txn>> {
-    match placing::shared(at, &volume.spec.pool)? {
+    match storage_placement::shared(at, &volume.spec.pool)? {
         Some(pool) if volume.status.attachment.is_none() => {
-            placing::hand_on(at, volume, family, &pool, location)
+            storage_placement::reassign(at, volume, family, &pool, location)
         }
         _ => Ok(None),
     }
@@ -320,25 +323,27 @@ fn hand_on(
 /// Chooses a volume's node: its VM's node (the scheduler places both if neither has one), else the
 /// node of its copy source, else the node of its image, else the emptiest node.
 fn node_for(at: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
-    let home = Home::of(at, volume)?;
+    let home = ProjectRef::of(at, volume)?;
     if let Some(attachment) = &volume.status.attachment {
         let vm = object::get::<Vm>(at, Some(home.uid), attachment.vm.as_str())?;
         if let Some(vm) = vm.filter(|vm| vm.meta.uid == attachment.vm_uid) {
             return Ok(vm.status.placement.and_then(|placement| placement.node));
         }
     }
-    if let Some(source) = copying::source(at, &home, volume)? {
+    if let Some(source) = volume_copy::source(at, &home, volume)? {
         return Ok(source.status.location.map(|location| location.node));
     }
-    let pool = placing::shared(at, &volume.spec.pool)?;
+    let pool = storage_placement::shared(at, &volume.spec.pool)?;
     let image = match &volume.spec.image {
         Some(image) => object::get::<Image>(at, Some(home.uid), image.as_str())?,
         None => None,
     };
     let near = image.and_then(|image| image.status.location).map(|location| location.node);
     let fits = |node: &Name| {
-        let reached = pool.as_ref().is_none_or(|pool| placing::reaches(pool, node.as_str()));
-        reached && placing::ready_nodes(at).iter().any(|ready| ready.name() == node.as_str())
+        let reached =
+            pool.as_ref().is_none_or(|pool| storage_placement::reaches(pool, node.as_str()));
+        reached
+            && storage_placement::ready_nodes(at).iter().any(|ready| ready.name() == node.as_str())
     };
-    Ok(near.filter(fits).or_else(|| placing::emptiest_node(at, pool.as_ref())))
+    Ok(near.filter(fits).or_else(|| storage_placement::emptiest_node(at, pool.as_ref())))
 }

@@ -11,50 +11,50 @@
 //!
 //! A worker can write only its own status and that of the objects on it; see [`writes`].
 
-mod commons;
-mod outlook;
+mod global_objects;
+mod node_view;
 mod writes;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use novacron_store::share::{Outlook, Rules};
+use novacron_store::view::{ViewBuilder, ViewPolicy};
 use novacron_store::{Change, Precondition, Snapshot, Txn};
 
-use commons::Commons;
+use global_objects::GlobalObjects;
 
 /// The access rules for workers.
 #[derive(Debug, Clone, Default)]
-pub struct Rights(Arc<Mutex<Arc<Commons>>>);
+pub struct WorkerPolicy(Arc<Mutex<Arc<GlobalObjects>>>);
 
-impl Rights {
-    fn lock(&self) -> MutexGuard<'_, Arc<Commons>> {
+impl WorkerPolicy {
+    fn lock(&self) -> MutexGuard<'_, Arc<GlobalObjects>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The objects that are currently visible to every worker.
-    fn commons(&self) -> Arc<Commons> {
+    fn global_objects(&self) -> Arc<GlobalObjects> {
         self.lock().clone()
     }
 }
 
-impl Rules for Rights {
+impl ViewPolicy for WorkerPolicy {
     fn begin(&self, at: &Snapshot) {
-        *self.lock() = Arc::new(Commons::of(at));
+        *self.lock() = Arc::new(GlobalObjects::of(at));
     }
 
     fn hear(&self, at: &Snapshot, changes: &[Change]) -> bool {
-        let before = self.commons();
+        let before = self.global_objects();
         if !changes.iter().any(|change| before.may_change(change)) {
             return false;
         }
-        let now = Commons::of(at);
+        let now = GlobalObjects::of(at);
         let differs = now != *before;
         *self.lock() = Arc::new(now);
         differs
     }
 
-    fn outlook(&self, node: &str, guests: Vec<String>) -> Box<dyn Outlook> {
-        Box::new(outlook::NodeOutlook::new(self.clone(), node, guests))
+    fn view_builder(&self, node: &str, guests: Vec<String>) -> Box<dyn ViewBuilder> {
+        Box::new(node_view::NodeViewBuilder::new(self.clone(), node, guests))
     }
 
     fn check(&self, at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {

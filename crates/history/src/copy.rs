@@ -7,7 +7,7 @@
 
 use std::future::Future;
 
-use novacron_model::chain::{Hash, Line};
+use novacron_model::chain::{ChainEntry, Hash};
 use novacron_model::history::Stream;
 use novacron_model::{Result, Time};
 use novacron_store::Snapshot;
@@ -25,7 +25,7 @@ pub trait Source: Sync {
         stream: Stream,
         after: u64,
         limit: usize,
-    ) -> impl Future<Output = Result<Vec<Line>>> + Send;
+    ) -> impl Future<Output = Result<Vec<ChainEntry>>> + Send;
 }
 
 /// A source that a database can follow.
@@ -35,7 +35,7 @@ pub trait Origin: Source {
 }
 
 impl Source for Snapshot {
-    async fn lines(&self, stream: Stream, after: u64, limit: usize) -> Result<Vec<Line>> {
+    async fn lines(&self, stream: Stream, after: u64, limit: usize) -> Result<Vec<ChainEntry>> {
         Ok(Snapshot::lines(self, stream.name(), after).take(limit).collect())
     }
 }
@@ -49,7 +49,7 @@ impl Origin for Snapshot {
 }
 
 impl Source for Database {
-    async fn lines(&self, stream: Stream, after: u64, limit: usize) -> Result<Vec<Line>> {
+    async fn lines(&self, stream: Stream, after: u64, limit: usize) -> Result<Vec<ChainEntry>> {
         self.after(stream, after, limit).await
     }
 }
@@ -119,7 +119,7 @@ async fn common(
         after = same,
         "the cluster's state has diverged: marking its former history as replaced"
     );
-    to.put_aside(stream, same + 1, now).await?;
+    to.mark_replaced(stream, same + 1, now).await?;
     Ok(same)
 }
 

@@ -11,7 +11,7 @@ use sqlx::{Any, AnyPool, Transaction};
 /// The connection pool's size: one writer and concurrent readers.
 const CONNECTIONS: u32 = 4;
 /// Timeout for acquiring a connection.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Commits survive a process crash without being synced one by one. Those lost in a power failure
 /// are copied again.
@@ -62,7 +62,7 @@ impl Database {
     async fn open(url: &str, engine: Engine, called: String) -> Result<Self> {
         install_default_drivers();
         let options = url.parse::<AnyConnectOptions>().map_err(|error| failed(&called, &error))?;
-        let pool = AnyPoolOptions::new().max_connections(CONNECTIONS).acquire_timeout(PATIENCE);
+        let pool = AnyPoolOptions::new().max_connections(CONNECTIONS).acquire_timeout(TIMEOUT);
         let pool = pool.after_connect(move |connection, _| {
             Box::pin(async move {
                 if engine == Engine::Sqlite {

@@ -1,7 +1,7 @@
 //! The `entries` table: entries are written in order, and read by sequence number or by filter.
 
-use novacron_model::chain::{Hash, Head, Line};
-use novacron_model::history::{Facts, Filter, Stream};
+use novacron_model::chain::{ChainEntry, Hash, Head};
+use novacron_model::history::{EntryAttributes, Filter, Stream};
 use novacron_model::{Result, Time};
 use serde_json::value::RawValue;
 use sqlx::any::AnyRow;
@@ -22,7 +22,7 @@ const SWEEP: i64 = 10_000;
 
 impl Database {
     /// Adds entries atomically; existing entries are left unchanged.
-    pub async fn add(&self, stream: Stream, lines: &[Line]) -> Result<()> {
+    pub async fn add(&self, stream: Stream, lines: &[ChainEntry]) -> Result<()> {
         let mut all = self.write().await?;
         let mut rest = lines;
         for size in SIZES {
@@ -48,7 +48,12 @@ impl Database {
     }
 
     /// Entries after a sequence number, oldest first.
-    pub async fn after(&self, stream: Stream, sequence: u64, limit: usize) -> Result<Vec<Line>> {
+    pub async fn after(
+        &self,
+        stream: Stream,
+        sequence: u64,
+        limit: usize,
+    ) -> Result<Vec<ChainEntry>> {
         let rows = sqlx::query(
             "SELECT sequence, former, hash, entry FROM entries \
              WHERE stream = $1 AND replaced = 0 AND sequence > $2 ORDER BY sequence LIMIT $3",
@@ -65,7 +70,7 @@ impl Database {
         filter: &Filter,
         before: u64,
         limit: usize,
-    ) -> Result<Vec<Line>> {
+    ) -> Result<Vec<ChainEntry>> {
         let (kind, name) = filter.object.clone().unzip();
         let texts = [
             ("project", filter.project.clone()),
@@ -118,7 +123,7 @@ impl Database {
 
     /// Marks entries from a sequence number on as replaced, because another state superseded
     /// theirs.
-    pub(crate) async fn put_aside(&self, stream: Stream, from: u64, now: Time) -> Result<()> {
+    pub(crate) async fn mark_replaced(&self, stream: Stream, from: u64, now: Time) -> Result<()> {
         // `replaced` is part of the key, so two replacements at the same time get distinct values.
         let aside = sqlx::query(
             "UPDATE entries SET replaced = ( \
@@ -173,7 +178,7 @@ impl Database {
 async fn insert(
     all: &mut Transaction<'static, Any>,
     stream: Stream,
-    lines: &[Line],
+    lines: &[ChainEntry],
 ) -> sqlx::Result<()> {
     let width = COLUMNS.len();
     let row = |row: usize| {
@@ -185,7 +190,7 @@ async fn insert(
     let sql = format!("INSERT INTO entries ({columns}) VALUES {rows} ON CONFLICT DO NOTHING");
     let mut query = sqlx::query(AssertSqlSafe(sql));
     for line in lines {
-        let facts = Facts::of(stream, line.entry.get());
+        let facts = EntryAttributes::of(stream, line.entry.get());
         let object = facts.object;
         let project = object.as_ref().and_then(|it| it.project.as_ref()).map(ToString::to_string);
         query = query
@@ -208,11 +213,11 @@ async fn insert(
 
 /// Decodes a row of `sequence, former, hash, entry`. A corrupted row still yields an entry, which
 /// fails verification.
-pub(crate) fn line(row: &AnyRow) -> Line {
+pub(crate) fn line(row: &AnyRow) -> ChainEntry {
     let text: String = row.try_get(3).unwrap_or_default();
     let entry = RawValue::from_string(text.clone());
     let entry = entry.or_else(|_| serde_json::value::to_raw_value(&text)).unwrap_or_default();
-    Line {
+    ChainEntry {
         sequence: number(row, 0),
         former: hash(row, 1),
         hash: hash(row, 2).unwrap_or_default(),

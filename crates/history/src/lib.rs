@@ -10,23 +10,23 @@
 //! has. So it resumes after any crash, a leader change, or a restore of the database from an older
 //! dump. Entries are stored as text with their chain hashes; the other columns exist for searching.
 //!
-//! [`fill`] backfills, from other nodes, entries that the store dropped before they were copied.
+//! [`backfill`] backfills, from other nodes, entries that the store dropped before they were copied.
 //!
 //! Entries that the cluster lost when its state was restored from a backup are marked as replaced,
 //! not deleted.
 
+mod backfill;
 mod copy;
 mod database;
 mod entries;
-mod fill;
-mod keeper;
 mod migrations;
 mod mirror;
+mod sync;
 mod verify;
 
+pub use backfill::backfill;
 pub use copy::{Origin, Source, copy};
 pub use database::Database;
-pub use fill::fill;
-pub use keeper::{Keeper, oldest};
 pub use migrations::{Schema, Step};
-pub use mirror::{Standing, mirror};
+pub use mirror::{MirrorStatus, mirror};
+pub use sync::{HistorySync, oldest};

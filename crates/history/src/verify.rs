@@ -1,7 +1,7 @@
 //! Verifies a stream in a database: its hash chain, its start, and its search columns.
 
-use novacron_model::chain::{Hash, Head, Inspection, Verification};
-use novacron_model::history::{Facts, Stream};
+use novacron_model::chain::{Hash, Head, Verification, Verifier};
+use novacron_model::history::{EntryAttributes, Stream};
 use novacron_model::{Result, Time};
 use sqlx::Row;
 use sqlx::any::AnyRow;
@@ -17,7 +17,7 @@ impl Database {
         expected: Vec<Head>,
         oldest: Time,
     ) -> Result<Verification> {
-        let (mut inspection, mut seen) = (Inspection::expecting(expected), 0);
+        let (mut inspection, mut seen) = (Verifier::expecting(expected), 0);
         loop {
             let rows = sqlx::query(
                 "SELECT sequence, former, hash, entry, time, level, actor, action, project, kind, name \
@@ -31,9 +31,9 @@ impl Database {
             }
             for row in &rows {
                 let mut line = line(row);
-                let facts = Facts::of(stream, line.entry.get());
+                let facts = EntryAttributes::of(stream, line.entry.get());
                 if seen == 0 && facts.time >= oldest {
-                    inspection.begins_late(&line);
+                    inspection.report_missing_prefix(&line);
                 }
                 // Skip tasks: an older version may have extracted fewer columns from them.
                 if stream != Stream::Tasks && !is_found_by(row, &facts) {
@@ -48,7 +48,7 @@ impl Database {
 
 /// Whether a row's search columns match its text. A mismatch hides the row from searches although
 /// the text is intact.
-fn is_found_by(row: &AnyRow, facts: &Facts) -> bool {
+fn is_found_by(row: &AnyRow, facts: &EntryAttributes) -> bool {
     let object = facts.object.as_ref();
     let numbers = [("time", facts.time.0), ("level", facts.level as i64)];
     let texts = [

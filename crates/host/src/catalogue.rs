@@ -9,7 +9,7 @@ use novacron_model::catalogue::{CatalogueEntry, image_name, is_entry};
 use novacron_model::{Error, Result};
 use serde::Deserialize;
 
-use crate::image::{Published, Sum, Unreached, fetch_text};
+use crate::image::{Checksum, Published, Unreached, fetch_text};
 
 const BUILT_IN: &str = include_str!("catalogue.toml");
 const TEXT_MAX: u64 = 4 << 20;
@@ -68,7 +68,7 @@ impl Catalogue {
                         )
                 })?
             }
-            (None, Some(sha256)) => Sum::Sha256(sha256.to_ascii_lowercase()),
+            (None, Some(sha256)) => Checksum::Sha256(sha256.to_ascii_lowercase()),
             (None, None) => return Err(Error::internal("an entry without a checksum")),
         };
         Ok(Published { name: entry.name, url: entry.url, sum })
@@ -137,7 +137,7 @@ fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
 
 /// Finds the checksum of the file at `url` in `sha256sum` or `sha512sum` output, with or without
 /// `--tag`.
-fn published_sum(text: &str, url: &str) -> Option<Sum> {
+fn published_sum(text: &str, url: &str) -> Option<Checksum> {
     let file = url.split(['?', '#']).next()?.rsplit('/').next()?;
     text.lines().find_map(|line| {
         let (sum, name) = match line.split_once(" = ") {
@@ -152,8 +152,8 @@ fn published_sum(text: &str, url: &str) -> Option<Sum> {
             return None;
         }
         match sum.len() {
-            64 => Some(Sum::Sha256(sum)),
-            128 => Some(Sum::Sha512(sum)),
+            64 => Some(Checksum::Sha256(sum)),
+            128 => Some(Checksum::Sha512(sum)),
             _ => None,
         }
     })
@@ -195,9 +195,9 @@ mod tests {
     fn checksums_are_found_in_what_publishers_write() {
         let (short, long) = ("ab".repeat(32), "CD".repeat(64));
         let gnu = format!("{short}  other.img\n{short} *x.img\n");
-        assert_eq!(published_sum(&gnu, "https://h/a/x.img"), Some(Sum::Sha256(short.clone())));
+        assert_eq!(published_sum(&gnu, "https://h/a/x.img"), Some(Checksum::Sha256(short.clone())));
         let tagged = format!("# x.img: 12 bytes\nSHA512 (x.img) = {long}\n");
-        let found = Some(Sum::Sha512(long.to_ascii_lowercase()));
+        let found = Some(Checksum::Sha512(long.to_ascii_lowercase()));
         assert_eq!(published_sum(&tagged, "https://h/x.img"), found);
         assert_eq!(published_sum(&gnu, "https://h/y.img"), None);
         assert_eq!(published_sum("zz  x.img\nab x.img\n", "https://h/x.img"), None);

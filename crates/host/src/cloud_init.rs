@@ -25,7 +25,7 @@ use novacron_model::{Error, Result};
 use serde_json::{Map, Value, json};
 use uuid::Uuid;
 
-use crate::storage::fault;
+use crate::storage::io_error;
 
 /// cloud-init finds the disk by this label.
 const LABEL: &str = "cidata";
@@ -70,7 +70,7 @@ pub fn write(path: &Path, disk: &[u8]) -> Result<()> {
     };
     written().map_err(|error| {
         let _ = fs::remove_file(&part);
-        fault::from_io(path, "write", &error)
+        io_error::from_io(path, "write", &error)
     })
 }
 

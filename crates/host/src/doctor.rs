@@ -3,7 +3,7 @@
 //! This module probes programs, ports and files; `judge` evaluates the results and is pure. Neither
 //! prints or changes anything.
 
-mod judge;
+mod checks;
 
 use std::ffi::OsStr;
 use std::io::ErrorKind;
@@ -17,7 +17,7 @@ use serde::Serialize;
 use tokio::process::Command;
 
 use crate::hardware::{self, Hardware};
-use crate::hypervisor::qemu::keep::uefi;
+use crate::hypervisor::qemu::vm_state::uefi;
 use crate::network;
 
 /// The programs, directory and addresses to check.
@@ -60,24 +60,24 @@ pub async fn examine(config: &Config) -> Vec<Finding> {
     let (qemu, qemu_img) = tokio::join!(version(&config.qemu), version(&config.qemu_img));
     let root = rustix::process::geteuid().is_root();
     let mut findings = vec![
-        judge::qemu(qemu.as_deref(), qemu_img.as_deref()),
-        judge::qemu_img(qemu_img.as_deref()),
-        judge::firmware(uefi()),
-        judge::tpm(version(Path::new("swtpm")).await.is_some()),
-        judge::acceleration(hardware::accelerator(), root),
-        judge::memory(Hardware::probe().memory),
+        checks::qemu(qemu.as_deref(), qemu_img.as_deref()),
+        checks::qemu_img(qemu_img.as_deref()),
+        checks::firmware(uefi()),
+        checks::tpm(version(Path::new("swtpm")).await.is_some()),
+        checks::acceleration(hardware::accelerator(), root),
+        checks::memory(Hardware::probe().memory),
     ];
-    findings.extend(config.listen.iter().map(|address| judge::port(*address, bind(*address))));
+    findings.extend(config.listen.iter().map(|address| checks::port(*address, bind(*address))));
     findings.push(data_dir(&config.data_dir));
-    findings.push(judge::rights(root));
-    findings.push(judge::bridges(network::rights::lacking()));
-    findings.push(judge::sandbox(Path::new("/proc/sys/kernel/seccomp").exists()));
-    findings.push(judge::cgroups(
+    findings.push(checks::rights(root));
+    findings.push(checks::bridges(network::privileges::missing_privilege()));
+    findings.push(checks::sandbox(Path::new("/proc/sys/kernel/seccomp").exists()));
+    findings.push(checks::cgroups(
         Path::new("/sys/fs/cgroup/cgroup.controllers").exists(),
         Path::new("/sys/fs/cgroup/memory").exists(),
         root,
     ));
-    findings.push(judge::kernel(&rustix::system::uname().release().to_string_lossy()));
+    findings.push(checks::kernel(&rustix::system::uname().release().to_string_lossy()));
     findings
 }
 
@@ -99,5 +99,5 @@ fn data_dir(path: &Path) -> Finding {
     let there = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
     let writable = rustix::fs::access(there, rustix::fs::Access::WRITE_OK).is_ok();
     let free = rustix::fs::statvfs(there).map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize));
-    judge::data_dir(path, writable, Bytes(free.unwrap_or(0)))
+    checks::data_dir(path, writable, Bytes(free.unwrap_or(0)))
 }

@@ -2,7 +2,7 @@
 //!
 //! Reads only `/proc`, `/sys` and `/dev/kvm`. The agent and the driver act on the results.
 
-mod cells;
+mod numa;
 
 use std::fs;
 use std::path::Path;
@@ -12,7 +12,7 @@ use novacron_model::CpuSet;
 use novacron_model::node::Cell;
 use novacron_model::units::Bytes;
 
-pub use cells::cells;
+pub use numa::cells;
 
 /// The host's hardware, as shown in the node's report.
 #[derive(Debug, Clone, PartialEq, Eq)]

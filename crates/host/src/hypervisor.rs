@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
-use novacron_model::figures::Totals;
+use novacron_model::metrics::Counters;
 use novacron_model::units::{Bytes, Time};
 use novacron_model::vm::{
     Cpu, DiskBus, Firmware, GuestAgent, NicModel, NumaPolicy, Preset, Protocol,
@@ -30,7 +30,9 @@ use tokio::sync::broadcast::{self, error::RecvError};
 use uuid::Uuid;
 
 pub use freeze::{Freeze, Frozen, while_frozen};
-pub use migration::{Migration, Mirror, PostCopy, Sending, Streams, Transfer, TransferState};
+pub use migration::{
+    Migration, MigrationParams, MigrationProgress, Mirror, PostCopy, Streams, TransferState,
+};
 
 /// The capabilities of a driver on this host, used for scheduling and for accurate errors.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,7 +69,7 @@ pub struct Machine {
     /// sees one node and the host places its memory freely.
     pub cells: Vec<GuestCell>,
     /// CPU affinity. `None` allows all host CPUs.
-    pub seats: Option<Seats>,
+    pub seats: Option<CpuAffinity>,
     pub boot: Boot,
     pub drives: Vec<Drive>,
     pub cdroms: Vec<CdromDrive>,
@@ -98,7 +100,7 @@ pub struct GuestCell {
 
 /// CPU affinity of a guest: the host CPUs that its threads may run on.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Seats {
+pub struct CpuAffinity {
     /// Host CPUs for each vCPU.
     pub cpus: Vec<CpuSet>,
     /// Host CPUs for all other hypervisor threads (emulator threads).
@@ -184,7 +186,7 @@ pub struct Observed {
     pub reason: Option<String>,
     pub agent: Option<GuestAgent>,
     /// The current or latest outgoing migration since the guest started.
-    pub transfer: Option<Transfer>,
+    pub transfer: Option<MigrationProgress>,
     /// An incoming post-copy migration has not delivered all memory yet. While the hypervisor is
     /// blocked on missing pages and does not respond, the phase is [`Phase::Arriving`].
     pub partial: bool,
@@ -296,7 +298,7 @@ pub trait Hypervisor: Send + Sync + 'static {
     }
 
     /// Online disk resize. Without it, the disks of a live guest keep their size.
-    fn growth(&self) -> Option<&dyn Growth> {
+    fn online_resize(&self) -> Option<&dyn OnlineResize> {
         None
     }
 
@@ -309,7 +311,7 @@ pub trait Hypervisor: Send + Sync + 'static {
         None
     }
 
-    fn figures(&self) -> Option<&dyn Figures> {
+    fn metrics(&self) -> Option<&dyn Metrics> {
         None
     }
 
@@ -360,7 +362,7 @@ pub trait Serial: Send + Sync {
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>>;
 
     /// Prepends serial output from the guest's previous host to its local serial log.
-    async fn recall(&self, uid: Uuid, before: &[u8]) -> Result<()>;
+    async fn prepend_log(&self, uid: Uuid, before: &[u8]) -> Result<()>;
 }
 
 /// The `screen` capability: the graphical console.
@@ -425,7 +427,7 @@ pub trait Snapshots: Send + Sync {
 
 /// The `growth` capability: online disk resize.
 #[async_trait]
-pub trait Growth: Send + Sync {
+pub trait OnlineResize: Send + Sync {
     /// Grows the drive backed by `path` to at least `size` and returns its new size, or `None` if
     /// the guest has no such drive. Idempotent.
     async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>>;
@@ -463,10 +465,10 @@ pub trait Hotplug: Send + Sync {
 
 /// The `figures` capability: resource usage metrics of guests.
 #[async_trait]
-pub trait Figures: Send + Sync {
+pub trait Metrics: Send + Sync {
     /// Returns counters since the guest's process started, or `None` once it has exited. Returns
     /// quickly: values that the hypervisor does not report in time are omitted.
-    async fn totals(&self, handle: &Handle) -> Result<Option<Totals>>;
+    async fn totals(&self, handle: &Handle) -> Result<Option<Counters>>;
 }
 
 /// The `affinity` capability: pins guest memory and CPUs to host resources. `ensure` applies the
@@ -474,10 +476,10 @@ pub trait Figures: Send + Sync {
 #[async_trait]
 pub trait Affinity: Send + Sync {
     /// Sets the CPU affinity of a live guest's threads. Idempotent.
-    async fn seat(&self, handle: &Handle, seats: &Seats) -> Result<()>;
+    async fn set_affinity(&self, handle: &Handle, seats: &CpuAffinity) -> Result<()>;
 
     /// Returns the current CPU affinity of each vCPU of a live guest.
-    async fn seated(&self, handle: &Handle) -> Result<Vec<CpuSet>>;
+    async fn vcpu_affinity(&self, handle: &Handle) -> Result<Vec<CpuSet>>;
 }
 
 /// The `bridges` capability: NICs on host bridges. `ensure` attaches them; a bridge may be removed
@@ -488,7 +490,7 @@ pub trait Bridges: Send + Sync {
     async fn check(&self, bridge: &str) -> Result<()>;
 
     /// Returns the attachment state of each NIC of a live guest.
-    async fn plugs(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<Plug>>;
+    async fn plugs(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<NicLink>>;
 
     /// Attaches the detached NICs of a live guest to their bridges. Idempotent.
     async fn plug(&self, handle: &Handle, nics: &[NicPort]) -> Result<()>;
@@ -499,7 +501,7 @@ pub trait Bridges: Send + Sync {
 
 /// Whether a NIC is attached to its bridge.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Plug {
+pub enum NicLink {
     /// Attached to its bridge, or not on a bridge network.
     In,
     /// Detached, although its bridge exists.

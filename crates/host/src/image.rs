@@ -13,21 +13,21 @@
 //! Either can back a volume.
 
 mod boot;
+mod build;
 mod bundle;
-mod busy;
+mod checksum;
 mod detect;
 mod fetch;
-mod handed;
 mod iso;
-mod make;
+mod local_file;
+mod lock;
 pub mod pack;
-mod part;
 mod receive;
 mod record;
-pub(crate) mod ship;
 mod sink;
 mod sparse;
-mod sum;
+pub(crate) mod transfer;
+mod upload;
 mod vhdx;
 mod vmdk;
 mod writeback;
@@ -46,17 +46,17 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use self::busy::{Busies, Busy};
-use self::part::Cut;
+use self::lock::{ImageLock, ImageLocks};
 use self::sink::{Sink, Written};
-use crate::storage::{Pool, QemuImg, fault};
+use self::upload::UploadError;
+use crate::storage::{Pool, QemuImg, io_error};
 
 pub use self::bundle::machine_in;
 pub(crate) use self::fetch::{Unreached, text as fetch_text};
-pub(crate) use self::part::is_stale;
-pub use self::part::{KEPT, Part};
-pub use self::receive::Arrival;
+pub use self::receive::ReceivedSource;
 pub use self::record::ImageFiles;
+pub(crate) use self::upload::is_stale;
+pub use self::upload::{KEPT, Part};
 
 /// The subdirectory of the staging directory in which the image's files are built.
 pub(crate) const WORK: &str = "work";
@@ -84,12 +84,12 @@ pub struct Published {
     /// The name of the catalogue entry.
     pub name: String,
     pub url: String,
-    pub sum: Sum,
+    pub sum: Checksum,
 }
 
 /// A checksum in lower-case hex.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Sum {
+pub enum Checksum {
     Sha256(String),
     Sha512(String),
 }
@@ -117,7 +117,7 @@ pub struct Importer {
     pool: Arc<dyn Pool>,
     qemu_img: QemuImg,
     limits: Limits,
-    busy: Arc<Busies>,
+    busy: Arc<ImageLocks>,
     /// The size and hash state of interrupted uploads that their clients may resume.
     kept: Arc<Mutex<BTreeMap<Uuid, Written>>>,
 }
@@ -152,8 +152,8 @@ impl Importer {
         source: Source,
         sha256: Option<&str>,
         progress: Progress<'_>,
-    ) -> Result<Arrival> {
-        let _busy = self.busy.occupy(image)?;
+    ) -> Result<ReceivedSource> {
+        let _busy = self.busy.lock_image(image)?;
         if let Some(arrival) = self.arrived(image)? {
             return Ok(arrival);
         }
@@ -178,7 +178,7 @@ impl Importer {
         if let Some(whole) = self.whole(image).await? {
             return Ok(whole);
         }
-        let busy = Arc::new(self.busy.occupy_soon(image).await?);
+        let busy = Arc::new(self.busy.lock_image_soon(image).await?);
         if let Some(whole) = self.whole(image).await? {
             return Ok(whole);
         }
@@ -188,18 +188,18 @@ impl Importer {
         }
         let sink = self.open_part(image, &staging, &part, &busy);
         let mut sink = sink.inspect_err(|_| self.forget_beginning(image, &part, &staging))?;
-        let taken = part::take(&mut part, &mut sink, progress).await;
+        let taken = upload::take(&mut part, &mut sink, progress).await;
         let offset = match taken {
             Ok(()) if sink.size == part.total => {
-                let finished = part::finish(&staging, sink, sha256).await;
+                let finished = upload::finish(&staging, sink, sha256).await;
                 return finished.inspect_err(|_| self.forget(image, &staging));
             }
             Ok(()) => sink.pause().await.inspect_err(|_| self.forget(image, &staging))?,
-            Err(Cut::Broken(error)) => {
+            Err(UploadError::Broken(error)) => {
                 sink.pause().await.inspect_err(|_| self.forget(image, &staging))?;
                 return Err(error);
             }
-            Err(Cut::Final(error)) => {
+            Err(UploadError::Final(error)) => {
                 // Wait for the writer thread to stop.
                 let _ = sink.pause().await;
                 self.forget(image, &staging);
@@ -211,7 +211,7 @@ impl Importer {
 
     /// Returns the status of an upload if it is already complete.
     async fn whole(&self, image: Uuid) -> Result<Option<Uploaded>> {
-        if let Some(arrival) = self.arrived(image)?.filter(Arrival::is_durable) {
+        if let Some(arrival) = self.arrived(image)?.filter(ReceivedSource::is_durable) {
             return Ok(Some(Uploaded { offset: arrival.size, complete: true }));
         }
         let files = ImageFiles::open(&*self.pool, image).await?;
@@ -223,12 +223,12 @@ impl Importer {
         image: Uuid,
         staging: &Path,
         part: &Part,
-        busy: &Arc<Busy>,
+        busy: &Arc<ImageLock>,
     ) -> Result<Sink> {
         let (all, busy) = (Arc::clone(&self.kept), Arc::clone(busy));
-        part::check(staging, part)?;
+        upload::check(staging, part)?;
         let kept = lock(&self.kept).remove(&image);
-        part::open(staging, part, kept, self.limits.size, move |written| {
+        upload::open(staging, part, kept, self.limits.size, move |written| {
             lock(&all).insert(image, written);
             drop(busy);
         })
@@ -236,16 +236,16 @@ impl Importer {
 
     /// Returns the progress of an upload.
     pub fn uploaded(&self, image: Uuid) -> Result<Uploaded> {
-        match self.arrived(image)?.filter(Arrival::is_durable) {
+        match self.arrived(image)?.filter(ReceivedSource::is_durable) {
             Some(arrival) => Ok(Uploaded { offset: arrival.size, complete: true }),
-            None => part::uploaded(&self.pool.staging(image)),
+            None => upload::uploaded(&self.pool.staging(image)),
         }
     }
 
     /// Removes an upload that has not been resumed for a day.
     pub fn drop_stale(&self, image: Uuid) -> Result<()> {
         let staging = self.pool.staging(image);
-        let Ok(_busy) = self.busy.occupy(image) else { return Ok(()) };
+        let Ok(_busy) = self.busy.lock_image(image) else { return Ok(()) };
         if self.arrived(image)?.is_none() && staging.exists() && is_stale(&staging) {
             tracing::info!(%image, "removing an abandoned upload");
             self.forget(image, &staging);
@@ -274,14 +274,14 @@ impl Importer {
 
     /// Returns the fully received source of an unpublished image, including one from before a
     /// crash.
-    pub fn arrived(&self, image: Uuid) -> Result<Option<Arrival>> {
+    pub fn arrived(&self, image: Uuid) -> Result<Option<ReceivedSource>> {
         receive::arrived(&self.pool.staging(image))
     }
 
     /// Builds the image from its received source. An error leaves nothing behind; if the future is
     /// dropped, the call can be repeated.
     pub async fn finish(&self, image: Uuid, progress: Progress<'_>) -> Result<ImageFiles> {
-        let _busy = self.busy.occupy(image)?;
+        let _busy = self.busy.lock_image(image)?;
         if let Some(files) = ImageFiles::open(&*self.pool, image).await? {
             return Ok(files);
         }
@@ -300,7 +300,7 @@ impl Importer {
     /// Streams the files of a ready image, for [`Importer::adopt`] on another node.
     pub async fn ship(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
         let lost = || Error::unavailable(format!("the files of image {image} are missing"));
-        self.pool.image(image).await?.map(ship::send).ok_or_else(lost)
+        self.pool.image(image).await?.map(transfer::send).ok_or_else(lost)
     }
 
     /// Receives the files of an image that another node imported. Cancellation or an error leaves
@@ -313,13 +313,13 @@ impl Importer {
         files: BoxStream<'static, Result<Chunk>>,
         progress: Progress<'_>,
     ) -> Result<()> {
-        let _busy = self.busy.occupy(image)?;
+        let _busy = self.busy.lock_image(image)?;
         if self.pool.image(image).await?.is_some() {
             return Ok(());
         }
         let staging = Staging::fresh(self.pool.staging(image))?;
         let work = Staging::fresh(staging.path.join(WORK))?;
-        ship::take(&work.path, stored, files, progress).await?;
+        transfer::take(&work.path, stored, files, progress).await?;
         step(progress, steps::CHECK);
         let taken = ImageFiles::read(&work.path)?;
         if let Some(wanted) = sha256.filter(|_| taken.as_it_came) {
@@ -349,7 +349,7 @@ async fn sum_of(files: &ImageFiles) -> Result<String> {
     let lost = || Error::internal("an image without a disk has no source");
     let source = files.iso.as_ref().or(disk).ok_or_else(lost)?;
     // Hash only the original size: a raw disk was padded to a whole sector.
-    sum::begin(source, files.size)?.end().await
+    checksum::begin(source, files.size)?.end().await
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -366,10 +366,10 @@ impl Staging {
     /// Creates an empty directory, replacing any existing one.
     fn fresh(path: PathBuf) -> Result<Self> {
         if path.exists() {
-            std::fs::remove_dir_all(&path).map_err(fault::at(&path, "remove"))?;
+            std::fs::remove_dir_all(&path).map_err(io_error::at(&path, "remove"))?;
         }
         let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(fault::at(&path, "make"))?;
+        made.map_err(io_error::at(&path, "make"))?;
         Ok(Self { path, keep: false })
     }
 

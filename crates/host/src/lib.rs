@@ -9,9 +9,9 @@ pub mod doctor;
 pub mod hardware;
 pub mod hypervisor;
 pub mod image;
-pub mod keeper;
-pub mod load;
+pub mod metrics;
 pub mod network;
 pub mod storage;
+pub mod watchdog;
 
 pub use hypervisor::{Capabilities, Handle, Hypervisor, Machine, Observed, Phase, Stop};

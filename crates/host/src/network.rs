@@ -9,7 +9,7 @@
 //! assigns their addresses.
 
 mod links;
-pub mod rights;
+pub mod privileges;
 mod tap;
 
 pub use links::Links;

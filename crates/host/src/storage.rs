@@ -8,7 +8,7 @@
 pub mod contract;
 pub mod dir;
 pub mod export;
-pub mod fault;
+pub mod io_error;
 pub mod layers;
 pub mod qcow2;
 pub mod qemu_img;
@@ -23,13 +23,13 @@ use novacron_model::volume::DiskFormat;
 use uuid::Uuid;
 
 pub use dir::DirPool;
-pub use dir::marker::Share;
-pub use export::{ExportWanted, Exported};
+pub use dir::marker::SharedPoolMember;
+pub use export::{ExportRequest, Exported};
 pub use qemu_img::QemuImg;
 
 /// The desired state of a volume.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct VolumeWanted {
+pub struct VolumeRequest {
     pub uid: Uuid,
     pub format: DiskFormat,
     /// Size that the guest sees; zero means the base's own. Rounded up to a sector.
@@ -37,12 +37,12 @@ pub struct VolumeWanted {
     /// The initial content. A qcow2 volume uses it as its backing file; a raw volume copies it. In
     /// a shared pool, a qcow2 volume also copies a base from outside the pool, which other nodes
     /// may not reach.
-    pub base: Option<Base>,
+    pub base: Option<BackingImage>,
 }
 
 /// The source of a copy: a volume in the same pool and of the same format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Original {
+pub struct CopySource {
     pub uid: Uuid,
     /// The tag of the snapshot to copy. Without one, the current content is copied, and the volume
     /// must not be written meanwhile.
@@ -73,7 +73,7 @@ pub type Percent<'a> = &'a mut (dyn FnMut(u64) + Send);
 
 /// An immutable disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Base {
+pub struct BackingImage {
     pub path: PathBuf,
     pub format: DiskFormat,
 }
@@ -96,15 +96,15 @@ pub trait Pool: Send + Sync + 'static {
     /// Creates the volume if it does not exist, and returns its path. To detect the loss of a
     /// volume that was once ready, use [`Pool::volume`] instead, which fails rather than recreating
     /// it.
-    async fn ensure_volume(&self, wanted: &VolumeWanted) -> Result<PathBuf>;
+    async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<PathBuf>;
 
     /// Creates the volume as an independent copy of `original` with the same base, and returns its
     /// path. The copy is at least as large as the original. An existing volume is left unchanged.
     /// Cancellation leaves nothing behind.
     async fn ensure_copy(
         &self,
-        wanted: &VolumeWanted,
-        original: &Original,
+        wanted: &VolumeRequest,
+        original: &CopySource,
         progress: Percent<'_>,
     ) -> Result<PathBuf>;
 
@@ -124,31 +124,31 @@ pub trait Pool: Send + Sync + 'static {
 
     /// Exports a volume or one of its snapshots to a standalone file. Cancellation leaves nothing
     /// behind.
-    async fn export_volume(&self, wanted: &ExportWanted) -> Result<Exported>;
+    async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported>;
 
     /// The disk space that a volume uses in the pool.
     async fn volume_usage(&self, uid: Uuid) -> Result<Bytes>;
 
     /// Streams a volume's whole file, including snapshots, to another host. No snapshot may be
     /// created or deleted meanwhile.
-    async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped>;
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped>;
 
-    /// Creates a volume with the same base from another host's [`Pool::ship_volume`] stream, and
+    /// Creates a volume with the same base from another host's [`Pool::send_volume`] stream, and
     /// returns its path. Replaces an existing volume. Cancellation before that point changes
     /// nothing.
-    async fn adopt_volume(
+    async fn receive_volume(
         &self,
-        wanted: &VolumeWanted,
+        wanted: &VolumeRequest,
         file: Shipped,
         keep: Adopt,
     ) -> Result<PathBuf>;
 
     /// Prepares for a volume that a migration will copy from another host. Fails if the volume has
     /// a file that this migration did not create; removes a file that it did.
-    async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
+    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()>;
 
     /// Removes a volume if this migration created it.
-    async fn forgo_volume(&self, uid: Uuid, migration: Uuid) -> Result<()>;
+    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()>;
 
     /// Removes a volume; succeeds if it does not exist. The volume must not be in use.
     async fn delete_volume(&self, uid: Uuid) -> Result<()>;
@@ -170,5 +170,5 @@ pub trait Pool: Send + Sync + 'static {
     async fn delete_image(&self, image: Uuid) -> Result<()>;
 
     /// Releases the directory of a deleted pool for reuse, unless it still holds data.
-    async fn give_up(&self) -> Result<()>;
+    async fn release_pool(&self) -> Result<()>;
 }

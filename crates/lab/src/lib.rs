@@ -32,7 +32,7 @@ pub use process::end_guests;
 pub use test_host::{RootFs, TestHost, TestHostConfig};
 
 /// A loaded machine takes its time.
-const PATIENCE: Duration = Duration::from_mins(2);
+const TIMEOUT: Duration = Duration::from_mins(2);
 const PAUSE: Duration = Duration::from_millis(50);
 const NODES_MAX: usize = 20;
 
@@ -158,7 +158,7 @@ impl Lab {
 
     /// Waits until a node answers.
     pub fn ready(&self, name: &str) -> Result<()> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.run(name, &["project", "list"]).is_err() {
             if Instant::now() > deadline || self.daemon(name)? == Daemon::Down {
                 let log = fs::read_to_string(self.log(name)).unwrap_or_default();

@@ -60,19 +60,19 @@ impl Driver {
         loop {
             let at = self.store.snapshot();
             let mut watch = self.store.watch(Selection::Prefix(String::new()), at.revision());
-            self.queue.extend(control::families(&at));
+            self.queue.extend(control::object_keys(&at));
             let mut audit = self.clock.now();
             loop {
                 audit = self.audit(audit).await;
-                self.look().await;
-                self.ring();
+                self.reconcile().await;
+                self.fire_timers();
                 tokio::select! {
                     biased;
                     changes = watch.next() => match changes {
                         None => return,
                         // The watch fell behind the retained history: reconcile everything again.
                         Some(Err(_)) => break,
-                        Some(Ok(changes)) => self.hear(&changes),
+                        Some(Ok(changes)) => self.on_changes(&changes),
                     },
                     () = sleep_until(&*self.clock, self.next_timer().min(audit)) => {}
                 }
@@ -95,7 +95,7 @@ impl Driver {
         plan.wake.unwrap_or(Time(i64::MAX))
     }
 
-    fn hear(&mut self, changes: &[Change]) {
+    fn on_changes(&mut self, changes: &[Change]) {
         let at = self.store.snapshot();
         for change in changes {
             if let Change::Family { family, .. } | Change::Gone { family, .. } = change {
@@ -110,7 +110,7 @@ impl Driver {
     }
 
     /// Runs one round of planning and commits the plans.
-    async fn look(&mut self) {
+    async fn reconcile(&mut self) {
         if self.sweep.is_empty() {
             self.sweep.extend(std::mem::take(&mut self.queue));
         }
@@ -159,7 +159,7 @@ impl Driver {
         self.timers.first_key_value().map_or(Time(i64::MAX), |(time, _)| *time)
     }
 
-    fn ring(&mut self) {
+    fn fire_timers(&mut self) {
         let now = self.clock.now();
         // Fire all timers if the clock was set back, or they would be late by that amount.
         if now < std::mem::replace(&mut self.rung, now) {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use novacron_agent::Clock;
-use novacron_agent::lease::Answer;
-use novacron_control::health::{self, Roster, Verdict};
+use novacron_agent::lease::RenewResponse;
+use novacron_control::health::{self, HealthChange, LeaseTable};
 use novacron_model::Name;
 use novacron_raft::{Peer, RaftStore};
 use novacron_store::{CommitError, Revision, Store};
@@ -16,11 +16,11 @@ use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
 /// How often the leader checks for nodes that have stopped renewing.
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The response to a lease renewal request.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Told {
+pub struct LeaseResponse {
     /// The number that the lease is granted under (the node's loss count). `None` if the renewal is
     /// denied or this member cannot grant it.
     pub granted: Option<u64>,
@@ -32,7 +32,7 @@ pub struct Told {
 /// The wall clock, plus the monotonic clock that leases are measured with.
 pub trait Clocks: Clock {
     /// Monotonic time since an arbitrary origin.
-    fn steady(&self) -> Duration;
+    fn monotonic(&self) -> Duration;
 }
 
 /// One member's side of the lease protocol.
@@ -41,7 +41,7 @@ pub struct Leases {
     own: Name,
     pub(crate) clocks: Arc<dyn Clocks>,
     /// The lease state of all nodes; `None` unless this member is the leader.
-    roster: Mutex<Option<Roster>>,
+    roster: Mutex<Option<LeaseTable>>,
 }
 
 impl Leases {
@@ -51,17 +51,17 @@ impl Leases {
 
     /// Renews this node's lease. If another member is the leader, `ask` calls [`Leases::answer`] on
     /// that member.
-    pub async fn renew<F: Future<Output = Option<Told>>>(
+    pub async fn renew<F: Future<Output = Option<LeaseResponse>>>(
         &self,
         store: &RaftStore,
         ask: impl FnOnce(Peer) -> F,
-    ) -> Answer {
+    ) -> RenewResponse {
         let members = store.known_members();
         if members.len() <= 1 {
-            return Answer::Alone;
+            return RenewResponse::Alone;
         }
         let mut leader = store.leader();
-        let Some(number) = *leader.borrow_and_update() else { return Answer::Refused };
+        let Some(number) = *leader.borrow_and_update() else { return RenewResponse::Refused };
         let asked = async {
             if number == store.number() {
                 return Some(self.answer(store, self.own.as_str()).await);
@@ -73,18 +73,18 @@ impl Leases {
             // The previous leader may never respond.
             _ = leader.changed() => None,
         };
-        told.and_then(|told| told.granted).map_or(Answer::Refused, Answer::Granted)
+        told.and_then(|told| told.granted).map_or(RenewResponse::Refused, RenewResponse::Granted)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Roster>> {
+    fn lock(&self) -> MutexGuard<'_, Option<LeaseTable>> {
         self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Handles a renewal request as the leader. Confirms leadership with a quorum first, so a
     /// deposed leader grants nothing.
-    pub async fn answer(&self, store: &RaftStore, node: &str) -> Told {
+    pub async fn answer(&self, store: &RaftStore, node: &str) -> LeaseResponse {
         let leader = *store.leader().borrow();
-        let nothing = Told { granted: None, leader };
+        let nothing = LeaseResponse { granted: None, leader };
         let begun = self.lock().is_some();
         if !begun || !store.confirm_leading().await {
             return nothing;
@@ -92,13 +92,21 @@ impl Leases {
         // Read the store under the lock, so that the node cannot be declared lost in between.
         let mut roster = self.lock();
         let Some(roster) = roster.as_mut() else { return nothing };
-        Told { granted: roster.ask(&store.snapshot(), node, self.clocks.steady()), leader }
+        LeaseResponse {
+            granted: roster.ask(&store.snapshot(), node, self.clocks.monotonic()),
+            leader,
+        }
     }
 
-    fn judge(&self, store: &RaftStore) -> Vec<Verdict> {
+    fn judge(&self, store: &RaftStore) -> Vec<HealthChange> {
         let mut roster = self.lock();
         let Some(roster) = roster.as_mut() else { return Vec::new() };
-        roster.judge(&store.snapshot(), self.own.as_str(), self.clocks.steady(), self.clocks.now())
+        roster.judge(
+            &store.snapshot(),
+            self.own.as_str(),
+            self.clocks.monotonic(),
+            self.clocks.now(),
+        )
     }
 
     /// Whether the in-memory lease state belongs to the latest leader tenure.
@@ -110,23 +118,23 @@ impl Leases {
 
 /// Records the health of all nodes for as long as this node is the leader.
 pub async fn watch_nodes(leases: Arc<Leases>, store: Arc<RaftStore>, term: CancellationToken) {
-    term.run_until_cancelled(keep_looking(&leases, &store)).await;
+    term.run_until_cancelled(monitor_leases(&leases, &store)).await;
     *leases.lock() = None;
 }
 
-async fn keep_looking(leases: &Leases, store: &RaftStore) {
+async fn monitor_leases(leases: &Leases, store: &RaftStore) {
     loop {
         if leases.is_current(store) {
-            look(leases, store).await;
+            check_leases(leases, store).await;
         } else {
             let begun = begin(leases, store).await;
-            *leases.lock() = begun.map(|tenure| Roster::new(tenure, leases.clocks.steady()));
+            *leases.lock() = begun.map(|tenure| LeaseTable::new(tenure, leases.clocks.monotonic()));
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn look(leases: &Leases, store: &RaftStore) {
+async fn check_leases(leases: &Leases, store: &RaftStore) {
     let verdicts = leases.judge(store);
     let commits = verdicts.iter().map(|verdict| store.commit_leading(verdict.txn.clone()));
     for (verdict, outcome) in verdicts.iter().zip(join_all(commits).await) {

@@ -12,10 +12,10 @@
 
 pub mod control_loop;
 mod leases;
+mod membership;
 mod meters;
-mod steward;
 mod term;
 
-pub use leases::{Clocks, Leases, Told};
-pub use steward::listens_to;
+pub use leases::{Clocks, LeaseResponse, Leases};
+pub use membership::accepts_raft_from;
 pub use term::lead;

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_agent::Clock;
-use novacron_control::{metering, refusal};
+use novacron_control::{commit_error, metering};
 use novacron_model::Result;
 use novacron_store::{CommitError, Store};
 use tokio_util::sync::CancellationToken;
 
 /// Runs until `end` is cancelled. If an update fails, the next one catches up.
-pub async fn keep(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
+pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
     let looks = async {
         let mut fails = false;
         loop {
             tokio::time::sleep(Duration::from_secs(metering::LOOK_EVERY.0)).await;
-            let looked = look(&*store, &*clock).await;
+            let looked = update_meters(&*store, &*clock).await;
             if let (Err(error), false) = (&looked, fails) {
                 tracing::warn!(%error, "cannot update the usage meters");
             }
@@ -25,14 +25,14 @@ pub async fn keep(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: Cancellatio
     end.run_until_cancelled(looks).await;
 }
 
-async fn look(store: &dyn Store, clock: &dyn Clock) -> Result<()> {
+async fn update_meters(store: &dyn Store, clock: &dyn Clock) -> Result<()> {
     for txn in metering::plan(&store.snapshot(), clock.now())? {
         // After a long gap there are more hourly entries than the stream retains, so pace the
         // commits to let the history database keep up.
         let pause = Duration::from_millis(txn.appends.len() as u64);
         match store.commit(txn).await {
             Ok(_) | Err(CommitError::Precondition { .. }) => tokio::time::sleep(pause).await,
-            Err(error) => return Err(refusal(&error)),
+            Err(error) => return Err(commit_error(&error)),
         }
     }
     Ok(())

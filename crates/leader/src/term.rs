@@ -11,7 +11,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 use crate::leases::{Leases, watch_nodes};
-use crate::steward::tend;
+use crate::membership::reconcile_membership;
 use crate::{control_loop, meters};
 
 /// Runs the leader's services whenever this node is the leader. If the control loop exits on its
@@ -32,11 +32,12 @@ pub async fn lead(
         let shared: Arc<dyn Store> = store.clone();
         let planning = control_loop::run(shared, leases.clocks.clone(), term.clone());
         let mut planning = tokio::spawn(planning);
-        let tending = tokio::spawn(tend(store.clone(), leases.clocks.clone(), term.clone()));
+        let tending =
+            tokio::spawn(reconcile_membership(store.clone(), leases.clocks.clone(), term.clone()));
         let watching = watch_nodes(leases.clone(), store.clone(), term.clone());
         let watching = tokio::spawn(watching);
         let metering =
-            tokio::spawn(meters::keep(store.clone(), leases.clocks.clone(), term.clone()));
+            tokio::spawn(meters::run(store.clone(), leases.clocks.clone(), term.clone()));
         let ended = tokio::select! {
             ended = &mut planning => Some(ended),
             _ = leader.wait_for(|leader| *leader != Some(own)) => None,

@@ -82,7 +82,7 @@ impl<'de> Deserialize<'de> for Hash {
 
 /// A chain entry with the hashes that prove its position.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub struct Line {
+pub struct ChainEntry {
     pub sequence: u64,
     /// Hash of the previous entry; absent if it is no longer known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -174,27 +174,27 @@ const FAULTS_MAX: usize = 100;
 
 /// Verifies a chain, oldest entry first.
 #[derive(Debug, Default)]
-pub struct Inspection {
+pub struct Verifier {
     seen: Verification,
     /// Checkpoints that the chain must contain.
     expected: Vec<Head>,
 }
 
-impl Inspection {
+impl Verifier {
     pub fn expecting(expected: Vec<Head>) -> Self {
         Self { expected, ..Self::default() }
     }
 
     /// Reports all entries before `first` as missing. Call it when retention cannot have removed
     /// any yet.
-    pub fn begins_late(&mut self, first: &Line) {
+    pub fn report_missing_prefix(&mut self, first: &ChainEntry) {
         if first.sequence > 1 {
             self.note(Flaw::Missing, 1, first.sequence - 1);
         }
     }
 
-    pub fn look(&mut self, line: &Line) {
-        let Line { sequence, former, hash, entry } = line;
+    pub fn look(&mut self, line: &ChainEntry) {
+        let ChainEntry { sequence, former, hash, entry } = line;
         let before = self.seen.head.filter(|before| before.sequence + 1 == *sequence);
         let start = (*sequence == 1).then(Hash::default);
         let known = former.or(before.map(|before| before.hash)).or(start);
@@ -248,27 +248,27 @@ impl Inspection {
 mod tests {
     use super::*;
 
-    fn chain(length: u64) -> Vec<Line> {
+    fn chain(length: u64) -> Vec<ChainEntry> {
         let mut former = Hash::default();
         let mut lines = Vec::new();
         for sequence in 1..=length {
             let entry = RawValue::from_string(format!("{{\"n\":{sequence}}}")).unwrap();
             let hash = former.then(entry.get());
-            lines.push(Line { sequence, former: Some(former), hash, entry: entry.into() });
+            lines.push(ChainEntry { sequence, former: Some(former), hash, entry: entry.into() });
             former = hash;
         }
         lines
     }
 
-    fn look(lines: &[Line], expected: Vec<Head>) -> Verification {
-        let mut inspection = Inspection::expecting(expected);
+    fn look(lines: &[ChainEntry], expected: Vec<Head>) -> Verification {
+        let mut inspection = Verifier::expecting(expected);
         for line in lines {
             inspection.look(line);
         }
         inspection.end()
     }
 
-    fn found(lines: &[Line]) -> Vec<String> {
+    fn found(lines: &[ChainEntry]) -> Vec<String> {
         look(lines, Vec::new()).faults.iter().map(ToString::to_string).collect()
     }
 
@@ -283,7 +283,8 @@ mod tests {
             let seen = look(&lines[start..], Vec::new());
             assert_eq!((seen.entries, seen.faults), (9 - start as u64, Vec::new()));
         }
-        let bare: Vec<Line> = lines.into_iter().map(|line| Line { former: None, ..line }).collect();
+        let bare: Vec<ChainEntry> =
+            lines.into_iter().map(|line| ChainEntry { former: None, ..line }).collect();
         assert_eq!(found(&bare), [""; 0]);
     }
 

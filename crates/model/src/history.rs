@@ -35,7 +35,7 @@ impl Stream {
 
 /// The searchable attributes of an entry, common to all streams.
 #[derive(Debug, Clone, PartialEq)]
-pub struct Facts {
+pub struct EntryAttributes {
     pub time: Time,
     /// Denied requests and cancelled tasks are warnings.
     pub level: Level,
@@ -45,7 +45,7 @@ pub struct Facts {
     pub object: Option<ObjectRef>,
 }
 
-impl Facts {
+impl EntryAttributes {
     /// Extracts the attributes; they are empty for an entry that this version cannot parse.
     pub fn of(stream: Stream, entry: &str) -> Self {
         let facts = match stream {
@@ -64,21 +64,21 @@ impl Facts {
     }
 }
 
-fn of_audit(entry: AuditEntry) -> Facts {
+fn of_audit(entry: AuditEntry) -> EntryAttributes {
     let AuditEntry { time, actor, action, object, result, .. } = entry;
     let level = match result {
         AuditResult::Done => Level::Info,
         AuditResult::Denied => Level::Warning,
     };
-    Facts { time, level, actor, action, object }
+    EntryAttributes { time, level, actor, action, object }
 }
 
-fn of_event(event: Event) -> Facts {
+fn of_event(event: Event) -> EntryAttributes {
     let Event { time, level, kind: action, object, actor, .. } = event;
-    Facts { time, level, actor, action, object }
+    EntryAttributes { time, level, actor, action, object }
 }
 
-fn of_task(task: &Object<Task>) -> Facts {
+fn of_task(task: &Object<Task>) -> EntryAttributes {
     let (target, outcome) = (&task.spec.target, &task.status.outcome);
     let action = serde_json::to_value(task.spec.action).unwrap_or_default();
     let level = match outcome.as_ref().map(|outcome| outcome.state) {
@@ -86,7 +86,7 @@ fn of_task(task: &Object<Task>) -> Facts {
         Some(TaskState::Cancelled) => Level::Warning,
         _ => Level::Info,
     };
-    Facts {
+    EntryAttributes {
         time: outcome.as_ref().map_or(task.meta.created, |outcome| outcome.finished),
         level,
         actor: task.meta.owner.clone(),
@@ -95,11 +95,11 @@ fn of_task(task: &Object<Task>) -> Facts {
     }
 }
 
-fn of_meter(MeterEntry { time, project, uid, .. }: MeterEntry) -> Facts {
+fn of_meter(MeterEntry { time, project, uid, .. }: MeterEntry) -> EntryAttributes {
     let (kind, name) = (Project::KIND.to_owned(), project.to_string());
     let object = Some(ObjectRef { kind, project: Some(project), name, uid });
     let (actor, action) = ("control".to_owned(), "project.metered".to_owned());
-    Facts { time, level: Level::Info, actor, action, object }
+    EntryAttributes { time, level: Level::Info, actor, action, object }
 }
 
 /// Selects entries; an absent field matches everything.
@@ -120,7 +120,7 @@ pub struct Filter {
 }
 
 impl Filter {
-    pub fn matches(&self, facts: &Facts) -> bool {
+    pub fn matches(&self, facts: &EntryAttributes) -> bool {
         let about = facts.object.as_ref();
         let is = |wanted: &Option<String>, own: &str| wanted.as_ref().is_none_or(|it| it == own);
         let of_project = self.project.as_ref().is_none_or(|wanted| {

@@ -74,6 +74,6 @@ pub struct NewJoinToken {
     pub meta: Meta,
     pub spec: JoinTokenSpec,
     /// Address, the CA's fingerprint and secret as one string: see
-    /// [`crate::invitation::Invitation`].
+    /// [`crate::join_string::JoinString`].
     pub secret: String,
 }

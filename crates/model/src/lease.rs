@@ -18,13 +18,13 @@ pub const LEASE: Duration = Duration::from_secs(5);
 /// How often a node renews its lease.
 pub const RENEWAL: Duration = Duration::from_millis(500);
 /// A node that is silent for this long is suspect and receives no new VMs.
-pub const SUSPICION: Duration = Duration::from_secs(2);
+pub const SUSPECT_AFTER: Duration = Duration::from_secs(2);
 
 /// The kill margin: guests are killed this long before the lease expires, so that they exit in
 /// time.
-pub const FAREWELL: Duration = Duration::from_millis(700);
+pub const KILL_MARGIN: Duration = Duration::from_millis(700);
 /// Grace period for a daemon restart: guests keep running, and the cluster waits for the node.
-pub const ABSENCE: Seconds = Seconds(120);
+pub const RESTART_GRACE: Seconds = Seconds(120);
 
 /// A node's lease. Times count from host boot and include suspend.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,18 +41,18 @@ impl Lease {
     }
 
     /// The fence deadline: guests that run under this lease are killed from this time on.
-    pub fn last_call(&self) -> Duration {
-        self.until.saturating_sub(FAREWELL)
+    pub fn fence_deadline(&self) -> Duration {
+        self.until.saturating_sub(KILL_MARGIN)
     }
 
     /// Whether guests may run.
     pub fn holds(&self, now: Duration) -> bool {
-        now < self.last_call()
+        now < self.fence_deadline()
     }
 }
 
 /// How long to wait until a period measured on another clock has certainly expired.
-pub fn outlasted(right: Duration) -> Duration {
+pub fn with_clock_drift(right: Duration) -> Duration {
     right + right * 3 / 100
 }
 
@@ -71,7 +71,7 @@ mod tests {
     #[test]
     fn a_slow_clock_has_run_down_before_a_fast_one_says_so() {
         for right in [LEASE, Duration::from_mins(2)] {
-            let (slow, fast) = (right * 101 / 100, outlasted(right) * 99 / 100);
+            let (slow, fast) = (right * 101 / 100, with_clock_drift(right) * 99 / 100);
             assert!(slow < fast, "{slow:?} {fast:?}");
         }
     }

@@ -32,12 +32,12 @@ pub struct MemberSpec {
     pub role: MemberRole,
     /// The member has a replica of the state and the cluster's keys. A member without them receives
     /// them before it becomes a voter.
-    #[serde(default = "has_copy")]
+    #[serde(default = "has_replica")]
     pub replica: bool,
 }
 
 /// The default for members that joined under an earlier version.
-fn has_copy() -> bool {
+fn has_replica() -> bool {
     true
 }
 

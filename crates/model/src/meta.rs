@@ -11,7 +11,7 @@ use uuid::Uuid;
 use crate::error::{Error, Result};
 use crate::name::Name;
 use crate::project::ProjectName;
-use crate::quota::Holder;
+use crate::quota::QuotaSubject;
 use crate::units::Time;
 
 /// Whether a kind is cluster-scoped or project-scoped.
@@ -165,6 +165,6 @@ pub fn check_name<K: Kind>(name: &str) -> Result<()> {
             Name::new(user).and(Name::new(label)).map(drop)
         }
         NameRule::Project => ProjectName::new(name).map(drop),
-        NameRule::Holder => name.parse::<Holder>().map(drop),
+        NameRule::Holder => name.parse::<QuotaSubject>().map(drop),
     }
 }

@@ -27,7 +27,7 @@ impl Kind for Node {
             NodeState::Lost if !status.is_off() => NodeState::Lost,
             // Also while the node stops guests that it no longer owns.
             _ if status.fence.is_some() => NodeState::Fenced,
-            NodeState::Ready if status.is_kept_empty() => NodeState::Maintenance,
+            NodeState::Ready if status.is_in_maintenance() => NodeState::Maintenance,
             health => health,
         };
     }
@@ -186,7 +186,7 @@ impl NodeStatus {
     }
 
     /// Whether the node is in maintenance and must have no VMs.
-    pub fn is_kept_empty(&self) -> bool {
+    pub fn is_in_maintenance(&self) -> bool {
         self.maintenance.as_ref().is_some_and(|maintenance| !maintenance.returning)
     }
 

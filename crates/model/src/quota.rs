@@ -27,7 +27,7 @@ impl Kind for Quota {
 }
 
 /// Amounts by resource. Memory and storage are in bytes.
-pub type Amounts = BTreeMap<Counted, u64>;
+pub type Amounts = BTreeMap<QuotaResource, u64>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct QuotaSpec {
@@ -67,13 +67,13 @@ pub struct QuotaStatus {
     /// Since when each soft limit has been exceeded. Written in the transaction that exceeds it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, Time>)]
-    pub over: BTreeMap<Counted, Time>,
+    pub over: BTreeMap<QuotaResource, Time>,
 }
 
 /// A resource that quotas can limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Counted {
+pub enum QuotaResource {
     Vms,
     /// Virtual CPUs, including those of stopped VMs.
     Cpus,
@@ -93,7 +93,7 @@ pub enum Counted {
     Grants,
 }
 
-impl Counted {
+impl QuotaResource {
     pub const ALL: [Self; 13] = [
         Self::Vms,
         Self::Cpus,
@@ -147,7 +147,7 @@ impl Counted {
     }
 }
 
-impl FromStr for Counted {
+impl FromStr for QuotaResource {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
@@ -162,7 +162,7 @@ impl FromStr for Counted {
 
 /// The subject of a quota, parsed from its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Holder {
+pub enum QuotaSubject {
     /// `system`
     System,
     /// `organization.acme`
@@ -173,9 +173,9 @@ pub enum Holder {
     User(Name),
 }
 
-impl Holder {
+impl QuotaSubject {
     /// `project "team"`
-    pub fn called(&self) -> String {
+    pub fn display_name(&self) -> String {
         match self {
             Self::System => "the whole system".to_owned(),
             Self::Organization(name) => format!("organization \"{name}\""),
@@ -185,7 +185,7 @@ impl Holder {
     }
 }
 
-impl fmt::Display for Holder {
+impl fmt::Display for QuotaSubject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::System => f.write_str("system"),
@@ -196,7 +196,7 @@ impl fmt::Display for Holder {
     }
 }
 
-impl FromStr for Holder {
+impl FromStr for QuotaSubject {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self> {
@@ -219,18 +219,18 @@ mod tests {
     fn a_quotas_name_says_whom_it_is_for() {
         for good in ["system", "organization.acme", "project.team", "project.acme:web", "user.ana"]
         {
-            assert_eq!(good.parse::<Holder>().unwrap().to_string(), good);
+            assert_eq!(good.parse::<QuotaSubject>().unwrap().to_string(), good);
         }
         for bad in ["", "team", "system.x", "project.", "project.A", "user.a.b", "pool.default"] {
-            assert!(bad.parse::<Holder>().is_err(), "{bad}");
+            assert!(bad.parse::<QuotaSubject>().is_err(), "{bad}");
         }
     }
 
     #[test]
     fn what_is_counted_is_written_as_it_is_sent() {
-        for each in Counted::ALL {
+        for each in QuotaResource::ALL {
             assert_eq!(serde_json::to_value(each).unwrap(), each.as_str());
-            assert_eq!(each.as_str().parse::<Counted>().unwrap(), each);
+            assert_eq!(each.as_str().parse::<QuotaResource>().unwrap(), each);
         }
     }
 }

@@ -64,7 +64,7 @@ impl Kind for Vm {
         let placed = status.placement.as_ref().and_then(|placement| placement.reason.clone());
         (status.state, status.reason) = match (&status.runtime, &status.placement) {
             _ if meta.deleting.is_some() => (VmState::Deleting, None),
-            (Some(runtime), Some(now)) if runtime.is_past(now) && !status.is_handed_over() => {
+            (Some(runtime), Some(now)) if runtime.is_stale(now) && !status.is_handed_over() => {
                 (VmState::Starting, None)
             }
             (Some(runtime), _) => (runtime.state, placed.or_else(|| runtime.reason.clone())),

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
-use novacron_agent::{Cidata, CidataOrder};
+use novacron_agent::{Cidata, CidataRequest};
 use novacron_host::cloud_init;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
@@ -25,7 +25,7 @@ impl CidataDisks {
 
 #[async_trait]
 impl Cidata for CidataDisks {
-    async fn build(&self, guest: &CidataOrder) -> Result<PathBuf> {
+    async fn build(&self, guest: &CidataRequest) -> Result<PathBuf> {
         let path = self.path(guest.uid);
         let disk = cloud_init::build(
             guest.uid,

@@ -22,7 +22,7 @@ impl Clock for HostClocks {
 }
 
 impl Clocks for HostClocks {
-    fn steady(&self) -> Duration {
+    fn monotonic(&self) -> Duration {
         static START: LazyLock<Instant> = LazyLock::new(Instant::now);
         START.elapsed()
     }

@@ -16,22 +16,22 @@
 //! `--cluster-listen`, or when the cluster has other members.
 
 mod address;
-mod around;
-mod door;
 mod images;
-mod inside;
 mod joining;
 mod keys;
 mod leases;
-mod listed;
 mod membership;
 mod messages;
+mod peers;
 mod port;
+mod registration;
 mod removal;
-mod tending;
+mod rpc;
+mod services;
 mod uplink;
 mod view;
 mod worker;
+mod worker_rpc;
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -39,14 +39,14 @@ use std::time::Duration;
 use anyhow::Result;
 use novacron_agent::AgentHandle;
 use novacron_api::ForMembers;
-use novacron_control::worker::Rights;
+use novacron_control::worker::WorkerPolicy;
 use novacron_leader::Leases;
 use novacron_model::member::MemberRole;
 use novacron_model::{Error, JoinToken, Member as Listed, Name, Object};
 use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, PublicKey, Purpose, member_name};
-use novacron_raft::wire::Links;
+use novacron_raft::transport::PeerConnections;
 use novacron_raft::{Options, RaftStore};
-use novacron_store::{Shares, Store, object};
+use novacron_store::{Store, ViewServer, object};
 use tokio::sync::{Mutex, watch};
 use tracing::warn;
 
@@ -54,23 +54,23 @@ use crate::clock::HostClocks;
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::key_file::KeyFile;
-use crate::nodes::Surroundings;
+use crate::nodes::AgentDeps;
 
-pub use around::Others;
 pub use joining::{finish, join};
 pub use membership::Membership;
-pub use removal::watch_own;
-pub use view::Door as ApiDoor;
-pub use worker::{Seen, Worker, enlist};
+pub use peers::NodeRouter;
+pub use removal::stop_when_removed;
+pub use view::ReplicaClusterApi as ApiDoor;
+pub use worker::{Worker, WorkerClusterApi, join_as_worker};
 
-use around::Around;
-use inside::Inside;
+use peers::PeerDirectory;
 use port::Port;
+use services::PeerServices;
 
 /// Lifetime of a member's certificate.
-const LASTS: Duration = Duration::from_hours(30 * 24);
+const CERT_LIFETIME: Duration = Duration::from_hours(30 * 24);
 /// Interval at which the certificate is renewed.
-const RENEWED: Duration = Duration::from_hours(10 * 24);
+const CERT_RENEWAL_INTERVAL: Duration = Duration::from_hours(10 * 24);
 
 /// This node as a cluster member that holds a replica of the state.
 pub struct Member {
@@ -80,15 +80,15 @@ pub struct Member {
     identity: Identity,
     key: MemberKey,
     pub keys: Arc<KeyFile>,
-    pub around: Arc<Around>,
-    inside: Inside,
+    pub around: Arc<PeerDirectory>,
+    inside: PeerServices,
     port: Port,
     /// Serializes joins. Of concurrent joins planned on the same state, all but one would have to
     /// be planned again.
     enlisting: Mutex<()>,
     store: OnceLock<Arc<RaftStore>>,
     /// The partial views of the state that are streamed to workers.
-    shares: OnceLock<Arc<Shares>>,
+    shares: OnceLock<Arc<ViewServer>>,
     /// Triggers heartbeats to workers.
     beats: watch::Sender<()>,
     pub leases: Arc<Leases>,
@@ -99,11 +99,11 @@ impl Member {
     /// is issued at each start.
     pub fn new(config: &Config, data: &DataDir, membership: Membership) -> Result<Arc<Self>> {
         let Membership { name, number, .. } = membership;
-        let authority = Authority::load_or_make(&data.path().join("tls"))?;
-        let key = MemberKey::load_or_make(&membership::key_file(data.path()))?;
+        let authority = Authority::load_or_create(&data.path().join("tls"))?;
+        let key = MemberKey::load_or_create(&membership::key_file(data.path()))?;
         let certificate = certificate(&authority, &key.public(), number)?;
         let identity = Identity::new(authority.certificate().clone(), &key, certificate)?;
-        let links = Arc::new(Links::new(identity.client()?));
+        let links = Arc::new(PeerConnections::new(identity.client()?));
         let leases = Leases::new(name.clone(), Arc::new(HostClocks));
         Ok(Arc::new(Self {
             name,
@@ -112,8 +112,8 @@ impl Member {
             identity,
             key,
             keys: Arc::new(KeyFile::open(data.path())?),
-            around: Around::new(links),
-            inside: Inside::default(),
+            around: PeerDirectory::new(links),
+            inside: PeerServices::default(),
             port: Port::new(config),
             enlisting: Mutex::default(),
             store: OnceLock::new(),
@@ -124,7 +124,7 @@ impl Member {
     }
 
     /// The options and peer connections for opening this member's Raft store.
-    pub fn store_options(&self) -> (Options, Arc<Links>) {
+    pub fn store_options(&self) -> (Options, Arc<PeerConnections>) {
         // The founder is member 1; every node that joined has another number.
         let options = Options { node: self.number, found: self.number == 1, ..Options::default() };
         (options, self.around.links.clone())
@@ -138,7 +138,7 @@ impl Member {
     /// Starts answering peers from this store.
     pub fn serve_from(&self, store: Arc<RaftStore>) {
         self.around.know(store.clone());
-        let shares = Shares::new(store.clone(), Arc::new(Rights::default()));
+        let shares = ViewServer::new(store.clone(), Arc::new(WorkerPolicy::default()));
         let sharing = shares.clone();
         tokio::spawn(async move { sharing.run().await });
         // Set once, by the server that opened the store.
@@ -157,11 +157,11 @@ impl Member {
     }
 
     /// The cluster services that this node's agent depends on.
-    pub fn surroundings(self: &Arc<Self>) -> Surroundings {
-        Surroundings {
+    pub fn agent_deps(self: &Arc<Self>) -> AgentDeps {
+        AgentDeps {
             node: self.name.clone(),
             neighbours: self.around.clone(),
-            lessor: Arc::new(leases::Line(self.clone())),
+            lessor: Arc::new(leases::LeaseTransport(self.clone())),
             secrets: Arc::new(self.keys.ring.clone()),
         }
     }
@@ -191,17 +191,23 @@ impl Member {
 
     /// Opens the cluster port if it is not open yet, and returns the advertised address.
     pub async fn listen(self: &Arc<Self>) -> Result<String> {
-        let door = Arc::new(door::Door { member: self.clone() });
+        let door = Arc::new(rpc::ReplicaRpcHandler { member: self.clone() });
         let (address, is_new) = self.port.open(&self.identity, door).await?;
         if is_new {
             tokio::spawn(self.clone().keep_certificate());
-            tokio::spawn(tending::beat(self.clone()));
+            tokio::spawn(worker_rpc::send_heartbeats(self.clone()));
         }
         Ok(address)
     }
 
     async fn keep_certificate(self: Arc<Self>) {
-        while self.port.end.run_until_cancelled(tokio::time::sleep(RENEWED)).await.is_some() {
+        while self
+            .port
+            .end
+            .run_until_cancelled(tokio::time::sleep(CERT_RENEWAL_INTERVAL))
+            .await
+            .is_some()
+        {
             let renewed = certificate(&self.authority, &self.key.public(), self.number)
                 .and_then(|certificate| self.identity.renew(&self.key, certificate));
             if let Err(error) = renewed {
@@ -217,5 +223,5 @@ fn certificate(
     number: u64,
 ) -> novacron_model::Result<rustls::pki_types::CertificateDer<'static>> {
     let names = vec![member_name(number), ANY_MEMBER.to_owned()];
-    authority.issue(key, names, Purpose::Member, LASTS)
+    authority.issue(key, names, Purpose::Member, CERT_LIFETIME)
 }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use novacron_api::Rates;
+use novacron_api::RateLimits;
 use novacron_cli::Globals;
 use novacron_host::catalogue::Catalogue;
 use novacron_model::{Bytes, Name, Seconds};
@@ -24,7 +24,7 @@ pub struct Config {
     #[serde(default)]
     pub api: Api,
     #[serde(default)]
-    pub rates: Rates,
+    pub rates: RateLimits,
     #[serde(default)]
     pub cluster: Cluster,
     #[serde(default)]

@@ -9,10 +9,10 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args as ClapArgs;
 use futures::{StreamExt, TryStreamExt};
-use novacron_agent::lease::Leasing;
+use novacron_agent::lease::LeaseConfig;
 use novacron_agent::{Agent, AgentConfig, Timing};
-use novacron_model::{Invitation, Name};
-use novacron_sim::{Options, SimKeeper, SimNode};
+use novacron_model::{JoinString, Name};
+use novacron_sim::{Options, SimNode, SimWatchdog};
 use novacron_store::{RemoteStore, Store};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::MissedTickBehavior;
@@ -42,7 +42,7 @@ pub struct Args {
 
 pub async fn run(args: &Args) -> Result<()> {
     let tokens = std::fs::read_to_string(&args.tokens).context("the tokens cannot be read")?;
-    let tokens: Vec<Invitation> = tokens.lines().map(str::parse).collect::<Result<_, _>>()?;
+    let tokens: Vec<JoinString> = tokens.lines().map(str::parse).collect::<Result<_, _>>()?;
     let joining = tokens.iter().enumerate().map(|(place, token)| start(args, place, token));
     let joining = futures::stream::iter(joining).buffer_unordered(JOINING);
     let machines: Vec<SimNode> = joining.try_collect().await?;
@@ -55,12 +55,12 @@ pub async fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-async fn start(args: &Args, place: usize, token: &Invitation) -> Result<SimNode> {
+async fn start(args: &Args, place: usize, token: &JoinString) -> Result<SimNode> {
     let name = Name::new(format!("w{}-{place}", args.number))?;
     let place = u16::try_from(place)?.to_be_bytes();
     let own = format!("{}:{PORT}", Ipv4Addr::new(127, args.number, place[0], place[1]));
     let dir: &Path = &args.dir.join(name.as_str());
-    let uplink = Arc::new(cluster::enlist(dir, name.clone(), own, token).await?);
+    let uplink = Arc::new(cluster::join_as_worker(dir, name.clone(), own, token).await?);
     let store = RemoteStore::new(uplink.clone());
     let following = store.clone();
     tokio::spawn(async move { following.run().await });
@@ -68,10 +68,10 @@ async fn start(args: &Args, place: usize, token: &Invitation) -> Result<SimNode>
     let timing =
         Timing { observe: SELDOM, guest_agent: SELDOM, sample: SELDOM, ..Timing::default() };
     let machine = SimNode::new(name, Options { timing, ..Options::default() });
-    let keeper = Arc::new(SimKeeper::new(machine.world.clone(), 1.0));
+    let keeper = Arc::new(SimWatchdog::new(machine.world.clone(), 1.0));
     let agent = AgentConfig {
         secrets: uplink.clone(),
-        leasing: Some(Leasing { lessor: uplink, keeper }),
+        leasing: Some(LeaseConfig { lessor: uplink, keeper }),
         ..machine.config()
     };
     let store: Arc<dyn Store> = store;

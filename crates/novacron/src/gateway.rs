@@ -10,8 +10,8 @@ use novacron_agent::AgentHandle;
 use novacron_api::gateway::{ByteStream, Content, Duplex, Gateway};
 use novacron_host::catalogue::Catalogue;
 use novacron_model::catalogue::Catalogue as Listing;
-use novacron_model::figures::{Hour, Reading};
 use novacron_model::image::Uploaded;
+use novacron_model::metrics::{MetricHistory, Reading};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
 use novacron_model::volume::DiskFormat;
@@ -220,10 +220,10 @@ impl Gateway for LocalGateway {
         Ok(Listing { items: self.catalogue.entries().await? })
     }
 
-    async fn vm_hour(&self, vm: &Object<Vm>, from: Time) -> Result<Hour> {
+    async fn vm_hour(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
         match placed_on(vm) {
             Some(node) => Ok(self.agent(node)?.hour(vm.meta.uid, from)),
-            None => Ok(Hour::default()),
+            None => Ok(MetricHistory::default()),
         }
     }
 
@@ -232,7 +232,7 @@ impl Gateway for LocalGateway {
         vms.iter().map(|vm| reading(vm).unwrap_or_default()).collect()
     }
 
-    async fn node_hour(&self, node: &Object<Node>, from: Time) -> Result<Hour> {
+    async fn node_hour(&self, node: &Object<Node>, from: Time) -> Result<MetricHistory> {
         Ok(self.agent(&node.meta.name)?.node_hour(from))
     }
 

@@ -8,20 +8,20 @@ use std::time::Duration;
 use anyhow::Result;
 use async_trait::async_trait;
 use novacron_api::{History, Streams};
-use novacron_history::{Database, Keeper, Source, Standing, fill, mirror};
-use novacron_model::chain::{Head, Line, Verification};
+use novacron_history::{Database, HistorySync, MirrorStatus, Source, backfill, mirror};
+use novacron_model::chain::{ChainEntry, Head, Verification};
 use novacron_model::history::{Filter, Stream};
 use novacron_model::{Code, Error, Event, Level, Member as Listed};
 use novacron_raft::RaftStore;
 use novacron_store::{Store, Txn, events, object};
 use tracing::{debug, info, warn};
 
-use crate::cluster::{Member, Others};
+use crate::cluster::{Member, NodeRouter};
 use crate::state::restore::private;
 use crate::{clock, config};
 
 /// Interval for fetching missing entries from other members.
-const LOOK: Duration = Duration::from_hours(1);
+const POLL_INTERVAL: Duration = Duration::from_hours(1);
 /// Retry interval when a member did not respond.
 const AGAIN: Duration = Duration::from_mins(1);
 
@@ -66,23 +66,23 @@ pub fn keep(
 ) -> Arc<dyn History> {
     let Some(database) = database else { return Arc::new(Streams(store.clone())) };
     let own = member.name.to_string();
-    let keeper = Keeper::new(database, store.clone(), clock::now, settings.keep());
+    let keeper = HistorySync::new(database, store.clone(), clock::now, settings.keep());
     let keeping = keeper.clone();
     tokio::spawn(async move { keeping.run().await });
     if let Some(url) = settings.url.clone() {
         let tell = tell(store.clone(), own.clone());
         tokio::spawn(mirror_while_leading(keeper.clone(), store.clone(), url, tell));
     }
-    let others = Others { around: member.around.clone(), here: [own.clone()].into() };
+    let others = NodeRouter { around: member.around.clone(), here: [own.clone()].into() };
     tokio::spawn(fill_gaps(keeper.clone(), store.clone(), others, own));
-    Arc::new(Kept(keeper))
+    Arc::new(LocalHistory(keeper))
 }
 
 async fn mirror_while_leading(
-    keeper: Arc<Keeper>,
+    keeper: Arc<HistorySync>,
     store: Arc<RaftStore>,
     url: String,
-    tell: impl Fn(Standing) + Send + Sync,
+    tell: impl Fn(MirrorStatus) + Send + Sync,
 ) {
     let (mut leader, own) = (store.leader(), store.number());
     while leader.wait_for(|leader| *leader == Some(own)).await.is_ok() {
@@ -94,25 +94,30 @@ async fn mirror_while_leading(
 }
 
 /// Fetches entries that this node has missed from other members, at startup and periodically.
-async fn fill_gaps(keeper: Arc<Keeper>, store: Arc<RaftStore>, others: Others, own: String) {
+async fn fill_gaps(
+    keeper: Arc<HistorySync>,
+    store: Arc<RaftStore>,
+    others: NodeRouter,
+    own: String,
+) {
     loop {
         let mut asked = true;
         for member in object::list::<Listed>(&store.snapshot(), None) {
             if member.name() != own && member.spec.replica {
-                let from = Neighbour { others: &others, own: &own, node: member.name() };
+                let from = PeerHistory { others: &others, own: &own, node: member.name() };
                 asked &= fill_from(&from, &keeper).await;
             }
         }
-        tokio::time::sleep(if asked { LOOK } else { AGAIN }).await;
+        tokio::time::sleep(if asked { POLL_INTERVAL } else { AGAIN }).await;
     }
 }
 
 /// Backfills from one member. Returns whether that succeeded.
-async fn fill_from(from: &Neighbour<'_>, keeper: &Keeper) -> bool {
+async fn fill_from(from: &PeerHistory<'_>, keeper: &HistorySync) -> bool {
     for stream in Stream::ALL {
         // Catch up first: only entries that the store has already dropped count as missing.
         let filled = match keeper.catch_up(stream).await {
-            Ok(()) => fill(from, &keeper.database, stream, keeper.oldest()).await,
+            Ok(()) => backfill(from, &keeper.database, stream, keeper.oldest()).await,
             Err(error) => Err(error),
         };
         match filled {
@@ -130,38 +135,38 @@ async fn fill_from(from: &Neighbour<'_>, keeper: &Keeper) -> bool {
 }
 
 /// Another member's history, read through its API.
-struct Neighbour<'a> {
-    others: &'a Others,
+struct PeerHistory<'a> {
+    others: &'a NodeRouter,
     own: &'a str,
     node: &'a str,
 }
 
-impl Source for Neighbour<'_> {
+impl Source for PeerHistory<'_> {
     async fn lines(
         &self,
         stream: Stream,
         after: u64,
         limit: usize,
-    ) -> novacron_model::Result<Vec<Line>> {
+    ) -> novacron_model::Result<Vec<ChainEntry>> {
         let name = stream.name();
         let path = format!("/v1/history/{name}/export?after={after}&limit={limit}");
         let text = novacron_api::ask(self.others, self.node, self.own, &path).await?;
-        let lines = serde_json::Deserializer::from_slice(&text).into_iter::<Line>();
+        let lines = serde_json::Deserializer::from_slice(&text).into_iter::<ChainEntry>();
         lines.collect::<Result<_, _>>().map_err(|error| Error::unavailable(error.to_string()))
     }
 }
 
 /// Reports changes in the PostgreSQL mirror's health to the log and as cluster events.
-fn tell(store: Arc<RaftStore>, node: String) -> impl Fn(Standing) + Send + Sync {
+fn tell(store: Arc<RaftStore>, node: String) -> impl Fn(MirrorStatus) + Send + Sync {
     move |standing| {
         let (level, kind, text) = match standing {
-            Standing::Fails(why) => {
+            MirrorStatus::Fails(why) => {
                 warn!(why, "the PostgreSQL mirror is behind and will catch up");
                 let text =
                     format!("the PostgreSQL history mirror is behind and will catch up: {why}");
                 (Level::Warning, "history.behind", text)
             }
-            Standing::Recovered => {
+            MirrorStatus::Recovered => {
                 info!("the PostgreSQL mirror recovered");
                 (Level::Info, "history.recovered", "the PostgreSQL mirror recovered".to_owned())
             }
@@ -188,9 +193,9 @@ fn tell(store: Arc<RaftStore>, node: String) -> impl Fn(Standing) + Send + Sync 
 }
 
 /// Implements the API's `History` trait on the embedded database.
-struct Kept(Arc<Keeper>);
+struct LocalHistory(Arc<HistorySync>);
 
-impl Kept {
+impl LocalHistory {
     /// Writes pending entries. A failure is only logged, so old entries stay readable.
     async fn catch_up(&self, stream: Stream) {
         if let Err(error) = self.0.catch_up(stream).await {
@@ -200,14 +205,14 @@ impl Kept {
 }
 
 #[async_trait]
-impl History for Kept {
+impl History for LocalHistory {
     async fn newest(
         &self,
         stream: Stream,
         filter: &Filter,
         before: u64,
         limit: usize,
-    ) -> novacron_model::Result<Vec<Line>> {
+    ) -> novacron_model::Result<Vec<ChainEntry>> {
         self.catch_up(stream).await;
         self.0.database.found(stream, filter, before, limit).await
     }
@@ -217,7 +222,7 @@ impl History for Kept {
         stream: Stream,
         sequence: u64,
         limit: usize,
-    ) -> novacron_model::Result<Vec<Line>> {
+    ) -> novacron_model::Result<Vec<ChainEntry>> {
         self.catch_up(stream).await;
         self.0.database.after(stream, sequence, limit).await
     }

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Context, Result, bail};
 use novacron_model::{DataKey, Keyring};
-use novacron_raft::copies::write_whole;
+use novacron_raft::backup_retention::write_whole;
 
 const NAME: &str = "data.key";
 

@@ -30,18 +30,18 @@ pub struct LogRing {
 
 #[derive(Default)]
 struct Ring {
-    lines: VecDeque<Line>,
+    lines: VecDeque<RingEntry>,
     bytes: usize,
     /// Total number of lines written.
     written: u64,
 }
 
-struct Line {
+struct RingEntry {
     node: Option<Arc<str>>,
     text: String,
 }
 
-impl Line {
+impl RingEntry {
     fn is_of(&self, node: &str) -> bool {
         self.node.as_deref().is_none_or(|of| of == node)
     }
@@ -58,7 +58,7 @@ impl LogRing {
         let mut ring = self.lock();
         ring.bytes += text.len();
         ring.written += 1;
-        ring.lines.push_back(Line { node, text });
+        ring.lines.push_back(RingEntry { node, text });
         while ring.lines.len() > LINES || ring.bytes > BYTES {
             let gone = ring.lines.pop_front().map_or(0, |line| line.text.len());
             ring.bytes -= gone;
@@ -88,7 +88,7 @@ impl LogRing {
     fn newest(&self, node: &str, tail: u64) -> (Bytes, u64) {
         let ring = self.lock();
         let mut room = tail;
-        let fits = |line: &&Line| {
+        let fits = |line: &&RingEntry| {
             let left = room.checked_sub(line.text.len() as u64);
             room = left.unwrap_or_default();
             left.is_some()

@@ -23,7 +23,7 @@ pub fn start(log: &Log) -> Result<LogRing> {
     let filter = EnvFilter::try_new(&log.level)
         .with_context(|| format!("[log] level = \"{}\" is not a filter", log.level))?;
     let ring = LogRing::new();
-    let layers = tracing_subscriber::registry().with(filter).with(Keeper { ring: ring.clone() });
+    let layers = tracing_subscriber::registry().with(filter).with(RingLayer { ring: ring.clone() });
     let lines = fmt::layer().with_writer(stderr);
     match log.format {
         LogFormat::Text => {
@@ -35,14 +35,14 @@ pub fn start(log: &Log) -> Result<LogRing> {
 }
 
 /// A tracing layer that writes every event that passes the filter to the ring.
-struct Keeper {
+struct RingLayer {
     ring: LogRing,
 }
 
 /// The node that a span belongs to.
 struct OfNode(Arc<str>);
 
-impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Keeper {
+impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for RingLayer {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, scope: Scope<'_, S>) {
         let metadata = attributes.metadata();
         let ours = metadata.name() == NODE_SPAN && metadata.target().starts_with("novacron_agent");
@@ -55,9 +55,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Keeper {
     fn on_event(&self, event: &Event<'_>, scope: Scope<'_, S>) {
         let mut spans = scope.event_scope(event).into_iter().flatten();
         let node = spans.find_map(|span| Some(span.extensions().get::<OfNode>()?.0.clone()));
-        let mut words = Words::default();
+        let mut words = FieldVisitor::default();
         event.record(&mut words);
-        let Words { message, fields } = words;
+        let FieldVisitor { message, fields } = words;
         let level = event.metadata().level();
         self.ring.write(node, &format!("{} {level:>5} {message}{fields}", clock::now()));
     }
@@ -81,13 +81,13 @@ impl Visit for NodeName {
 }
 
 #[derive(Default)]
-struct Words {
+struct FieldVisitor {
     message: String,
     /// The formatted fields, each preceded by a space.
     fields: String,
 }
 
-impl Visit for Words {
+impl Visit for FieldVisitor {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
         // Writing to a string cannot fail.
         _ = match field.name() {
@@ -115,7 +115,7 @@ mod tests {
 
     fn keeper(filter: &str) -> (LogRing, impl Subscriber + Send + Sync + 'static) {
         let ring = LogRing::new();
-        let keeper = Keeper { ring: ring.clone() };
+        let keeper = RingLayer { ring: ring.clone() };
         (ring, tracing_subscriber::registry().with(EnvFilter::new(filter)).with(keeper))
     }
 

@@ -16,7 +16,6 @@ mod gateway;
 mod help;
 mod history;
 mod identity;
-mod keeper;
 mod key_file;
 mod log_ring;
 mod logging;
@@ -24,6 +23,7 @@ mod nodes;
 mod notify;
 mod server;
 mod state;
+mod watchdog;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -60,7 +60,7 @@ enum Command {
     Doctor(doctor::Args),
     /// Run the fencing watchdog, which kills guests when their node's lease expires
     #[command(hide = true)]
-    Keeper(keeper::Args),
+    Keeper(watchdog::Args),
     /// Join a cluster with many simulated workers
     #[command(hide = true)]
     Fleet(fleet::Args),
@@ -102,7 +102,7 @@ fn main() -> ExitCode {
     // SAFETY: no other thread has been started yet.
     unsafe { std::env::remove_var("NOVACRON_JOIN_TOKEN") };
     if let Command::Keeper(args) = &program.command {
-        return keeper::run(args);
+        return watchdog::run(args);
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use novacron_agent::lease::{Leasing, Lessor};
+use novacron_agent::lease::{LeaseClient, LeaseConfig};
 use novacron_agent::pool::HostPools;
-use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, Neighbours, Secrets, Timing};
+use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, PeerClient, Secrets, Timing};
 use novacron_host::hardware::Hardware;
 use novacron_host::hypervisor::qemu::{QemuConfig, QemuHypervisor};
 use novacron_host::image::Limits;
-use novacron_host::keeper::ProcessKeeper;
-use novacron_host::load::HostLoad;
+use novacron_host::metrics::HostLoad;
 use novacron_host::storage::QemuImg;
+use novacron_host::watchdog::ProcessWatchdog;
 use novacron_model::node::NodeSpec;
 use novacron_model::{Keyring, Name};
 use novacron_sim::Options as SimOptions;
@@ -20,13 +20,13 @@ use novacron_store::{CommitError, Store};
 use crate::cidata::CidataDisks;
 use crate::config::Config;
 use crate::data_dir::DataDir;
-use crate::{clock, identity, keeper};
+use crate::{clock, identity, watchdog};
 
 /// The cluster services that an agent depends on. Replicas and workers implement them differently.
-pub struct Surroundings {
+pub struct AgentDeps {
     pub node: Name,
-    pub neighbours: Arc<dyn Neighbours>,
-    pub lessor: Arc<dyn Lessor>,
+    pub neighbours: Arc<dyn PeerClient>,
+    pub lessor: Arc<dyn LeaseClient>,
     pub secrets: Arc<dyn Secrets>,
 }
 
@@ -34,7 +34,7 @@ pub struct Surroundings {
 pub async fn real(
     config: &Config,
     data: &DataDir,
-    surroundings: Surroundings,
+    surroundings: AgentDeps,
     store: &Arc<dyn Store>,
 ) -> Result<AgentHandle> {
     let qemu = QemuConfig {
@@ -47,7 +47,7 @@ pub async fn real(
         QemuHypervisor::new(qemu).await.context("`novacron doctor` says what to install")?;
     let mut host = facts(Hardware::probe());
     host.remarks.extend(hypervisor.remarks());
-    let Surroundings { node, neighbours, lessor, secrets } = surroundings;
+    let AgentDeps { node, neighbours, lessor, secrets } = surroundings;
     let limits = Limits { virtual_size: config.images.max_virtual_size, ..Limits::default() };
     let pools = HostPools::new(data.path(), QemuImg::new("qemu-img"), limits)
         .with_catalogue(config.images.catalogue());
@@ -68,11 +68,11 @@ pub async fn real(
 }
 
 /// Sets up lease renewal and the fencing watchdog.
-fn leasing(config: &Config, data: &DataDir, lessor: Arc<dyn Lessor>) -> Result<Leasing> {
+fn leasing(config: &Config, data: &DataDir, lessor: Arc<dyn LeaseClient>) -> Result<LeaseConfig> {
     let (dir, reset) = (data.path().join("keeper"), config.ha.reset);
     let place = dir.clone();
-    let keeper = ProcessKeeper::open(&dir, move |number| keeper::start(&place, number, reset))?;
-    Ok(Leasing { lessor, keeper: Arc::new(keeper) })
+    let keeper = ProcessWatchdog::open(&dir, move |number| watchdog::start(&place, number, reset))?;
+    Ok(LeaseConfig { lessor, keeper: Arc::new(keeper) })
 }
 
 fn timing(config: &Config) -> Timing {

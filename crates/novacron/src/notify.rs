@@ -7,14 +7,14 @@ use std::os::unix::net::{SocketAddr, UnixDatagram};
 
 /// Reports that the server is accepting requests.
 pub fn ready() {
-    tell("READY=1");
+    notify_state("READY=1");
 }
 
 pub fn stopping() {
-    tell("STOPPING=1");
+    notify_state("STOPPING=1");
 }
 
-fn tell(state: &str) {
+fn notify_state(state: &str) {
     let Ok(name) = std::env::var("NOTIFY_SOCKET") else { return };
     if let Err(error) = send(&name, state) {
         tracing::warn!(%error, "failed to notify the service manager: {state}");

@@ -14,7 +14,7 @@ use novacron_agent::AgentHandle;
 use novacron_api::{ApiConfig, History, Keys, Readiness, ServerHandle, TlsFiles};
 use novacron_cli::Globals;
 use novacron_leader::lead;
-use novacron_model::{Bytes, Invitation, Name};
+use novacron_model::{Bytes, JoinString, Name};
 use novacron_raft::RaftStore;
 use novacron_store::{CommitError, Store};
 use rustix::fs::Mode;
@@ -54,7 +54,7 @@ pub struct Args {
     /// Join a cluster with a token from `novacron cluster token create`
     #[arg(long, value_name = "TOKEN", conflicts_with = "sim")]
     #[arg(env = "NOVACRON_JOIN_TOKEN", hide_env_values = true)]
-    join: Option<Invitation>,
+    join: Option<JoinString>,
     /// Simulate this many hosts instead of using this one
     #[arg(long, value_name = "N")]
     sim: Option<usize>,
@@ -108,7 +108,7 @@ async fn membership(args: &Args, config: &Config, data: &DataDir) -> Result<Memb
 async fn enter(data: &DataDir, member: &Arc<Member>, store: &RaftStore, asked: bool) -> Result<()> {
     let listens = asked || member.has_others()?;
     // Old members of a restored state may still connect, with their own cluster's higher terms.
-    if listens && !Membership::is_marked_alone(data.path()) {
+    if listens && !Membership::is_marked_restored(data.path()) {
         member.listen().await?;
     }
     let mut waited = false;
@@ -163,7 +163,7 @@ async fn serve(
     log: LogRing,
     end: &CancellationToken,
 ) -> Result<()> {
-    let copies = state::copies(config, data.path())?;
+    let copies = state::daily_backups(config, data.path())?;
     let past = history::open(data.path()).await?;
     let entered = enter(data, member, &store, args.cluster_listen.is_some());
     match end.run_until_cancelled(entered).await {
@@ -173,14 +173,14 @@ async fn serve(
     // Only after `enter`: until then, a restored state still lists its old cluster's members.
     let leading = tokio::spawn(lead(member.leases.clone(), store.clone(), end.clone()));
     let own = member.name.to_string();
-    tokio::spawn(cluster::watch_own(store.clone(), own, end.clone()));
+    tokio::spawn(cluster::stop_when_removed(store.clone(), own, end.clone()));
     let shared: Arc<dyn Store> = store.clone();
     let agents = match args.sim {
         Some(count) => nodes::simulated(count, config, member.ring().clone(), &shared).await?,
         None if member.is_witness()? => Vec::new(),
         None => {
             nodes::register(&*shared, &member.name).await?;
-            let agent = nodes::real(config, data, member.surroundings(), &shared).await?;
+            let agent = nodes::real(config, data, member.agent_deps(), &shared).await?;
             member.serve_agent(agent.clone());
             vec![agent]
         }
@@ -202,9 +202,9 @@ async fn serve(
 }
 
 /// The source for state backups.
-fn source(data: &DataDir, store: &Arc<dyn Store>, agents: &[AgentHandle]) -> state::Source {
+fn source(data: &DataDir, store: &Arc<dyn Store>, agents: &[AgentHandle]) -> state::BackupSource {
     let (store, data) = (store.clone(), data.path().to_owned());
-    state::Source { store, data, node: answering(agents) }
+    state::BackupSource { store, data, node: answering(agents) }
 }
 
 /// The name of the node on whose behalf this server responds.
@@ -269,7 +269,7 @@ async fn serve_api(
         }),
         backup: Arc::new(move || source.stream()),
         cluster: Arc::new(cluster::ApiDoor { member: member.clone() }),
-        nodes: Arc::new(cluster::Others { around: member.around.clone(), here }),
+        nodes: Arc::new(cluster::NodeRouter { around: member.around.clone(), here }),
         history: Some(past),
         readiness: readiness.clone(),
         ..api_config(config, data, answering(agents), Some(member.clone()))

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::gateway::ByteStream;
 use novacron_model::{Error, Event, Level, Node};
-use novacron_raft::{Copies, OpenError, RaftStore, backup, upgrade};
+use novacron_raft::{BackupDir, OpenError, RaftStore, backup, upgrade};
 use novacron_store::{Snapshot, Store, Txn, events, object};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -34,11 +34,11 @@ use crate::identity;
 /// and a backup that contains another is rejected.
 const FILES: [&str; 3] = ["data.key", "tls/ca.pem", "tls/ca.key"];
 /// Interval for checking whether a daily backup is due; also the retry delay after a failure.
-const LOOK: Duration = Duration::from_mins(10);
+const POLL_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The daemon's automatic daily backups.
-pub fn copies(config: &Config, data: &Path) -> Result<Copies> {
-    Ok(Copies::new(folder(config, data)?, config.backup.keep))
+pub fn daily_backups(config: &Config, data: &Path) -> Result<BackupDir> {
+    Ok(BackupDir::new(folder(config, data)?, config.backup.keep))
 }
 
 /// The backup directory. Several nodes may share the configured one, so each uses a subdirectory.
@@ -75,7 +75,7 @@ pub async fn open_store(
     if !lost {
         return Err(failed);
     }
-    let copies = copies(config, data.path())?;
+    let copies = daily_backups(config, data.path())?;
     let newest = tokio::task::spawn_blocking(move || copies.newest()).await?;
     let Some(newest) = newest else { return Err(failed) };
     let (newest, data) = (newest.display(), data.path().display());
@@ -111,13 +111,13 @@ type Taken = (Snapshot, BTreeMap<String, Vec<u8>>);
 
 /// Creates backups of a running node.
 #[derive(Clone)]
-pub struct Source {
+pub struct BackupSource {
     pub store: Arc<dyn Store>,
     pub data: PathBuf,
     pub node: String,
 }
 
-impl Source {
+impl BackupSource {
     /// Streams a backup of the current state.
     pub fn stream(&self) -> novacron_model::Result<ByteStream> {
         let taken = self.take().map_err(|error| Error::unavailable(error.to_string()))?;
@@ -140,7 +140,7 @@ impl Source {
     }
 
     /// Writes one backup per day until `end` is cancelled.
-    pub async fn keep(self, copies: Copies, end: CancellationToken) {
+    pub async fn keep(self, copies: BackupDir, end: CancellationToken) {
         // Only the first of consecutive failures is published as an event.
         let mut told = false;
         loop {
@@ -157,7 +157,7 @@ impl Source {
                     told = told || self.tell(&error).await;
                 }
             }
-            if end.run_until_cancelled(tokio::time::sleep(LOOK)).await.is_none() {
+            if end.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_none() {
                 return;
             }
         }
@@ -183,7 +183,7 @@ impl Source {
         self.store.commit(txn).await.is_ok()
     }
 
-    fn keep_one(&self, copies: &Copies) -> io::Result<Option<PathBuf>> {
+    fn keep_one(&self, copies: &BackupDir) -> io::Result<Option<PathBuf>> {
         let now = clock::now();
         if !copies.is_due(now) {
             return Ok(None);

@@ -37,7 +37,7 @@ pub struct Authority {
 
 impl Authority {
     /// Loads the CA from `ca.pem` and `ca.key` in a directory, or creates it on the first call.
-    pub fn load_or_make(directory: &Path) -> Result<Self> {
+    pub fn load_or_create(directory: &Path) -> Result<Self> {
         if let Some(there) = Self::load(directory)? {
             return Ok(there);
         }

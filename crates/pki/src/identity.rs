@@ -46,7 +46,7 @@ pub struct MemberKey(KeyPair);
 
 impl MemberKey {
     /// Loads the key from a file, or creates it on the first call.
-    pub fn load_or_make(path: &Path) -> Result<Self> {
+    pub fn load_or_create(path: &Path) -> Result<Self> {
         let failed = |error: &dyn std::fmt::Display| {
             Error::internal(format!("the member's key {}: {error}", path.display()))
         };
@@ -105,11 +105,11 @@ impl PublicKeyData for PublicKey {
 /// A member's TLS identity as both client and server. The certificate can be replaced at run time.
 pub struct Identity {
     ca: CertificateDer<'static>,
-    shown: Arc<Shown>,
+    shown: Arc<CertResolver>,
 }
 
 #[derive(Debug)]
-struct Shown(RwLock<Arc<CertifiedKey>>);
+struct CertResolver(RwLock<Arc<CertifiedKey>>);
 
 impl Identity {
     pub fn new(
@@ -118,7 +118,7 @@ impl Identity {
         certificate: CertificateDer<'static>,
     ) -> Result<Self> {
         let shown = certified(&ca, key, certificate)?;
-        Ok(Self { ca, shown: Arc::new(Shown(RwLock::new(shown))) })
+        Ok(Self { ca, shown: Arc::new(CertResolver(RwLock::new(shown))) })
     }
 
     /// Presents a new certificate from now on.
@@ -177,19 +177,19 @@ fn certified(
     Ok(Arc::new(certified))
 }
 
-impl Shown {
+impl CertResolver {
     fn now(&self) -> Arc<CertifiedKey> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-impl ResolvesServerCert for Shown {
+impl ResolvesServerCert for CertResolver {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         Some(self.now())
     }
 }
 
-impl ResolvesClientCert for Shown {
+impl ResolvesClientCert for CertResolver {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
         Some(self.now())
     }
@@ -212,7 +212,7 @@ mod tests {
 
     fn authority() -> (tempfile::TempDir, Authority) {
         let directory = tempfile::tempdir().unwrap();
-        let made = Authority::load_or_make(directory.path()).unwrap();
+        let made = Authority::load_or_create(directory.path()).unwrap();
         (directory, made)
     }
 
@@ -222,7 +222,7 @@ mod tests {
 
     fn named(ca: &Authority, names: Vec<String>) -> Identity {
         let directory = tempfile::tempdir().unwrap();
-        let key = MemberKey::load_or_make(&directory.path().join("member.key")).unwrap();
+        let key = MemberKey::load_or_create(&directory.path().join("member.key")).unwrap();
         let lasts = Duration::from_hours(1);
         let signed = ca.issue(&key.public(), names, Purpose::Member, lasts).unwrap();
         Identity::new(ca.certificate().clone(), &key, signed).unwrap()
@@ -298,24 +298,24 @@ mod tests {
         let (_directory, ca) = authority();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("member.key");
-        let key = MemberKey::load_or_make(&path).unwrap();
+        let key = MemberKey::load_or_create(&path).unwrap();
         let issue = |number, key: &MemberKey| {
             let names = vec![member_name(number), ANY_MEMBER.to_owned()];
             ca.issue(&key.public(), names, Purpose::Member, Duration::from_hours(1)).unwrap()
         };
         let seen = Identity::new(ca.certificate().clone(), &key, issue(1, &key)).unwrap();
-        seen.renew(&MemberKey::load_or_make(&path).unwrap(), issue(9, &key)).unwrap();
+        seen.renew(&MemberKey::load_or_create(&path).unwrap(), issue(9, &key)).unwrap();
         let two = identity(&ca, 2);
         let met = meet(seen.server().unwrap(), two.client().unwrap(), &member_name(9)).await;
         assert_eq!(met.unwrap(), Some(2));
-        let other = MemberKey::load_or_make(&directory.path().join("other.key")).unwrap();
+        let other = MemberKey::load_or_create(&directory.path().join("other.key")).unwrap();
         assert!(seen.renew(&key, issue(1, &other)).is_err());
     }
 
     #[test]
     fn the_ca_of_a_directory_stays_the_same() {
         let (directory, ca) = authority();
-        let again = Authority::load_or_make(directory.path()).unwrap();
+        let again = Authority::load_or_create(directory.path()).unwrap();
         assert_eq!(again.fingerprint(), ca.fingerprint());
         let copy = tempfile::tempdir().unwrap();
         Authority::store(copy.path(), ca.pem(), &ca.key_pem()).unwrap();

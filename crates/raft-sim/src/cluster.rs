@@ -6,23 +6,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_raft::{OpenError, Options, RaftStore, Survivor, Wanted};
+use novacron_raft::{DesiredMembership, OpenError, Options, RaftStore, Survivor};
 use novacron_store::{Revision, Store, Txn};
 use tempfile::TempDir;
 use tokio::time::Instant;
 
-use crate::{Faults, SimDisk, Switchboard};
+use crate::{Faults, SimDisk, SimNetwork};
 
 /// The storage behind a member's store.
-enum Ground {
+enum Storage {
     Folder(TempDir),
     Memory(SimDisk),
 }
 
 /// Members that can be stopped and started again, each with a disk of its own.
 pub struct Cluster {
-    pub board: Switchboard,
-    grounds: BTreeMap<u64, Ground>,
+    pub board: SimNetwork,
+    grounds: BTreeMap<u64, Storage>,
     pub members: BTreeMap<u64, Arc<RaftStore>>,
     /// The maximum clock rate error, in percent, of members started from now on.
     pub skew: u64,
@@ -45,19 +45,19 @@ pub fn quick() -> Options {
 impl Cluster {
     /// A cluster of `count` voters, bootstrapped by member 1.
     pub async fn of(count: u64, options: Options) -> Self {
-        let folder = |_| Ground::Folder(tempfile::tempdir().expect("makes"));
+        let folder = |_| Storage::Folder(tempfile::tempdir().expect("makes"));
         Self::on(count, 7, folder, options).await
     }
 
     /// Like `of`, on in-memory disks.
     pub async fn simulated(count: u64, seed: u64, options: Options) -> Self {
-        let memory = |number| Ground::Memory(SimDisk::simulated(seed * 10 + number));
+        let memory = |number| Storage::Memory(SimDisk::simulated(seed * 10 + number));
         Self::on(count, seed, memory, options).await
     }
 
-    async fn on(count: u64, seed: u64, ground: impl Fn(u64) -> Ground, options: Options) -> Self {
+    async fn on(count: u64, seed: u64, ground: impl Fn(u64) -> Storage, options: Options) -> Self {
         let mut cluster = Self {
-            board: Switchboard::new(seed),
+            board: SimNetwork::new(seed),
             grounds: (1..=count).map(|number| (number, ground(number))).collect(),
             members: BTreeMap::new(),
             skew: 0,
@@ -73,7 +73,7 @@ impl Cluster {
     /// Gives a member that has not started yet an empty in-memory disk.
     pub fn add_disk(&mut self, number: u64) {
         let disk = SimDisk::simulated(self.board.below(u64::MAX));
-        self.grounds.insert(number, Ground::Memory(disk));
+        self.grounds.insert(number, Storage::Memory(disk));
     }
 
     /// Starts a member, for the first time or again.
@@ -88,10 +88,10 @@ impl Cluster {
         let options = Options { node: number, found: number == 1, ..self.options.clone() };
         self.board.unplug(number);
         let line = Arc::new(self.board.line(number));
-        let folder = || Ground::Folder(tempfile::tempdir().expect("makes"));
+        let folder = || Storage::Folder(tempfile::tempdir().expect("makes"));
         let store = match self.grounds.entry(number).or_insert_with(folder) {
-            Ground::Folder(dir) => RaftStore::open_member(dir.path(), options, line).await,
-            Ground::Memory(disk) => {
+            Storage::Folder(dir) => RaftStore::open_member(dir.path(), options, line).await,
+            Storage::Memory(disk) => {
                 let rate = 100 - self.skew + self.board.below(2 * self.skew + 1);
                 let run = |time: Duration| time * u32::try_from(rate).expect("fits") / 100;
                 let options = Options {
@@ -119,7 +119,7 @@ impl Cluster {
     /// Cuts the power of a member with a simulated disk.
     pub fn crash(&mut self, number: u64) {
         self.board.unplug(number);
-        if let Some(Ground::Memory(disk)) = self.grounds.get_mut(&number) {
+        if let Some(Storage::Memory(disk)) = self.grounds.get_mut(&number) {
             *disk = disk.power_cycle();
         }
         if let Some(store) = self.members.remove(&number) {
@@ -132,33 +132,33 @@ impl Cluster {
     pub fn pause(&self, number: u64, time: Duration) {
         let until = Instant::now() + time;
         self.board.pause(number, until);
-        if let Some(Ground::Memory(disk)) = self.grounds.get(&number) {
-            disk.stand_still(until);
+        if let Some(Storage::Memory(disk)) = self.grounds.get(&number) {
+            disk.stall(until);
         }
     }
 
     /// Sets the faults of a member's simulated disk, until its power is cut.
     pub fn set_faults(&self, number: u64, faults: Faults) {
-        if let Some(Ground::Memory(disk)) = self.grounds.get(&number) {
+        if let Some(Storage::Memory(disk)) = self.grounds.get(&number) {
             disk.set_faults(faults);
         }
     }
 
     /// Recovers a stopped member as the only voter, from its own store.
     pub fn recover(&mut self, number: u64) -> BTreeSet<u64> {
-        let Ground::Folder(old) = &self.grounds[&number] else { panic!("it has no folder") };
+        let Storage::Folder(old) = &self.grounds[&number] else { panic!("it has no folder") };
         let survivor = Survivor::read(old.path()).expect("reads");
         let voters = survivor.voters().clone();
         let dir = tempfile::tempdir().expect("makes");
         let options = Options { node: number, ..self.options.clone() };
-        survivor.begin_anew(dir.path(), &options, &Txn::new()).expect("begins anew");
-        self.grounds.insert(number, Ground::Folder(dir));
+        survivor.create_store(dir.path(), &options, &Txn::new()).expect("begins anew");
+        self.grounds.insert(number, Storage::Folder(dir));
         voters
     }
 
     /// Changes the membership to these members, all of them voters.
     pub async fn want(&self, numbers: &[u64]) {
-        let wanted = Wanted {
+        let wanted = DesiredMembership {
             members: numbers.iter().map(|number| (*number, format!("m{number}"))).collect(),
             voters: numbers.iter().copied().collect(),
         };

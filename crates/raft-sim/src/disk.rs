@@ -9,7 +9,7 @@ use std::time::Duration;
 use novacron_raft::disk::{Disk, DiskFile};
 use tokio::time::Instant;
 
-use crate::Chance;
+use crate::Rng;
 
 const SECTOR: usize = 512;
 /// The exclusive upper bound of a simulated write's latency, in milliseconds.
@@ -48,7 +48,7 @@ struct Inner {
     simulated: bool,
     /// Log writes are stalled until this time.
     still_until: Option<Instant>,
-    chance: Chance,
+    chance: Rng,
 }
 
 #[derive(Clone, Default)]
@@ -71,7 +71,7 @@ impl SimDisk {
             off: false,
             simulated: false,
             still_until: None,
-            chance: Chance::new(seed),
+            chance: Rng::new(seed),
         })))
     }
 
@@ -87,7 +87,7 @@ impl SimDisk {
     }
 
     /// Stalls log writes until this time; for simulated disks.
-    pub fn stand_still(&self, until: Instant) {
+    pub fn stall(&self, until: Instant) {
         self.lock().still_until = Some(until);
     }
 
@@ -148,7 +148,7 @@ impl SimDisk {
 }
 
 impl Content {
-    fn after_power_loss(&self, chance: &mut Chance) -> Self {
+    fn after_power_loss(&self, chance: &mut Rng) -> Self {
         let mut bytes = self.durable.clone();
         if self.now.len() != bytes.len() && chance.below(2) == 0 {
             bytes.resize(self.now.len(), 0);

@@ -4,14 +4,14 @@
 //! It implements the `Disk` and `Peers` traits of `novacron_raft`, and knows nothing about nodes or
 //! VMs. For tests only.
 
-mod chance;
 mod cluster;
 mod disk;
-mod line;
-mod switchboard;
+mod network;
+mod rng;
+mod transport;
 
-pub use chance::Chance;
 pub use cluster::{Cluster, quick};
 pub use disk::{Faults, SimDisk};
-pub use line::Line;
-pub use switchboard::Switchboard;
+pub use network::SimNetwork;
+pub use rng::Rng;
+pub use transport::SimTransport;

@@ -32,12 +32,12 @@ const MAX_BATCH_BYTES: usize = 1 << 20;
 /// Maximum number of transactions in a batch.
 const MAX_BATCH: usize = 1024;
 /// How often a leader that waits for its quorum checks that it is still the leader.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader without quorum contact for this long reports that to its writers.
 const CUT_OFF: Duration = Duration::from_secs(5);
 
 /// The result of a proposed transaction.
-pub enum Answer {
+pub enum CommitResult {
     Done(Result<Revision, CommitError>),
     /// The transaction was not proposed, because this node is not the leader.
     NotLeader(Proposal),
@@ -64,7 +64,7 @@ struct Queue {
 
 struct Pending {
     proposal: Proposal,
-    answer: oneshot::Sender<Answer>,
+    answer: oneshot::Sender<CommitResult>,
 }
 
 impl Pipeline {
@@ -78,10 +78,10 @@ impl Pipeline {
         let _ = self.raft.set(raft);
     }
 
-    pub async fn commit(self: &Arc<Self>, proposal: Proposal) -> Answer {
+    pub async fn commit(self: &Arc<Self>, proposal: Proposal) -> CommitResult {
         let bytes = proposal.bytes();
         if bytes > MAX_TXN_BYTES {
-            return Answer::Done(Err(CommitError::TooLarge { bytes, max: MAX_TXN_BYTES }));
+            return CommitResult::Done(Err(CommitError::TooLarge { bytes, max: MAX_TXN_BYTES }));
         }
         let (answer, answered) = oneshot::channel();
         let first = {
@@ -125,7 +125,7 @@ impl Pipeline {
             self.empty(&mut queue)
         };
         for pending in waiting {
-            let _ = pending.answer.send(Answer::NotLeader(pending.proposal));
+            let _ = pending.answer.send(CommitResult::NotLeader(pending.proposal));
         }
     }
 
@@ -155,7 +155,7 @@ impl Pipeline {
         tokio::spawn(self.clone().settle(raft.clone(), proposed, answers));
     }
 
-    fn next_batch(&self) -> Option<(Batch, Vec<oneshot::Sender<Answer>>)> {
+    fn next_batch(&self) -> Option<(Batch, Vec<oneshot::Sender<CommitResult>>)> {
         let mut queue = self.lock();
         let (mut txns, mut answers, mut bytes) = (Vec::new(), Vec::new(), 0);
         while txns.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
@@ -174,12 +174,12 @@ impl Pipeline {
         self: Arc<Self>,
         raft: Raft,
         proposed: Proposed,
-        answers: Vec<oneshot::Sender<Answer>>,
+        answers: Vec<oneshot::Sender<CommitResult>>,
     ) {
         match outcome(&raft, proposed).await {
             Outcome::Written(outcomes) => {
                 for (answer, outcome) in answers.into_iter().zip(outcomes) {
-                    let _ = answer.send(Answer::Done(outcome));
+                    let _ = answer.send(CommitResult::Done(outcome));
                 }
             }
             Outcome::Unknown(why) => {
@@ -210,7 +210,7 @@ enum Outcome {
 
 /// Waits for a batch's outcome while this node is the leader and has quorum contact.
 async fn outcome(raft: &Raft, mut proposed: Proposed) -> Outcome {
-    let mut look = tokio::time::interval(LOOK);
+    let mut look = tokio::time::interval(POLL_INTERVAL);
     look.set_missed_tick_behavior(MissedTickBehavior::Delay);
     look.reset();
     let since = Instant::now();
@@ -242,6 +242,6 @@ fn cut_off(raft: &Raft, waited: Duration) -> Option<String> {
     (silent && !alone).then(|| "this node cannot reach a quorum of voters".to_owned())
 }
 
-fn unknown(why: String) -> Answer {
-    Answer::Done(Err(CommitError::Unknown(why)))
+fn unknown(why: String) -> CommitResult {
+    CommitResult::Done(Err(CommitError::Unknown(why)))
 }

@@ -15,7 +15,7 @@
 //! trait, so that tests can inject faults.
 //!
 //! Members communicate through the [`Peers`] trait. `network` turns openraft's RPCs into messages
-//! (`message`), and `news` piggybacks commit notifications. [`wire`] is the transport,
+//! (`message`), and `news` piggybacks commit notifications. [`transport`] is the transport,
 //! [`RaftStore::answer`] handles requests, and `incoming` receives snapshots. `reads` confirms
 //! leadership, and `succession` starts an early election when the leader's process exits. `members`
 //! reports the membership and changes it step by step.
@@ -23,37 +23,37 @@
 //! This crate does not interpret transactions, and does not decide who should be a member.
 
 pub mod backup;
-pub mod copies;
+pub mod backup_retention;
 pub mod disk;
+pub mod transport;
 pub mod upgrade;
-pub mod wire;
 
 mod batch;
 mod chunks;
+mod commit_notify;
 mod error;
-mod incoming;
+mod failover;
 mod log;
 mod machine;
 mod members;
 mod message;
 mod network;
-mod news;
 mod options;
 mod peers;
-mod reads;
+mod read_index;
+mod recovery;
 mod route;
 mod snapshot;
+mod snapshot_receive;
 mod space;
 mod store;
-mod succession;
-mod survivor;
 mod types;
 
 pub use backup::{Backup, BackupError};
-pub use copies::Copies;
+pub use backup_retention::BackupDir;
 pub use error::OpenError;
-pub use members::{Member, Wanted};
+pub use members::{DesiredMembership, Member};
 pub use options::Options;
 pub use peers::{CallError, NoPeers, Peer, Peers};
+pub use recovery::Survivor;
 pub use store::{Health, RaftStore};
-pub use survivor::Survivor;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use openraft::{BasicNode, ChangeMembers, RaftMetrics, ServerState};
 use serde::{Deserialize, Serialize};
 
-use crate::network::Heard;
+use crate::network::LastContact;
 use crate::types::Raft;
 
 /// A member that has not responded for this long is considered unreachable.
@@ -30,7 +30,7 @@ pub struct Member {
 
 /// The desired membership.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Wanted {
+pub struct DesiredMembership {
     /// Addresses by member number.
     pub members: BTreeMap<u64, String>,
     /// The members that should vote.
@@ -38,7 +38,7 @@ pub struct Wanted {
 }
 
 /// The members, if this node is the leader.
-pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &Heard) -> Option<Vec<Member>> {
+pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &LastContact) -> Option<Vec<Member>> {
     let confirmed = now.replication.as_ref().filter(|_| now.state == ServerState::Leader)?;
     let membership = now.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
@@ -66,7 +66,7 @@ pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &Heard) -> Option<Vec<Memb
 pub fn next_step(
     is: &[Member],
     joint: bool,
-    wanted: &Wanted,
+    wanted: &DesiredMembership,
 ) -> Option<ChangeMembers<u64, BasicNode>> {
     let have: BTreeMap<u64, &Member> = is.iter().map(|member| (member.number, member)).collect();
     let node = |address: &String| BasicNode { addr: address.clone() };
@@ -99,7 +99,11 @@ pub fn next_step(
 }
 
 /// Applies the next membership change, if one is due; returns whether it did.
-pub async fn step(raft: &Raft, heard: &Heard, wanted: &Wanted) -> Result<bool, String> {
+pub async fn step(
+    raft: &Raft,
+    heard: &LastContact,
+    wanted: &DesiredMembership,
+) -> Result<bool, String> {
     let change = {
         let metrics = raft.metrics();
         let now = metrics.borrow();
@@ -120,9 +124,9 @@ mod tests {
         Member { number, address, voter, leader: number == 1, reachable: true, lag: Some(lag) }
     }
 
-    fn wanted(members: &[u64], voters: &[u64]) -> Wanted {
+    fn wanted(members: &[u64], voters: &[u64]) -> DesiredMembership {
         let address = |number: &u64| (*number, format!("h{number}:7601"));
-        Wanted {
+        DesiredMembership {
             members: members.iter().map(address).collect(),
             voters: voters.iter().copied().collect(),
         }

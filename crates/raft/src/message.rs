@@ -66,7 +66,7 @@ pub struct SnapshotPart {
 
 /// The response to a snapshot part.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum PartAnswer {
+pub enum PartResponse {
     /// Send the next part.
     Go,
     Installed(SnapshotResponse<u64>),
@@ -77,7 +77,7 @@ pub enum PartAnswer {
 
 /// The response to a transaction that was forwarded to the leader.
 #[derive(Debug, Serialize, Deserialize)]
-pub enum CommitAnswer {
+pub enum CommitResponse {
     Done {
         outcome: Result<Revision, CommitError>,
         /// The leader's revision when it responded.
@@ -87,13 +87,13 @@ pub enum CommitAnswer {
     NotLeader,
 }
 
-pub type AppendAnswer = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
-pub type ConfirmAnswer = bool;
-pub type VoteAnswer = Result<VoteResponse<u64>, RaftError<u64>>;
+pub type AppendResponse = Result<AppendEntriesResponse<u64>, RaftError<u64>>;
+pub type ConfirmResponse = bool;
+pub type VoteReply = Result<VoteResponse<u64>, RaftError<u64>>;
 /// `None`: this member is not the leader. `Some(None)`: nothing is committed.
-pub type ReadIndexAnswer = Option<Option<u64>>;
+pub type ReadIndexResponse = Option<Option<u64>>;
 /// `None`: this member is not the leader.
-pub type MembersAnswer = Option<Vec<Member>>;
+pub type MembersResponse = Option<Vec<Member>>;
 
 /// The initial buffer size, which is enough for most messages.
 const USUAL: usize = 512;

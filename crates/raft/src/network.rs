@@ -17,16 +17,16 @@ use openraft::{BasicNode, Snapshot};
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
+use crate::commit_notify::{CommitNotifier, RemoteWaiters};
 use crate::log::Durable;
-use crate::message::{PartAnswer, Request, SnapshotPart, decode, encode_into};
-use crate::news::{Awaited, News};
+use crate::message::{PartResponse, Request, SnapshotPart, decode, encode_into};
 use crate::peers::{CallError, Peer, Peers};
 use crate::types::{TypeConfig, Vote};
 
 /// Snapshot bytes per message.
 const PART_BYTES: usize = 1 << 20;
 /// Timeout for one part. For the last part, it includes installing the snapshot.
-const PART_PATIENCE: Duration = Duration::from_mins(1);
+const PART_TIMEOUT: Duration = Duration::from_mins(1);
 /// Pause before a member that could not be reached is tried again.
 const BACKOFF: Duration = Duration::from_millis(200);
 
@@ -34,9 +34,9 @@ type RpcResult<T> = Result<T, RPCError<u64, BasicNode, RaftError<u64>>>;
 
 /// The time of each member's last response.
 #[derive(Default)]
-pub struct Heard(Mutex<BTreeMap<u64, Instant>>);
+pub struct LastContact(Mutex<BTreeMap<u64, Instant>>);
 
-impl Heard {
+impl LastContact {
     pub fn note(&self, number: u64) {
         let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         heard.insert(number, Instant::now());
@@ -51,8 +51,8 @@ impl Heard {
 
 pub struct Network {
     pub peers: Arc<dyn Peers>,
-    pub heard: Arc<Heard>,
-    pub awaited: Arc<Awaited>,
+    pub heard: Arc<LastContact>,
+    pub awaited: Arc<RemoteWaiters>,
     pub log: Durable,
 }
 
@@ -62,16 +62,17 @@ impl RaftNetworkFactory<TypeConfig> for Network {
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
         let peer = Peer { number: target, address: node.addr.clone() };
         let (peers, heard, log) = (self.peers.clone(), self.heard.clone(), self.log.clone());
-        let news = News::new(peers.clone(), heard.clone(), self.awaited.clone(), peer.clone());
+        let news =
+            CommitNotifier::new(peers.clone(), heard.clone(), self.awaited.clone(), peer.clone());
         Connection { peers, heard, log, news, peer }
     }
 }
 
 pub struct Connection {
     peers: Arc<dyn Peers>,
-    heard: Arc<Heard>,
+    heard: Arc<LastContact>,
     log: Durable,
-    news: Arc<News>,
+    news: Arc<CommitNotifier>,
     peer: Peer,
 }
 
@@ -117,12 +118,12 @@ impl Connection {
             let read = file.read_at(&mut body, part.offset).map_err(failed)?;
             body.truncate(read);
             part.last = part.offset + read as u64 >= length;
-            let answer = self.call(&Request::Snapshot(part.clone()), &body, PART_PATIENCE).await?;
+            let answer = self.call(&Request::Snapshot(part.clone()), &body, PART_TIMEOUT).await?;
             match answer {
-                PartAnswer::Go if !part.last => part.offset += read as u64,
-                PartAnswer::Installed(response) => return Ok(response),
-                PartAnswer::Failed(why) => return Err(CallError::NoAnswer(why)),
-                PartAnswer::Go | PartAnswer::Again => {
+                PartResponse::Go if !part.last => part.offset += read as u64,
+                PartResponse::Installed(response) => return Ok(response),
+                PartResponse::Failed(why) => return Err(CallError::NoAnswer(why)),
+                PartResponse::Go | PartResponse::Again => {
                     return Err(CallError::NoAnswer(
                         "the transfer was superseded by another".to_owned(),
                     ));

@@ -16,14 +16,14 @@ use tokio::time::Instant;
 
 use crate::batch::{self, Pipeline};
 use crate::machine::Shared;
-use crate::message::{CommitAnswer, Sent, decode, encode};
+use crate::message::{CommitResponse, Sent, decode, encode};
 use crate::peers::{CallError, Peer, Peers};
 use crate::types::{Proposal, Raft};
 
 /// How long a transaction waits for a leader to be elected.
-const ELECTION_PATIENCE: Duration = Duration::from_secs(10);
+const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the leader to commit a transaction.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(15);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before the leader is looked up again; an election ends it early.
 const PAUSE: Duration = Duration::from_millis(100);
 
@@ -44,15 +44,15 @@ pub enum Leader {
 
 impl Route<'_> {
     pub async fn commit(&self, mut proposal: Proposal) -> Result<Revision, CommitError> {
-        let deadline = Instant::now() + ELECTION_PATIENCE;
+        let deadline = Instant::now() + ELECTION_TIMEOUT;
         let mut news = self.raft.server_metrics();
         loop {
             // Reset before the lookup, so that no election is missed.
             news.mark_unchanged();
             match self.leader() {
                 Leader::Here => match self.pipeline.commit(proposal).await {
-                    batch::Answer::Done(outcome) => return outcome,
-                    batch::Answer::NotLeader(back) => proposal = back,
+                    batch::CommitResult::Done(outcome) => return outcome,
+                    batch::CommitResult::NotLeader(back) => proposal = back,
                 },
                 Leader::There(peer) => {
                     if let Some(outcome) = self.ask(&peer, &proposal).await {
@@ -99,13 +99,13 @@ impl Route<'_> {
             Ok(message) => message,
             Err(error) => return Some(Err(CommitError::Unknown(error.to_string()))),
         };
-        match self.peers.call(peer, message, COMMIT_PATIENCE).await {
+        match self.peers.call(peer, message, COMMIT_TIMEOUT).await {
             Err(CallError::NotSent(_)) => None,
             Err(CallError::NoAnswer(why)) => Some(Err(CommitError::Unknown(why))),
-            Ok(answer) => match decode::<CommitAnswer>(&answer) {
+            Ok(answer) => match decode::<CommitResponse>(&answer) {
                 Err(error) => Some(Err(CommitError::Unknown(error.to_string()))),
-                Ok((CommitAnswer::NotLeader, _)) => None,
-                Ok((CommitAnswer::Done { outcome, revision }, _)) => {
+                Ok((CommitResponse::NotLeader, _)) => None,
+                Ok((CommitResponse::Done { outcome, revision }, _)) => {
                     Some(self.here_too(outcome, revision).await)
                 }
             },
@@ -120,7 +120,7 @@ impl Route<'_> {
         revision: Revision,
     ) -> Result<Revision, CommitError> {
         let reached = self.shared.hub.reached(revision);
-        let here = tokio::time::timeout(COMMIT_PATIENCE, reached).await;
+        let here = tokio::time::timeout(COMMIT_TIMEOUT, reached).await;
         match (outcome, here) {
             (Ok(committed), Ok(true)) => Ok(committed),
             (Ok(_), _) => {

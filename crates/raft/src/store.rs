@@ -15,29 +15,29 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
 use crate::batch::{self, Pipeline};
+use crate::commit_notify::RemoteWaiters;
 use crate::disk::{Disk, RealDisk};
-use crate::incoming::Incoming;
+use crate::failover::take_over_leadership;
 use crate::log::{Durable, Log, META, Recovered, Writer, recover};
 use crate::machine::{Machine, Shared};
-use crate::members::{self, Member, Wanted};
-use crate::message::{self, CommitAnswer, Request, decode, encode};
-use crate::network::{Heard, Network};
-use crate::news::Awaited;
+use crate::members::{self, DesiredMembership, Member};
+use crate::message::{self, CommitResponse, Request, decode, encode};
+use crate::network::{LastContact, Network};
 use crate::peers::{NoPeers, Peer, Peers};
-use crate::reads::Reads;
+use crate::read_index::Reads;
 use crate::route::{Leader, Route};
 use crate::snapshot::{self, Loaded, SNAPSHOT};
+use crate::snapshot_receive::Incoming;
 use crate::space::Space;
-use crate::succession::succeed;
 use crate::types::{Proposal, Raft};
 use crate::{OpenError, Options};
 
 /// Timeout for a member to apply committed entries.
-const CATCH_UP_PATIENCE: Duration = Duration::from_secs(30);
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a member to respond to a reachability check.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(1);
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a query to the leader.
-const ASK_PATIENCE: Duration = Duration::from_secs(3);
+const ASK_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The durable store of one member of the cluster.
 pub struct RaftStore {
@@ -47,8 +47,8 @@ pub struct RaftStore {
     log: Durable,
     reads: Arc<Reads>,
     peers: Arc<dyn Peers>,
-    heard: Arc<Heard>,
-    awaited: Arc<Awaited>,
+    heard: Arc<LastContact>,
+    awaited: Arc<RemoteWaiters>,
     incoming: Arc<Incoming>,
     leader: watch::Sender<Option<u64>>,
     /// Background tasks: trigger snapshots, publish the leader, stop Raft when the log fails, and
@@ -111,8 +111,8 @@ impl RaftStore {
         let durable = log.durable();
         let (machine, shared) =
             Machine::new(disk.clone(), space.clone(), &options, loaded, durable.clone());
-        let heard = Arc::<Heard>::default();
-        let awaited = Arc::<Awaited>::default();
+        let heard = Arc::<LastContact>::default();
+        let awaited = Arc::<RemoteWaiters>::default();
         let network = Network {
             peers: peers.clone(),
             heard: heard.clone(),
@@ -128,7 +128,7 @@ impl RaftStore {
             tokio::spawn(follow_leader(raft.clone(), leader.clone(), durable.clone()))
                 .abort_handle(),
             tokio::spawn(end_with_log(raft.clone(), durable.clone())).abort_handle(),
-            tokio::spawn(succeed(raft.clone(), peers.clone())).abort_handle(),
+            tokio::spawn(take_over_leadership(raft.clone(), peers.clone())).abort_handle(),
         ];
         let threads = Mutex::new(log_thread.into_iter().chain(space_thread).collect());
         let incoming = Arc::<Incoming>::default();
@@ -193,7 +193,7 @@ impl RaftStore {
         match request {
             Request::Append(rpc) => {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-                let answer: message::AppendAnswer = self.raft.append_entries(rpc).await;
+                let answer: message::AppendResponse = self.raft.append_entries(rpc).await;
                 if let Some(last) = last {
                     // This member may have appended these entries as leader, and not synced them
                     // yet.
@@ -202,7 +202,7 @@ impl RaftStore {
                 encode(&answer, &[])
             }
             Request::Vote(rpc) => {
-                let answer: message::VoteAnswer = self.raft.vote(rpc).await;
+                let answer: message::VoteReply = self.raft.vote(rpc).await;
                 encode(&answer, &[])
             }
             Request::Snapshot(part) => {
@@ -223,11 +223,11 @@ impl RaftStore {
                 encode(&has, &[])
             }
             Request::ReadIndex => {
-                let index: message::ReadIndexAnswer = self.read_index().await;
+                let index: message::ReadIndexResponse = self.read_index().await;
                 encode(&index, &[])
             }
             Request::Members => {
-                let seen: message::MembersAnswer = self.seen();
+                let seen: message::MembersResponse = self.seen();
                 encode(&seen, &[])
             }
         }
@@ -237,15 +237,15 @@ impl RaftStore {
     /// decisions. Returns `None` if this member is not the leader.
     pub async fn commit_leading(&self, txn: Txn) -> Option<Result<Revision, CommitError>> {
         match self.commit_here(txn).await {
-            CommitAnswer::Done { outcome, .. } => Some(outcome),
-            CommitAnswer::NotLeader => None,
+            CommitResponse::Done { outcome, .. } => Some(outcome),
+            CommitResponse::NotLeader => None,
         }
     }
 
-    async fn commit_here(&self, txn: Txn) -> CommitAnswer {
+    async fn commit_here(&self, txn: Txn) -> CommitResponse {
         let done = |outcome| {
             let revision = self.shared.state().revision();
-            CommitAnswer::Done { outcome, revision }
+            CommitResponse::Done { outcome, revision }
         };
         if let Err(refused) = self.admit(&txn) {
             return done(Err(refused));
@@ -256,8 +256,8 @@ impl RaftStore {
             Err(error) => return done(Err(CommitError::Unknown(error.to_string()))),
         };
         match self.pipeline.commit(proposal).await {
-            batch::Answer::Done(outcome) => done(outcome),
-            batch::Answer::NotLeader(_) => CommitAnswer::NotLeader,
+            batch::CommitResult::Done(outcome) => done(outcome),
+            batch::CommitResult::NotLeader(_) => CommitResponse::NotLeader,
         }
     }
 
@@ -300,13 +300,13 @@ impl RaftStore {
 
     async fn answers(&self, peer: &Peer) -> bool {
         let Ok(request) = encode(&Request::Members, &[]) else { return false };
-        self.peers.call(peer, request, ANSWER_PATIENCE).await.is_ok()
+        self.peers.call(peer, request, ANSWER_TIMEOUT).await.is_ok()
     }
 
     async fn members_at(&self, leader: &Peer) -> Option<Vec<Member>> {
         let request = encode(&Request::Members, &[]).ok()?;
-        let answer = self.peers.call(leader, request, ASK_PATIENCE).await.ok()?;
-        decode::<message::MembersAnswer>(&answer).ok()?.0
+        let answer = self.peers.call(leader, request, ASK_TIMEOUT).await.ok()?;
+        decode::<message::MembersResponse>(&answer).ok()?.0
     }
 
     fn seen(&self) -> Option<Vec<Member>> {
@@ -355,7 +355,7 @@ impl RaftStore {
         if self.shared.applied().map(|applied| applied.index) >= index {
             return true;
         }
-        let waiting = self.raft.wait(Some(CATCH_UP_PATIENCE));
+        let waiting = self.raft.wait(Some(CATCH_UP_TIMEOUT));
         waiting.applied_index_at_least(index, "read").await.is_ok()
     }
 
@@ -366,7 +366,7 @@ impl RaftStore {
 
     /// The commit index, confirmed by a majority to be the newest. `None` if this node is not the
     /// leader; `Some(None)` if nothing is committed.
-    async fn read_index(&self) -> message::ReadIndexAnswer {
+    async fn read_index(&self) -> message::ReadIndexResponse {
         let vote = self.reads.confirm().await?;
         let applied = self.shared.applied();
         if let Some(applied) = applied.filter(|applied| applied.leader_id == vote.leader_id) {
@@ -378,15 +378,15 @@ impl RaftStore {
         Some(confirmed.0.map(|id| id.index))
     }
 
-    async fn read_index_of(&self, leader: &Peer) -> message::ReadIndexAnswer {
+    async fn read_index_of(&self, leader: &Peer) -> message::ReadIndexResponse {
         let request = encode(&Request::ReadIndex, &[]).ok()?;
-        let answer = self.peers.call(leader, request, ASK_PATIENCE).await.ok()?;
-        decode::<message::ReadIndexAnswer>(&answer).ok()?.0
+        let answer = self.peers.call(leader, request, ASK_TIMEOUT).await.ok()?;
+        decode::<message::ReadIndexResponse>(&answer).ok()?.0
     }
 
     /// Applies one change towards the desired membership, if this node is the leader and a change
     /// is due; returns whether it did.
-    pub async fn step_towards(&self, wanted: &Wanted) -> Result<bool, String> {
+    pub async fn step_towards(&self, wanted: &DesiredMembership) -> Result<bool, String> {
         members::step(&self.raft, &self.heard, wanted).await
     }
 

@@ -6,7 +6,7 @@ use std::time::SystemTime;
 
 use async_trait::async_trait;
 use novacron_agent::{
-    Agent, AgentConfig, AgentHandle, Cidata, CidataOrder, Clock, HostFacts, Timing,
+    Agent, AgentConfig, AgentHandle, Cidata, CidataRequest, Clock, HostFacts, Timing,
 };
 use novacron_control::node::register;
 use novacron_host::hypervisor::sim::{SimHypervisor, SimWorld};
@@ -15,7 +15,7 @@ use novacron_model::{Bytes, DataKey, Error, Keyring, Name, Result, Time};
 use novacron_store::Store;
 use uuid::Uuid;
 
-use crate::neighbours::Neighbourhood;
+use crate::network::SimPeerNetwork;
 use crate::pool::{SharedPools, SimPools};
 
 /// The resources of each machine.
@@ -29,7 +29,7 @@ pub struct Options {
     pub keys: Keyring,
     pub timing: Timing,
     pub shared: SharedPools,
-    pub neighbours: Neighbourhood,
+    pub neighbours: SimPeerNetwork,
     /// NUMA cells that each machine has.
     pub cells: u32,
 }
@@ -42,7 +42,7 @@ impl Default for Options {
             keys: DataKey::new([0; 32]).into(),
             timing,
             shared: SharedPools::default(),
-            neighbours: Neighbourhood::default(),
+            neighbours: SimPeerNetwork::default(),
             cells: 1,
         }
     }
@@ -136,7 +136,7 @@ struct NoCidata;
 
 #[async_trait]
 impl Cidata for NoCidata {
-    async fn build(&self, guest: &CidataOrder) -> Result<PathBuf> {
+    async fn build(&self, guest: &CidataRequest) -> Result<PathBuf> {
         Ok(PathBuf::from("/sim/cidata").join(guest.uid.to_string()))
     }
 

@@ -10,11 +10,11 @@ use novacron_model::volume::{DiskFormat, VolumeSpec};
 use novacron_model::{Bytes, Code, Image, Name, Result, Vm, Volume};
 use novacron_store::Store;
 
-use crate::hand::Hand;
+use crate::user::SimUser;
 
 /// Creates the missing sample objects; call it once planners and agents are running.
 pub async fn fixtures(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Result<()> {
-    let hand = Hand { store, clock };
+    let hand = SimUser { store, clock };
     let images = [
         ("debian-12", "https://images.example/debian-12.qcow2", "Debian 12"),
         ("micro", "https://images.example/micro.tar", "NovaCron micro guest"),
@@ -40,7 +40,7 @@ pub async fn fixtures(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Result<()
     Ok(())
 }
 
-async fn make<K: Resource>(hand: &Hand, name: &str, spec: K::Spec) -> Result<()> {
+async fn make<K: Resource>(hand: &SimUser, name: &str, spec: K::Spec) -> Result<()> {
     match hand.create::<K>(name, spec).await {
         Err(error) if error.code != Code::Conflict => Err(error),
         _ => Ok(()),

@@ -7,16 +7,16 @@
 
 mod cluster;
 mod fixtures;
-mod hand;
-mod keeper;
-mod neighbours;
+mod network;
 mod planners;
 mod pool;
+mod user;
+mod watchdog;
 
 pub use cluster::{Options, SimCluster, SimNode, SystemClock, start};
 pub use fixtures::fixtures;
-pub use hand::Hand;
-pub use keeper::SimKeeper;
-pub use neighbours::Neighbourhood;
+pub use network::SimPeerNetwork;
 pub use planners::run_planners;
 pub use pool::{SharedPools, SimPools};
+pub use user::SimUser;
+pub use watchdog::SimWatchdog;

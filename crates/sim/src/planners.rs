@@ -23,7 +23,7 @@ pub async fn run_planners(store: Arc<dyn Store>, clock: Arc<dyn Clock>) {
         }
         let at = store.snapshot();
         let mut watch = store.watch(Selection::Prefix(String::new()), at.revision());
-        let mut queue: BTreeSet<Key> = control::families(&at).into_iter().collect();
+        let mut queue: BTreeSet<Key> = control::object_keys(&at).into_iter().collect();
         loop {
             let failed = look(&store, &clock, std::mem::take(&mut queue), &mut timers).await;
             queue.extend(failed);

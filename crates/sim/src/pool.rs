@@ -9,14 +9,14 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::StreamExt;
 use novacron_agent::pool::{
-    ByteStream, Claim, Content, ExportOrder, ImageFiles, ImageOrder, Opening, Original, Part,
-    Progress, Source, VolumeOrder,
+    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, Opening, Part,
+    PoolExportRequest, PoolVolumeRequest, Progress, Source,
 };
 use novacron_agent::{Pool, Pools};
 use novacron_host::hypervisor::Boot;
 use novacron_host::hypervisor::sim::{SimDisk, SimWorld};
 use novacron_host::image::machine_in;
-use novacron_host::storage::{Adopt, Base};
+use novacron_host::storage::{Adopt, BackingImage};
 use novacron_model::image::{ImageContent, ImageFormat, ImageKind, Uploaded};
 use novacron_model::pool::PoolUsage;
 use novacron_model::task::{Live, step as steps};
@@ -61,7 +61,7 @@ struct State {
     /// The migration that created each volume that came from another node.
     coming: BTreeMap<Uuid, Uuid>,
     /// The sources of the copies in progress.
-    read: Vec<Original>,
+    read: Vec<CopySource>,
     /// The latest claimed epoch, by volume uid and VM uid.
     claims: BTreeMap<(Uuid, Uuid), u64>,
     /// Whether claims are ignored.
@@ -143,7 +143,7 @@ impl SimPools {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn arrive(&self, image: &ImageOrder, kind: ImageKind, size: Bytes) {
+    fn arrive(&self, image: &ImageRequest, kind: ImageKind, size: Bytes) {
         let format = match kind {
             ImageKind::Disk => ImageFormat::Qcow2,
             ImageKind::Bundle => ImageFormat::Bundle,
@@ -163,7 +163,7 @@ impl SimPools {
         self.lock().arrived.insert(image.uid, content);
     }
 
-    fn arrive_uploaded(&self, image: &ImageOrder, size: Bytes) {
+    fn arrive_uploaded(&self, image: &ImageRequest, size: Bytes) {
         let head = self.lock().heads.remove(&image.uid).unwrap_or_default();
         let machine = machine_in(&head);
         let kind = if machine.is_some() { ImageKind::Bundle } else { ImageKind::Disk };
@@ -220,11 +220,11 @@ impl Pools for SimPools {
 /// A copy in progress; ends when dropped.
 struct Reading<'a> {
     all: &'a SimPools,
-    original: Original,
+    original: CopySource,
 }
 
 impl<'a> Reading<'a> {
-    fn begin(all: &'a SimPools, original: Original) -> Self {
+    fn begin(all: &'a SimPools, original: CopySource) -> Self {
         all.lock().read.push(original);
         Self { all, original }
     }
@@ -247,7 +247,7 @@ struct SimPool {
 }
 
 /// A volume in transfer: its size and content.
-type Parcel = (Bytes, SimDisk);
+type VolumePayload = (Bytes, SimDisk);
 
 impl SimPool {
     fn path_of(&self, uid: Uuid, format: DiskFormat) -> PathBuf {
@@ -266,7 +266,7 @@ impl Pool for SimPool {
         Ok(PoolUsage { path: self.path.display().to_string(), total: TOTAL, free, error: None })
     }
 
-    async fn ensure_volume(&self, volume: &VolumeOrder) -> Result<()> {
+    async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {
         self.all.check_space()?;
         let mut state = self.all.lock();
         if state.volumes.insert(volume.uid, volume.size).is_none() {
@@ -277,8 +277,8 @@ impl Pool for SimPool {
 
     async fn ensure_copy(
         &self,
-        volume: &VolumeOrder,
-        original: &Original,
+        volume: &PoolVolumeRequest,
+        original: &CopySource,
         progress: Progress,
     ) -> Result<()> {
         if self.all.lock().volumes.contains_key(&volume.uid) {
@@ -292,7 +292,7 @@ impl Pool for SimPool {
             self.all.check_space()?;
         }
         let size = volume.size.max(self.all.size(original.uid));
-        self.ensure_volume(&VolumeOrder { size, ..volume.clone() }).await
+        self.ensure_volume(&PoolVolumeRequest { size, ..volume.clone() }).await
     }
 
     async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
@@ -327,7 +327,7 @@ impl Pool for SimPool {
         Err(Error::conflict("the disk was opened under a later epoch"))
     }
 
-    async fn export_volume(&self, export: &ExportOrder) -> Result<Content> {
+    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
         self.volume(export.uid, export.format).await?;
         self.all.check_space()?;
         let bytes = format!("volume {} as {}", export.uid, export.into.as_str());
@@ -353,18 +353,18 @@ impl Pool for SimPool {
         Ok(())
     }
 
-    async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
         let path = self.volume(uid, format).await?;
         let disk = self.all.world.as_ref().map(|world| world.disk(&path)).unwrap_or_default();
-        let parcel: Parcel = (self.all.size(uid), disk);
+        let parcel: VolumePayload = (self.all.size(uid), disk);
         let parcel =
             serde_json::to_vec(&parcel).map_err(|error| Error::internal(error.to_string()))?;
         Ok(futures::stream::iter([Ok(parcel.into())]).boxed())
     }
 
-    async fn adopt_volume(
+    async fn receive_volume(
         &self,
-        volume: &VolumeOrder,
+        volume: &PoolVolumeRequest,
         mut file: ByteStream,
         keep: Adopt,
     ) -> Result<()> {
@@ -377,7 +377,7 @@ impl Pool for SimPool {
             self.all.check_space()?;
         }
         let cut = |_| Error::unavailable("the stream of the volume's file ended early");
-        let (size, disk): Parcel = serde_json::from_slice(&parcel).map_err(cut)?;
+        let (size, disk): VolumePayload = serde_json::from_slice(&parcel).map_err(cut)?;
         let disk = if keep == Adopt::All { disk } else { SimDisk { written: 0, ..disk } };
         self.all.lock().volumes.insert(volume.uid, size);
         if let Some(world) = &self.all.world {
@@ -386,7 +386,7 @@ impl Pool for SimPool {
         Ok(())
     }
 
-    async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         {
             let state = self.all.lock();
             let is_by_other = state.coming.get(&uid) != Some(&migration);
@@ -399,12 +399,17 @@ impl Pool for SimPool {
         Ok(())
     }
 
-    async fn forgo_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         let is_by_this = self.all.lock().coming.get(&uid) == Some(&migration);
         if is_by_this { self.delete_volume(uid).await } else { Ok(()) }
     }
 
-    async fn receive(&self, image: &ImageOrder, source: Source, progress: Progress) -> Result<()> {
+    async fn receive(
+        &self,
+        image: &ImageRequest,
+        source: Source,
+        progress: Progress,
+    ) -> Result<()> {
         let (kind, size) = match source {
             Source::Url(url) | Source::Catalogue(url) => fetch(&url, &progress).await?,
             Source::File(mut file) => {
@@ -439,7 +444,7 @@ impl Pool for SimPool {
 
     async fn receive_part(
         &self,
-        image: &ImageOrder,
+        image: &ImageRequest,
         mut part: Part,
         progress: Progress,
     ) -> Result<Uploaded> {
@@ -520,7 +525,7 @@ impl Pool for SimPool {
 
     async fn adopt(
         &self,
-        image: &ImageOrder,
+        image: &ImageRequest,
         stored: Bytes,
         mut files: ByteStream,
         progress: Progress,
@@ -543,7 +548,7 @@ impl Pool for SimPool {
         let content = self.all.lock().images.get(&uid).cloned();
         let content = content.ok_or_else(|| Error::unavailable(format!("image {uid} is gone")))?;
         let dir = self.path.join("images").join(uid.to_string());
-        let disk = Base { path: dir.join("disk.qcow2"), format: DiskFormat::Qcow2 };
+        let disk = BackingImage { path: dir.join("disk.qcow2"), format: DiskFormat::Qcow2 };
         let boot = match content.kind {
             ImageKind::Disk | ImageKind::Iso => Boot::Firmware,
             ImageKind::Bundle => Boot::Kernel {
@@ -563,7 +568,7 @@ impl Pool for SimPool {
         Ok(content(file.display().to_string().into()))
     }
 
-    async fn give_up(&self) -> Result<()> {
+    async fn release_pool(&self) -> Result<()> {
         Ok(())
     }
 }

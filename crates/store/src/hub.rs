@@ -27,14 +27,14 @@ const HISTORY_RECORDS: usize = 1 << 20;
 #[derive(Debug, Clone)]
 pub struct Touched {
     pub revision: Revision,
-    pub families: Vec<FamilyChange>,
+    pub families: Vec<ObjectChange>,
     /// (stream, entry)
     pub entries: Vec<(String, StreamEntry)>,
 }
 
 /// The change that one transaction made to one object.
 #[derive(Debug, Clone)]
-pub struct FamilyChange {
+pub struct ObjectChange {
     pub family: Key,
     /// The object's records after the transaction; empty if the object was deleted.
     pub records: Arc<[Record]>,
@@ -191,7 +191,7 @@ fn select(touched: &Touched, what: &Selection) -> Vec<Change> {
         Selection::Prefix(prefix) => {
             let families = touched.families.iter();
             let under = families.filter(|change| change.family.as_str().starts_with(prefix));
-            under.map(|change| family_change(revision, change, true)).collect()
+            under.map(|change| object_change(revision, change, true)).collect()
         }
         Selection::Index { prefix, name, value } => {
             let carries = |rows: &[(String, String)]| {
@@ -202,13 +202,13 @@ fn select(touched: &Touched, what: &Selection) -> Vec<Change> {
             under
                 .map(|change| (change, change.records.iter().any(|record| carries(&record.index))))
                 .filter(|(change, inside)| *inside || carries(&change.lost))
-                .map(|(change, inside)| family_change(revision, change, inside))
+                .map(|(change, inside)| object_change(revision, change, inside))
                 .collect()
         }
     }
 }
 
-fn family_change(revision: Revision, change: &FamilyChange, inside: bool) -> Change {
+fn object_change(revision: Revision, change: &ObjectChange, inside: bool) -> Change {
     let family = change.family.clone();
     if change.records.is_empty() || !inside {
         return Change::Gone { revision, family };

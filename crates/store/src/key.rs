@@ -27,7 +27,7 @@ impl Key {
     }
 
     /// The object key: the part before `#`, or the whole key if it has no section.
-    pub fn family(&self) -> &str {
+    pub fn object_key(&self) -> &str {
         self.0.split_once(SECTION_MARK).map_or(&self.0, |(family, _)| family)
     }
 

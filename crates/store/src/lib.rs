@@ -11,7 +11,7 @@
 //! transactions to watches. [`MemStore`] is the smallest implementation and the reference for the
 //! contract test suite (`contract`, behind the feature of that name).
 //!
-//! A node without a replica uses a [`RemoteStore`]: a partial view, streamed by the [`Shares`] of a
+//! A node without a replica uses a [`RemoteStore`]: a partial view, streamed by the [`ViewServer`] of a
 //! node that has a replica.
 //!
 //! [`object`] is the typed layer on top. It assembles an object from its spec record and status
@@ -23,11 +23,11 @@ pub mod key;
 pub mod mem;
 pub mod object;
 pub mod remote;
-pub mod share;
 pub mod snapshot;
 pub mod state;
 pub mod txn;
 pub mod version;
+pub mod view;
 pub mod watch;
 
 #[cfg(feature = "contract")]
@@ -38,11 +38,11 @@ use futures::future::BoxFuture;
 pub use hub::Hub;
 pub use key::Key;
 pub use mem::MemStore;
-pub use remote::{RemoteStore, Voters};
-pub use share::Shares;
+pub use remote::{RemoteStore, ReplicaClient};
 pub use snapshot::{Record, Snapshot};
 pub use state::{State, StreamEntry};
 pub use txn::{CommitError, CounterAdd, Precondition, Put, Txn};
+pub use view::ViewServer;
 pub use watch::{Change, Compacted, Selection, Watch};
 
 /// Position in the store's history: the number of committed transactions. Each committed

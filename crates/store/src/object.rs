@@ -65,7 +65,7 @@ fn undecodable(key: &Key, error: &serde_json::Error) -> Error {
 
 /// Reads one object by name. `project` is the project's uid for project-scoped kinds.
 pub fn get<K: Kind>(at: &Snapshot, project: Option<Uuid>, name: &str) -> Result<Option<Object<K>>> {
-    assemble(&at.family(&key::object::<K>(project, name)))
+    assemble(&at.object_records(&key::object::<K>(project, name)))
 }
 
 /// Like [`get`], but a missing object is an error.
@@ -75,11 +75,11 @@ pub fn expect<K: Kind>(at: &Snapshot, project: Option<Uuid>, name: &str) -> Resu
 
 /// Reads one object by its object key.
 pub fn by_key<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
-    assemble(&at.family(family))
+    assemble(&at.object_records(family))
 }
 
 /// Like [`by_key`], but skips the status sections (a pool has one per node).
-pub fn bare<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
+pub fn get_spec<K: Kind>(at: &Snapshot, family: &str) -> Result<Option<Object<K>>> {
     assemble(at.get(family).as_slice())
 }
 
@@ -95,7 +95,7 @@ pub fn list<K: Kind>(at: &Snapshot, project: Option<Uuid>) -> Vec<Object<K>> {
     let mut families: Vec<Vec<&Record>> = Vec::new();
     for record in at.scan(&prefix, &prefix) {
         match families.last_mut() {
-            Some(last) if last[0].key.family() == record.key.family() => last.push(record),
+            Some(last) if last[0].key.object_key() == record.key.object_key() => last.push(record),
             _ => families.push(vec![record]),
         }
     }
@@ -188,7 +188,7 @@ pub fn put_section<T: Serialize + DeserializeOwned>(
 pub fn remove<K: Kind>(txn: &mut Txn, at: &Snapshot, project: Option<Uuid>, object: &Object<K>) {
     let key = key::object::<K>(project, &object.meta.name);
     txn.preconditions.push(Precondition::At(Key::new(&key), object.meta.revision));
-    txn.deletes.extend(at.family(&key).into_iter().map(|record| record.key.clone()));
+    txn.deletes.extend(at.object_records(&key).into_iter().map(|record| record.key.clone()));
 }
 
 /// Marks an object for deletion. Its controllers then clean up, and the last one removes it.

@@ -12,35 +12,35 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 
 use crate::hub::Hub;
-use crate::share::{Committed, Known, Patch};
 use crate::snapshot::Snapshot;
 use crate::state::State;
 use crate::txn::{CommitError, Txn};
+use crate::view::{Committed, Patch, ViewVersion};
 use crate::watch::{Selection, Watch};
 use crate::{Revision, Store};
 
 /// The connection to the nodes that have a replica.
-pub trait Voters: Send + Sync + 'static {
+pub trait ReplicaClient: Send + Sync + 'static {
     /// Streams all changes since `known`, then all later ones. Returns once a replica accepts the
     /// request; the stream ends when the connection to that replica is lost.
-    fn follow(&self, known: Known) -> BoxFuture<'_, BoxStream<'static, Patch>>;
+    fn follow(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>>;
 
     /// Commits a transaction that was planned at revision `since`.
     fn commit(&self, since: Revision, txn: Txn) -> BoxFuture<'_, Committed>;
 
     /// The timeout for a committed transaction to appear in the local view.
-    fn patience(&self) -> BoxFuture<'static, ()>;
+    fn commit_timeout(&self) -> BoxFuture<'static, ()>;
 }
 
 pub struct RemoteStore {
     state: Mutex<Arc<State>>,
     hub: Arc<Hub>,
-    voters: Arc<dyn Voters>,
+    voters: Arc<dyn ReplicaClient>,
 }
 
 impl RemoteStore {
     /// Creates a store that is empty until [`RemoteStore::run`] has connected to a replica.
-    pub fn new(voters: Arc<dyn Voters>) -> Arc<Self> {
+    pub fn new(voters: Arc<dyn ReplicaClient>) -> Arc<Self> {
         Arc::new(Self { state: Mutex::default(), hub: Hub::new(0), voters })
     }
 
@@ -66,10 +66,10 @@ impl RemoteStore {
         self.hub.close();
     }
 
-    fn known(&self) -> Known {
+    fn known(&self) -> ViewVersion {
         let at = self.snapshot();
         let records = at.scan("", "").map(|record| (record.key.clone(), record.revision));
-        Known { revision: at.revision(), records: records.collect() }
+        ViewVersion { revision: at.revision(), records: records.collect() }
     }
 
     /// Applies a patch. Returns `false` if it comes from a replica that is behind this view.
@@ -102,7 +102,7 @@ impl Store for RemoteStore {
             // Wait after a rejection too, so that the caller does not retry on the same state.
             let here = tokio::select! {
                 here = self.hub.reached(revision) => here,
-                () = self.voters.patience() => false,
+                () = self.voters.commit_timeout() => false,
             };
             if outcome.is_ok() && !here {
                 let why = "it was committed, but this node has not received it yet";

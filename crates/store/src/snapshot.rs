@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use novacron_model::chain::{Hash, Line};
+use novacron_model::chain::{ChainEntry, Hash};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
@@ -57,8 +57,8 @@ impl Snapshot {
     }
 
     /// All records of the object with this key.
-    pub fn family(&self, family: &str) -> Vec<&Record> {
-        self.state.family(family)
+    pub fn object_records(&self, family: &str) -> Vec<&Record> {
+        self.state.object_records(family)
     }
 
     /// Keys of the objects that have the index row, in order and without duplicates, starting after
@@ -92,13 +92,13 @@ impl Snapshot {
     }
 
     /// Entries of a stream after a sequence number, with the hashes that verify the chain.
-    pub fn lines(&self, name: &str, after: u64) -> impl Iterator<Item = Line> {
+    pub fn lines(&self, name: &str, after: u64) -> impl Iterator<Item = ChainEntry> {
         let mut before = (0, Hash::default());
         let lines = self.stream(name, after).map(move |entry| {
             let (sequence, hash) = (entry.sequence, entry.hash);
             let former = (before.0 + 1 == sequence).then_some(before.1);
             before = (sequence, hash);
-            Line { sequence, former, hash, entry: entry.value.clone() }
+            ChainEntry { sequence, former, hash, entry: entry.value.clone() }
         });
         lines.skip_while(move |line| line.sequence <= after)
     }

@@ -12,11 +12,11 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::Revision;
-use crate::hub::{FamilyChange, Touched};
+use crate::hub::{ObjectChange, Touched};
 use crate::key::Key;
-use crate::share::Patch;
 use crate::snapshot::Record;
 use crate::txn::{Append, CommitError, CounterAdd, Precondition, Put, Txn};
+use crate::view::Patch;
 
 #[derive(Debug, Clone, Default)]
 pub struct State {
@@ -95,16 +95,16 @@ impl State {
         self.streams.get(name).map_or(1, |stream| stream.next.max(1))
     }
 
-    pub fn family(&self, family: &str) -> Vec<&Record> {
+    pub fn object_records(&self, family: &str) -> Vec<&Record> {
         let side_by_side = self.records.range::<_, str>(from(family)).map(|(_, record)| &**record);
-        side_by_side.take_while(|record| record.key.family() == family).collect()
+        side_by_side.take_while(|record| record.key.object_key() == family).collect()
     }
 
     /// Keys of the objects that have the index row, in order, after the object key `after`.
     pub fn indexed(&self, name: &str, value: &str, after: &str) -> Vec<Key> {
         let mut families: Vec<Key> = Vec::new();
         for key in self.rows(name, value, after) {
-            let family = key.family();
+            let family = key.object_key();
             let known = families.last().is_some_and(|last| last.as_str() == family);
             if family > after && !known {
                 families.push(Key::new(family));
@@ -159,10 +159,10 @@ impl State {
         Touched { revision: patch.revision, families: self.changes(lost), entries: Vec::new() }
     }
 
-    fn changes(&self, lost: Lost) -> Vec<FamilyChange> {
+    fn changes(&self, lost: Lost) -> Vec<ObjectChange> {
         let change = |(family, lost): (Key, _)| {
-            let records = self.family(family.as_str()).into_iter().cloned().collect();
-            FamilyChange { family, records, lost }
+            let records = self.object_records(family.as_str()).into_iter().cloned().collect();
+            ObjectChange { family, records, lost }
         };
         let mut changes = Vec::with_capacity(lost.len());
         changes.extend(lost.into_iter().map(change));
@@ -178,7 +178,7 @@ impl State {
             }
             Precondition::NoIndex(name, value) => self.rows(name, value, "").next().is_none(),
             Precondition::NoIndexBeside(name, value, family) => {
-                self.rows(name, value, "").all(|key| key.family() == family.as_str())
+                self.rows(name, value, "").all(|key| key.object_key() == family.as_str())
             }
         };
         if let Some(index) = txn.preconditions.iter().position(|each| !holds(each)) {
@@ -202,7 +202,7 @@ impl State {
     fn remove(&mut self, key: &Key, lost: &mut Lost) {
         if let Some(record) = self.records.remove(key) {
             self.remove_rows(&record);
-            lost.entry(family_of(key)).or_default().extend_from_slice(&record.index);
+            lost.entry(object_key_of(key)).or_default().extend_from_slice(&record.index);
         }
     }
 
@@ -213,7 +213,7 @@ impl State {
     }
 
     fn put(&mut self, record: Record, lost: &mut Lost) {
-        let lost = lost.entry(family_of(&record.key)).or_default();
+        let lost = lost.entry(object_key_of(&record.key)).or_default();
         // Skip rows added and removed in the same transaction: no watcher has seen them.
         if let Some(former) = self.insert(record).filter(|it| it.revision <= self.revision) {
             lost.extend_from_slice(&former.index);
@@ -299,10 +299,10 @@ fn record(revision: Revision, put: &Put) -> Record {
     Record { key: put.key.clone(), value, revision, index }
 }
 
-fn family_of(key: &Key) -> Key {
+fn object_key_of(key: &Key) -> Key {
     match key.section() {
         None => key.clone(),
-        Some(_) => Key::new(key.family()),
+        Some(_) => Key::new(key.object_key()),
     }
 }
 

@@ -7,9 +7,9 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
-use super::by_hand;
 use super::daemon::Daemon;
 use super::libvirt::Libvirt;
+use super::plain_qemu;
 use super::report::{Report, median};
 
 const ROUNDS: usize = 10;
@@ -29,7 +29,7 @@ pub fn measure(report: &mut Report) -> Result<()> {
         // While the VM is still there with its files, but does not run.
         let command = command_line(&daemon, &name)?;
         daemon.cli(&["stop", &name, "--timeout", "0s", "--force"])?;
-        by_hand.push(by_hand::start(dir.path(), &disk, &command)?);
+        by_hand.push(plain_qemu::start(dir.path(), &disk, &command)?);
         delete(&daemon, &name)?;
         if let Some(libvirt) = &libvirt {
             virsh.push(libvirt.create(&disk, MEMORY_MIB)?);
@@ -65,7 +65,7 @@ fn through_rest(daemon: &Daemon, name: &str) -> Result<f64> {
 /// The arguments of the guest's process, as the daemon chose them.
 fn command_line(daemon: &Daemon, name: &str) -> Result<Vec<String>> {
     let vm = daemon.client()?.get(&format!("/v1/projects/default/vms/{name}"))?;
-    by_hand::words(vm["status"]["runtime"]["pid"].as_u64().context("no pid")?)
+    plain_qemu::words(vm["status"]["runtime"]["pid"].as_u64().context("no pid")?)
 }
 
 fn delete(daemon: &Daemon, name: &str) -> Result<()> {

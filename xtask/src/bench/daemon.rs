@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::http::Client;
 use crate::tidy::root;
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 pub struct Daemon {
     dir: TempDir,
@@ -45,7 +45,7 @@ impl Daemon {
             .context("run `make release` first")?;
         self.process = Some(process);
         while !self.ready() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 bail!("the daemon does not become ready");
             }
             std::thread::sleep(Duration::from_millis(1));

@@ -11,7 +11,7 @@ use super::daemon::binary;
 use super::report::{Report, median};
 
 const ROUNDS: usize = 20;
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(20);
 const VM: &str = "web";
 
@@ -95,7 +95,7 @@ fn until<T>(lab: &Lab, node: &str, args: &[&str], seen: impl Fn(&Value) -> Optio
         if let Some(found) = value.as_ref().and_then(&seen) {
             return Ok(found);
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             let said = said.context("it does not answer")?;
             bail!("waited in vain on node {node} for {args:?}: {said}");
         }

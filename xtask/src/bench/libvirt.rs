@@ -12,7 +12,7 @@ use anyhow::{Context, Result, bail};
 
 use super::create::{overlay, text};
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// About what a disk for cloud-init takes.
 const CIDATA_BYTES: u64 = 364 << 10;
 
@@ -66,7 +66,7 @@ impl Libvirt {
     fn wait(&self) -> Result<()> {
         let began = Instant::now();
         while !self.virsh(&["list"])?.status.success() {
-            if began.elapsed() > PATIENCE {
+            if began.elapsed() > TIMEOUT {
                 bail!("libvirtd: {}", fs::read_to_string(self.dir.join("log"))?);
             }
             std::thread::sleep(Duration::from_millis(100));

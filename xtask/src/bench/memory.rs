@@ -8,7 +8,7 @@ use super::daemon::Daemon;
 use super::report::Report;
 
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 /// CPU time between two looks, in clock ticks of 10 ms, at or below which a daemon is at rest.
 const AT_REST: u64 = 1;
 
@@ -17,7 +17,7 @@ pub fn resident(daemon: &Daemon) -> Result<f64> {
     let began = Instant::now();
     let (mut set, mut ticks) = (now(daemon)?, cpu_ticks(daemon)?);
     loop {
-        ensure!(began.elapsed() < PATIENCE, "the daemon does not come to rest");
+        ensure!(began.elapsed() < TIMEOUT, "the daemon does not come to rest");
         std::thread::sleep(LOOK_EVERY);
         let (last_set, last_ticks) = (set, ticks);
         (set, ticks) = (now(daemon)?, cpu_ticks(daemon)?);

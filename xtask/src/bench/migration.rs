@@ -9,10 +9,10 @@ use anyhow::{Context, Result, ensure};
 use novacron_lab::Lab;
 use serde_json::{Value, json};
 
-use super::beats::longest_gap;
-use super::by_hand::{self, Own};
 use super::create::text;
 use super::daemon::binary;
+use super::heartbeats::longest_gap;
+use super::plain_qemu::{self, Own};
 use super::qmp::Qmp;
 use super::report::{Report, median};
 use crate::guest::{self, Guest};
@@ -20,7 +20,7 @@ use crate::guest::{self, Guest};
 /// There and back again.
 const ROUNDS: usize = 15;
 const BOOT: Duration = Duration::from_mins(2);
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const VM: &str = "web";
 const FILL: &str = "dd if=/dev/urandom of=/dev/shm/fill bs=1M count=128";
 const BEAT: &str = "(n=0; while :; do n=$((n+1)); echo \"beat $n;\" > /dev/ttyS0; usleep 1000; done) \
@@ -66,7 +66,7 @@ fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {
         if began.elapsed() > BOOT {
             return Err(error).context("the guest does not boot");
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     for command in [FILL, BEAT] {
         lab.run("a", &["exec", VM, "--", "sh", "-c", command])?;
@@ -122,7 +122,7 @@ fn logs(lab: &Lab) -> Result<[PathBuf; 2]> {
 fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     let (run, vm) = (run_dir(lab, "a")?, show(lab)?);
     let pid = vm["status"]["runtime"]["pid"].as_u64().context("no pid")?;
-    let words = without_arrival(by_hand::words(pid)?);
+    let words = without_arrival(plain_qemu::words(pid)?);
     let dir = tempfile::tempdir()?;
     let own = Own { dir: dir.path(), disk: Path::new("") };
     lab.kill("a")?;

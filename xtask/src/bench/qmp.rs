@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use serde_json::{Value, json};
 
-const PATIENCE: Duration = Duration::from_secs(30);
-const LOOK: Duration = Duration::from_millis(1);
+const TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 pub struct Qmp {
     stream: UnixStream,
@@ -23,10 +23,10 @@ impl Qmp {
         let stream = loop {
             match UnixStream::connect(socket) {
                 Ok(stream) => break stream,
-                Err(error) if began.elapsed() > PATIENCE => {
+                Err(error) if began.elapsed() > TIMEOUT => {
                     return Err(error).with_context(|| format!("{}", socket.display()));
                 }
-                Err(_) => std::thread::sleep(LOOK),
+                Err(_) => std::thread::sleep(POLL_INTERVAL),
             }
         };
         let lines = BufReader::new(stream.try_clone()?).lines();
@@ -58,8 +58,8 @@ impl Qmp {
     pub fn until(&mut self, question: &str, status: &str) -> Result<()> {
         let began = Instant::now();
         while self.call(question, &json!({}))?["status"] != status {
-            ensure!(began.elapsed() < PATIENCE, "QEMU does not become \"{status}\"");
-            std::thread::sleep(LOOK);
+            ensure!(began.elapsed() < TIMEOUT, "QEMU does not become \"{status}\"");
+            std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())
     }

@@ -27,7 +27,7 @@ const RUNNING: usize = 2;
 const CHANGES: f64 = 200.0;
 const WINDOW: Duration = Duration::from_mins(1);
 /// Between two looks whether the voter has come to rest, and by what it may still differ.
-const LOOK: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const STEADY: f64 = 0.05;
 const WATCH: &str = "/v1/projects/default/vms?watch=true";
 
@@ -141,9 +141,9 @@ fn cores(daemon: &Daemon, window: Duration) -> Result<f64> {
 
 /// The same once it does not fall any more.
 fn at_rest(daemon: &Daemon) -> Result<f64> {
-    let mut before = cores(daemon, LOOK)?;
+    let mut before = cores(daemon, POLL_INTERVAL)?;
     loop {
-        let now = cores(daemon, LOOK)?;
+        let now = cores(daemon, POLL_INTERVAL)?;
         if now > before - STEADY {
             return Ok(now);
         }
@@ -165,7 +165,7 @@ fn observe(daemon: &Daemon) -> Result<(f64, Vec<f64>)> {
             Ok::<_, anyhow::Error>(delays)
         });
         // The watch begins with all VMs.
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
         begun.store(true, Ordering::Relaxed);
         let busy = cores(daemon, WINDOW);
         over.store(true, Ordering::Relaxed);

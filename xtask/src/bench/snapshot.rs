@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use serde_json::json;
 
-use super::beats::longest_gap;
 use super::create::{qemu_img, text};
 use super::daemon::Daemon;
+use super::heartbeats::longest_gap;
 use super::qmp::Qmp;
 use super::report::{Report, median};
 use crate::guest::{self, Guest};

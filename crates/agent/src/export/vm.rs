@@ -14,7 +14,7 @@ use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
 use super::{check_ready, ending, permit, running, stage, taken, with};
-use crate::node::{Node, family_of, project_of};
+use crate::node::{Node, object_key_of, project_of};
 use crate::pool::Content;
 use crate::vm::machine;
 
@@ -24,7 +24,7 @@ pub(crate) async fn export(
     snapshot: Option<&str>,
 ) -> Result<Content> {
     let at = node.store.snapshot();
-    let family = family_of(&at, vm)?;
+    let family = object_key_of(&at, vm)?;
     let volumes = machine::volumes(&at, &family, &vm.spec.disks)?;
     let uids = uids(&volumes);
     let staged = async {
@@ -33,7 +33,7 @@ pub(crate) async fn export(
         // It may have been started, changed or deleted meanwhile.
         let at = node.store.snapshot();
         let vm = now(&at, &family, vm)?;
-        let scene = Scene { node, at: &at, family: &family, vm: &vm };
+        let scene = ExportContext { node, at: &at, family: &family, vm: &vm };
         scene.export(&uids, snapshot).await.map(|content| with(permit, content))
     };
     tokio::select! {
@@ -43,14 +43,14 @@ pub(crate) async fn export(
 }
 
 /// The context of an export: one VM at one revision, locked against starts.
-struct Scene<'a> {
+struct ExportContext<'a> {
     node: &'a Node,
     at: &'a Snapshot,
     family: &'a Key,
     vm: &'a Object<Vm>,
 }
 
-impl Scene<'_> {
+impl ExportContext<'_> {
     /// `turn` lists the volumes whose locks are held.
     async fn export(&self, turn: &[Uuid], snapshot: Option<&str>) -> Result<Content> {
         let volumes = machine::volumes(self.at, self.family, &self.vm.spec.disks)?;

@@ -9,7 +9,8 @@ use futures::StreamExt;
 use novacron_host::catalogue::Catalogue;
 use novacron_host::image::{self, ImageFiles as HostFiles, Importer, Limits};
 use novacron_host::storage::{
-    Adopt, DirPool, ExportWanted, Exported, Pool as HostPool, QemuImg, Share, VolumeWanted, fault,
+    Adopt, DirPool, ExportRequest, Exported, Pool as HostPool, QemuImg, SharedPoolMember,
+    VolumeRequest, io_error,
 };
 use novacron_model::image::{ImageContent, Uploaded};
 use novacron_model::pool::PoolUsage;
@@ -20,8 +21,8 @@ use tokio_util::io::ReaderStream;
 use uuid::Uuid;
 
 use super::{
-    ByteStream, Claim, Content, ExportOrder, ImageFiles, ImageOrder, Opening, Original, Part, Pool,
-    Pools, Progress, Source, VolumeOrder,
+    ByteStream, Claim, Content, CopySource, ImageFiles, ImageRequest, Opening, Part, Pool,
+    PoolExportRequest, PoolVolumeRequest, Pools, Progress, Source,
 };
 
 /// Read size in bytes. Each read is handed to another thread, so few large reads are faster.
@@ -83,8 +84,8 @@ impl Pools for HostPools {
     }
 }
 
-fn share(pool: &Opening<'_>) -> Share {
-    Share { pool: pool.uid, node: pool.node.to_owned() }
+fn share(pool: &Opening<'_>) -> SharedPoolMember {
+    SharedPoolMember { pool: pool.uid, node: pool.node.to_owned() }
 }
 
 struct Dir {
@@ -101,19 +102,19 @@ impl Pool for Dir {
         Ok(PoolUsage { path, total: usage.total, free: usage.free, error: None })
     }
 
-    async fn ensure_volume(&self, volume: &VolumeOrder) -> Result<()> {
-        let VolumeOrder { uid, size, format, image } = volume.clone();
-        self.pool.ensure_volume(&VolumeWanted { uid, format, size, base: image }).await.map(drop)
+    async fn ensure_volume(&self, volume: &PoolVolumeRequest) -> Result<()> {
+        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
+        self.pool.ensure_volume(&VolumeRequest { uid, format, size, base: image }).await.map(drop)
     }
 
     async fn ensure_copy(
         &self,
-        volume: &VolumeOrder,
-        original: &Original,
+        volume: &PoolVolumeRequest,
+        original: &CopySource,
         progress: Progress,
     ) -> Result<()> {
-        let VolumeOrder { uid, size, format, image } = volume.clone();
-        let wanted = VolumeWanted { uid, format, size, base: image };
+        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
+        let wanted = VolumeRequest { uid, format, size, base: image };
         let mut hear = |percent: u64| {
             progress(Live::at(step::COPY_DISK, size.0 / 100 * percent, size.0));
         };
@@ -136,9 +137,9 @@ impl Pool for Dir {
         self.pool.check_claim(uid, claim).await
     }
 
-    async fn export_volume(&self, export: &ExportOrder) -> Result<Content> {
-        let ExportOrder { uid, format, backing, snapshot, into } = export.clone();
-        let wanted = ExportWanted { volume: uid, format, backing, snapshot, into };
+    async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
+        let PoolExportRequest { uid, format, backing, snapshot, into } = export.clone();
+        let wanted = ExportRequest { volume: uid, format, backing, snapshot, into };
         let Exported { file, size } = self.pool.export_volume(&wanted).await?;
         Ok(Content { size, bytes: reading(file) })
     }
@@ -151,30 +152,35 @@ impl Pool for Dir {
         self.pool.delete_volume(uid).await
     }
 
-    async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
-        self.pool.ship_volume(uid, format).await
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
+        self.pool.send_volume(uid, format).await
     }
 
-    async fn adopt_volume(
+    async fn receive_volume(
         &self,
-        volume: &VolumeOrder,
+        volume: &PoolVolumeRequest,
         file: ByteStream,
         keep: Adopt,
     ) -> Result<()> {
-        let VolumeOrder { uid, size, format, image } = volume.clone();
-        let wanted = VolumeWanted { uid, format, size, base: image };
-        self.pool.adopt_volume(&wanted, file, keep).await.map(drop)
+        let PoolVolumeRequest { uid, size, format, image } = volume.clone();
+        let wanted = VolumeRequest { uid, format, size, base: image };
+        self.pool.receive_volume(&wanted, file, keep).await.map(drop)
     }
 
-    async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {
-        self.pool.expect_volume(uid, migration).await
+    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+        self.pool.prepare_incoming(uid, migration).await
     }
 
-    async fn forgo_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {
-        self.pool.forgo_volume(uid, migration).await
+    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+        self.pool.discard_incoming(uid, migration).await
     }
 
-    async fn receive(&self, image: &ImageOrder, source: Source, progress: Progress) -> Result<()> {
+    async fn receive(
+        &self,
+        image: &ImageRequest,
+        source: Source,
+        progress: Progress,
+    ) -> Result<()> {
         let source = match source {
             Source::Url(url) => image::Source::Url(url),
             Source::Catalogue(name) => {
@@ -189,7 +195,7 @@ impl Pool for Dir {
 
     async fn receive_part(
         &self,
-        image: &ImageOrder,
+        image: &ImageRequest,
         part: Part,
         progress: Progress,
     ) -> Result<Uploaded> {
@@ -240,7 +246,7 @@ impl Pool for Dir {
 
     async fn adopt(
         &self,
-        image: &ImageOrder,
+        image: &ImageRequest,
         stored: Bytes,
         files: ByteStream,
         progress: Progress,
@@ -262,16 +268,16 @@ impl Pool for Dir {
     async fn read(&self, file: &Path) -> Result<Content> {
         let path = file.to_owned();
         let open = move || {
-            let file = File::open(&path).map_err(fault::at(&path, "read"))?;
-            let size = file.metadata().map_err(fault::at(&path, "read"))?.len();
+            let file = File::open(&path).map_err(io_error::at(&path, "read"))?;
+            let size = file.metadata().map_err(io_error::at(&path, "read"))?.len();
             Ok(Content { size: Bytes(size), bytes: reading(file) })
         };
         let lost = |error| Error::internal(format!("a pool operation was aborted: {error}"));
         tokio::task::spawn_blocking(open).await.map_err(lost)?
     }
 
-    async fn give_up(&self) -> Result<()> {
-        self.pool.give_up().await
+    async fn release_pool(&self) -> Result<()> {
+        self.pool.release_pool().await
     }
 }
 

@@ -18,13 +18,13 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
     let (name, uid) = (pool.name(), pool.meta.uid);
     let opening = Opening { name, uid, spec: &pool.spec, node: node.name() };
     if pool.spec.shared {
-        found(node, &opening).await?;
+        initialize_pool(node, &opening).await?;
     }
     node.config.pools.open(&opening).await
 }
 
 /// Marks the pool's directory if it is unmarked and this node is, or can become, the founder.
-async fn found(node: &Node, opening: &Opening<'_>) -> Result<()> {
+async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
     let at = node.store.snapshot();
     let pool = object::expect::<PoolKind>(&at, None, opening.name)?;
     match &pool.status.founder {

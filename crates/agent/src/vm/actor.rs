@@ -13,25 +13,25 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::decide::decide;
-use super::effect::{self, Scene};
-use super::happened;
-use super::look::{self, Sight};
+use super::effect::{self, EffectContext};
+use super::events;
+use super::guest_agent::GuestAgentProbe;
 use super::machine;
-use super::moving;
+use super::migration;
+use super::observe::{self, ProcessState};
 use super::outcome;
-use super::probe::Probe;
 use super::view::{
-    Decision, Disks, Effect, Guest, Memory, Nic, SnapshotWork, Step, Tenancy, Unready, View,
+    ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, SnapshotWork, Step, Unready, View,
 };
-use super::{arrival, bridges, cpu, tenancy};
-use crate::actors::Seat;
+use super::{bridges, cpu, initial_runtime, lease};
+use crate::actors::ActorSlot;
+use crate::assignments;
 use crate::hold;
-use crate::image::elsewhere;
-use crate::lease::Standing;
+use crate::image::replicate;
+use crate::lease::LeaseState;
 use crate::node::Node;
 use crate::rejoin;
 use crate::report;
-use crate::selection;
 
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
@@ -39,17 +39,17 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Owns one guest for as long as it needs attention.
 struct Actor {
     node: Arc<Node>,
-    seat: Seat,
+    seat: ActorSlot,
     /// The uid of the guest's VM; another VM may reuse the name later.
     uid: Option<Uuid>,
     /// The epoch of the VM's placement here; `None` while it is placed on another node.
     epoch: Option<u64>,
     /// The actor's current runtime status. The store may lag behind it while its disk is full.
     runtime: Runtime,
-    memory: Memory,
+    memory: ActorState,
     /// The handle of the most recently started process, until it is reported.
     fresh: Option<Handle>,
-    probe: Probe,
+    probe: GuestAgentProbe,
     born: Instant,
     /// The retry back-off; grows with consecutive failures.
     pause: Duration,
@@ -63,7 +63,7 @@ struct Seen {
     snapshots: Vec<SnapshotWork>,
     cpu: Option<Cpu>,
     nics: Vec<Nic>,
-    lease: Tenancy,
+    lease: GuestLease,
     lapsed: bool,
 }
 
@@ -77,23 +77,23 @@ enum Next {
     Leave,
 }
 
-pub(crate) async fn run(node: Arc<Node>, seat: Seat) {
+pub(crate) async fn run(node: Arc<Node>, seat: ActorSlot) {
     let mut actor = Actor {
         node,
         seat,
         uid: None,
         epoch: None,
         runtime: Runtime::default(),
-        memory: Memory::default(),
+        memory: ActorState::default(),
         fresh: None,
-        probe: Probe::default(),
+        probe: GuestAgentProbe::default(),
         born: Instant::now(),
         pause: PAUSE_MIN,
     };
     while !actor.node.ending.is_cancelled() {
         actor.seat.look();
         let next = actor.turn().await.unwrap_or_else(|error| {
-            tracing::warn!(vm = %actor.seat.family(), %error, "cannot reconcile VM; retrying");
+            tracing::warn!(vm = %actor.seat.object_key(), %error, "cannot reconcile VM; retrying");
             Next::Pause
         });
         if !matches!(next, Next::Pause) {
@@ -118,12 +118,12 @@ impl Actor {
         // Read the lease before the state; the `lease` module explains why.
         let standing = node.standings.now();
         let at = node.store.snapshot();
-        let family = self.seat.family().clone();
+        let family = self.seat.object_key().clone();
         let vm = object::by_key::<Vm>(&at, family.as_str())?;
         let left =
             |vm: &Object<Vm>| vm.status.left.iter().any(|left| left.node == node.config.node);
         let Some(vm) = vm.filter(|vm| left(vm) || !report::is_cleaned(&at, &family)) else {
-            self.clear_board();
+            self.clear_progress();
             self.uid.inspect(|uid| node.vm_logs.forget(*uid));
             return Ok(Next::Leave);
         };
@@ -132,7 +132,7 @@ impl Actor {
         // mistaken for a broken one.
         self.memory.moving.carrying = node.carriers.is_under_way(vm.meta.uid);
         let seen = self.see(&at, &vm, standing).await?;
-        self.note_moving(&at, &vm, seen.guest.as_ref());
+        self.record_migration(&at, &vm, seen.guest.as_ref());
         let (before, memory) = (self.runtime.clone(), self.memory.clone());
         let hold = hold::of(&node, &at);
         let mut view = Self::view(&node, self.born.elapsed(), &vm, &seen, &before, &memory);
@@ -150,7 +150,7 @@ impl Actor {
         self.show(&vm, seen.guest.as_ref());
         let effect = match then {
             Step::Leave => {
-                self.clear_board();
+                self.clear_progress();
                 return Ok(Next::Leave);
             }
             // Keep the progress entry: a later actor continues from it.
@@ -160,8 +160,15 @@ impl Actor {
         };
         let handle = seen.guest.as_ref().map(|guest| &guest.handle);
         let (vm, lease) = (&vm, seen.lease);
-        let scene =
-            Scene { node: &node, at: &at, family: &family, vm, runtime: &runtime, handle, lease };
+        let scene = EffectContext {
+            node: &node,
+            at: &at,
+            family: &family,
+            vm,
+            runtime: &runtime,
+            handle,
+            lease,
+        };
         node.vm_logs.write(vm.meta.uid, &format!("{effect}"));
         let done = effect::perform(scene, &effect).await;
         let error = done.as_ref().err();
@@ -174,16 +181,16 @@ impl Actor {
         Ok(self.after(&effect, error))
     }
 
-    async fn see(&mut self, at: &Snapshot, vm: &Object<Vm>, standing: Standing) -> Result<Seen> {
+    async fn see(&mut self, at: &Snapshot, vm: &Object<Vm>, standing: LeaseState) -> Result<Seen> {
         // The stored handle may name another node's process, from before the guest came here.
         let placement = vm.status.placement.as_ref().filter(|_| self.epoch.is_some());
         let ours = |handle: &Handle| placement.is_some_and(|now| now.is_of(handle.epoch));
-        let stored = look::handle(&self.runtime);
+        let stored = observe::handle(&self.runtime);
         let known = self.fresh.take().or_else(|| stored.clone().filter(ours));
-        let sight = look::guest(&self.node, vm.meta.uid, known.clone()).await?;
+        let sight = observe::guest(&self.node, vm.meta.uid, known.clone()).await?;
         let (guest, last_words) = match sight {
-            Sight::Live(guest) => (Some(*guest), None),
-            Sight::Gone { last_words } => (None, last_words),
+            ProcessState::Live(guest) => (Some(*guest), None),
+            ProcessState::Gone { last_words } => (None, last_words),
         };
         let standings = &self.node.standings;
         let gone = known.or(stored).filter(|_| guest.is_none());
@@ -192,19 +199,19 @@ impl Actor {
         }
         let lapsed = gone.is_some_and(|gone| standings.has_ended(&gone));
         let guarded = guest.as_ref().is_some_and(|guest| standings.guards(&guest.handle));
-        let lease = tenancy::of(standing, vm.spec.ha, guarded);
+        let lease = lease::of(standing, vm.spec.ha, guarded);
         self.note_guest(guest.as_ref());
-        let family = self.seat.family();
+        let family = self.seat.object_key();
         let ours = self.epoch.is_some();
         let mut unready = Vec::new();
         if ours {
             unready = machine::unready(&self.node, at, family, vm);
         }
-        let wanted = ours || moving::is_awaited(&self.node.config.node, vm);
-        let missing = if wanted { elsewhere::missing(&self.node, at, family, vm)? } else { vec![] };
+        let wanted = ours || migration::is_awaited(&self.node.config.node, vm);
+        let missing = if wanted { replicate::missing(&self.node, at, family, vm)? } else { vec![] };
         for missing in missing {
             // The image's actor wakes this one when the image arrives.
-            selection::wake(&self.node, &missing.image);
+            assignments::wake(&self.node, &missing.image);
             unready.push(machine::without_image(vm, missing)?);
         }
         if guest.is_none()
@@ -213,7 +220,7 @@ impl Actor {
             let (disk, state) = (Name::new(vm.name())?, Disks::Waiting(reason));
             unready.insert(0, Unready { disk, state });
         }
-        let snapshots = look::snapshots(at, family, vm)?;
+        let snapshots = observe::snapshots(at, family, vm)?;
         let nics = match &guest {
             Some(guest) => bridges::nics(&self.node, at, family, vm, &guest.handle).await,
             None => Vec::new(),
@@ -229,7 +236,7 @@ impl Actor {
         vm: &'a Object<Vm>,
         seen: &'a Seen,
         runtime: &'a Runtime,
-        memory: &'a Memory,
+        memory: &'a ActorState,
     ) -> View<'a> {
         View {
             node: node.name(),
@@ -261,21 +268,21 @@ impl Actor {
         if same && epoch.is_some() {
             return;
         }
-        self.runtime = arrival::begin(vm);
+        self.runtime = initial_runtime::begin(vm);
         if same {
             return;
         }
         (self.uid, self.epoch) = (Some(vm.meta.uid), epoch);
-        self.memory = Memory::default();
-        self.seat.know_guest(vm.meta.uid);
+        self.memory = ActorState::default();
+        self.seat.register_guest(vm.meta.uid);
     }
 
-    fn note_moving(&mut self, at: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
+    fn record_migration(&mut self, at: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
         let (moving, carriers) = (&mut self.memory.moving, &self.node.carriers);
         moving.heard = carriers.heard(vm.meta.uid);
         moving.ended = carriers.ended(vm.meta.uid);
         moving.gone = carriers.gone(vm.meta.uid);
-        moving.prepared = at.get(&key::section(self.seat.family().as_str(), SWITCH)).is_some();
+        moving.prepared = at.get(&key::section(self.seat.object_key().as_str(), SWITCH)).is_some();
         let fed = moving.carrying && (moving.heard.is_some() || !vm.status.is_handed_over());
         let early = vm.status.migration.as_ref().is_some_and(|migration| !migration.split);
         let starves = !early && !fed && guest.is_some_and(|guest| guest.observed.partial);
@@ -316,7 +323,7 @@ impl Actor {
         }
         let node = &self.node;
         let unwritable = |error: Error| CommitError::Unknown(error.message);
-        let family = self.seat.family();
+        let family = self.seat.object_key();
         let mut txn = report::section(at, family, "runtime", runtime).map_err(unwritable)?;
         // A node that no longer owns the VM must not report on it.
         let placement = key::section(family.as_str(), "placement");
@@ -337,8 +344,8 @@ impl Actor {
             txn.preconditions.push(rejoin::unfenced(node.name(), at));
         }
         let old = stored.cloned().unwrap_or_default();
-        let happenings = happened::between(vm.name(), &old, runtime);
-        for happened::Happening { level, kind, text } in &happenings {
+        let happenings = events::between(vm.name(), &old, runtime);
+        for events::RuntimeEvent { level, kind, text } in &happenings {
             report::add_event(&mut txn, node, vm, *level, kind, text.clone())
                 .map_err(unwritable)?;
         }
@@ -351,7 +358,7 @@ impl Actor {
     }
 
     /// Writes the reported changes to the VM's log.
-    fn note(&self, old: &Runtime, new: &Runtime, happenings: &[happened::Happening]) {
+    fn note(&self, old: &Runtime, new: &Runtime, happenings: &[events::RuntimeEvent]) {
         let Some(uid) = self.uid else { return };
         for happening in happenings {
             self.node.vm_logs.write(uid, &happening.text);
@@ -367,7 +374,7 @@ impl Actor {
     fn show(&self, vm: &Object<Vm>, guest: Option<&Guest>) {
         let (board, uid) = (&self.node.board, vm.meta.uid);
         if let Some(migration) = &vm.status.migration {
-            return board.set(uid, moving::live(migration, guest, self.memory.moving.gone));
+            return board.set(uid, migration::live(migration, guest, self.memory.moving.gone));
         }
         let going_on = match vm.meta.deleting {
             Some(_) => Some(step::CLEAN_UP),
@@ -380,7 +387,7 @@ impl Actor {
     }
 
     /// Clears the VM's progress entry, because this node has no more work for it.
-    fn clear_board(&self) {
+    fn clear_progress(&self) {
         if let Some(uid) = self.uid {
             self.node.board.clear(uid);
         }
@@ -390,7 +397,7 @@ impl Actor {
         let Some(error) = error else {
             return if *effect == Effect::CleanUp { Next::Leave } else { Next::Again };
         };
-        tracing::warn!(vm = %self.seat.family(), ?effect, %error, "VM operation failed");
+        tracing::warn!(vm = %self.seat.object_key(), ?effect, %error, "VM operation failed");
         if let Some(uid) = self.uid {
             self.node.board.write(uid, error.to_string());
             self.node.vm_logs.write(uid, &format!("{effect} failed: {error}"));
@@ -419,7 +426,7 @@ impl Actor {
         let time = time.map_or(observe, |time| time.min(observe));
         tokio::select! {
             () = node.ending.cancelled() => {}
-            () = self.seat.woken() => {}
+            () = self.seat.wait_for_wakeup() => {}
             () = sleep(time) => {}
             agent = self.probe.answer(&node) => {
                 if self.runtime.started.is_some() {

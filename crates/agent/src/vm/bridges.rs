@@ -1,7 +1,7 @@
 //! Observes a guest's NICs, and checks whether a bridge on this node is usable.
 
 use novacron_host::Handle;
-use novacron_host::hypervisor::{BRIDGES_NEED, NicPort, Plug};
+use novacron_host::hypervisor::{BRIDGES_NEED, NicLink, NicPort};
 use novacron_model::{Error, Object, Result, Vm};
 use novacron_store::{Key, Snapshot};
 
@@ -48,18 +48,18 @@ async fn seen(
         // An earlier daemon had the privileges for bridges; this one does not.
         None if on_any => {
             let lost = |port: &NicPort| match port.bridge {
-                Some(_) => Plug::Cut(BRIDGES_NEED.to_owned()),
-                None => Plug::In,
+                Some(_) => NicLink::Cut(BRIDGES_NEED.to_owned()),
+                None => NicLink::In,
             };
             ports.iter().map(lost).collect()
         }
-        _ => vec![Plug::In; ports.len()],
+        _ => vec![NicLink::In; ports.len()],
     };
-    let nic = |(port, plug): (NicPort, Plug)| Nic {
+    let nic = |(port, plug): (NicPort, NicLink)| Nic {
         mac: port.mac.map(|byte| format!("{byte:02x}")).join(":"),
         bridge: port.bridge,
         plug: match plug {
-            Plug::Cut(reason) => Plug::Cut(here(node, &reason)),
+            NicLink::Cut(reason) => NicLink::Cut(here(node, &reason)),
             plug => plug,
         },
     };

@@ -7,7 +7,7 @@ use novacron_model::vm::Disk;
 use novacron_model::{Error, Object, Result, Vm, Volume};
 use novacron_store::{Key, Snapshot};
 
-use super::{luggage, machine};
+use super::{machine, storage_migration};
 use crate::node::Node;
 use crate::pool::Claim;
 
@@ -20,7 +20,7 @@ pub(super) async fn make(
     disks: &[Disk],
 ) -> Result<()> {
     for volume in machine::volumes(at, family, disks)? {
-        let pool = node.pool(at, luggage::pool_here(node, vm, &volume).as_str()).await?;
+        let pool = node.pool(at, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
         let made = pool.claim(volume.meta.uid, &of(vm)).await;
         made.map_err(|error| about(&volume, error))?;
     }
@@ -31,7 +31,7 @@ pub(super) async fn make(
 /// on the source and may stay there.
 pub(super) async fn check(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<()> {
     for volume in machine::volumes(at, family, &vm.spec.disks)? {
-        let pool = node.pool(at, luggage::pool_here(node, vm, &volume).as_str()).await?;
+        let pool = node.pool(at, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
         let checked = pool.check_claim(volume.meta.uid, &of(vm)).await;
         checked.map_err(|error| about(&volume, error))?;
     }

@@ -16,7 +16,7 @@ use novacron_model::vm::{Exit, ExitCause, Run, Runtime, VmState};
 use novacron_model::{Object, Time, Vm};
 
 use super::view::{Decision, Effect, Guest, Step, View};
-use super::{alive, down, moving, policy};
+use super::{migration, policy, running, stopped};
 
 pub fn decide(view: &View<'_>) -> Decision {
     let placement = view.vm.status.placement.clone().unwrap_or_default();
@@ -24,10 +24,10 @@ pub fn decide(view: &View<'_>) -> Decision {
         let goes_on = view.is_ours() && placement.is_of(guest.handle.epoch);
         guest.handle.epoch < placement.epoch && !goes_on
     };
-    if view.guest.is_some_and(is_older) && !moving::serves(view) {
+    if view.guest.is_some_and(is_older) && !migration::serves(view) {
         return unchanged(view, destroy());
     }
-    if let Some(decision) = moving::decide(view) {
+    if let Some(decision) = migration::decide(view) {
         return decision;
     }
     match view.guest {
@@ -36,13 +36,13 @@ pub fn decide(view: &View<'_>) -> Decision {
         Some(_) if view.vm.meta.deleting.is_some() => unchanged(view, destroy()),
         None if view.vm.meta.deleting.is_some() => unchanged(view, Step::Do(Effect::CleanUp)),
         Some(guest) => with_guest(view, guest),
-        None => down::decide(view),
+        None => stopped::decide(view),
     }
 }
 
 /// Whether a VM is idle until its objects change: it has no guest and no pending work. Idle VMs
 /// cost the agent nothing.
-pub fn at_rest(vm: &Object<Vm>) -> bool {
+pub fn is_idle(vm: &Object<Vm>) -> bool {
     let Some(runtime) = &vm.status.runtime else { return false };
     let orders = &vm.status.orders;
     vm.meta.deleting.is_none()
@@ -76,18 +76,18 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
             end_run(&mut runtime, view, cause, said);
             Decision { runtime, then: destroy() }
         }
-        _ => alive::decide(view, guest, runtime),
+        _ => running::decide(view, guest, runtime),
     }
 }
 
 /// The exit cause of a guest whose process still exists.
 fn ended_by(view: &View<'_>, phase: Phase) -> ExitCause {
     match phase {
-        _ if alive::stop_wanted(view).is_some() => ExitCause::Requested,
+        _ if running::stop_wanted(view).is_some() => ExitCause::Requested,
         Phase::Crashed => ExitCause::Crash,
         _ if view.vm.spec.run == Run::Stopped => ExitCause::Requested,
         // This includes a guest that complies after the stop has timed out.
-        _ if view.hold.is_some() || alive::pressed_lately(view) => ExitCause::Requested,
+        _ if view.hold.is_some() || running::pressed_lately(view) => ExitCause::Requested,
         _ => ExitCause::Guest,
     }
 }

@@ -9,14 +9,14 @@ use novacron_model::{Error, Object, Result, Snapshot as VmSnapshot, Vm};
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
-use super::view::{Effect, Tenancy};
-use super::{bridges, carry, change, claim, look, machine, snapshot};
+use super::view::{Effect, GuestLease};
+use super::{bridges, claim, hotplug, machine, migration_effects, observe, snapshot};
 use crate::node::{Node, project_of};
 use crate::report;
 
 /// The context of an effect: one VM at one revision, with its live process if it has one.
 #[derive(Clone, Copy)]
-pub(super) struct Scene<'a> {
+pub(super) struct EffectContext<'a> {
     pub node: &'a Node,
     pub at: &'a Snapshot,
     pub family: &'a Key,
@@ -24,24 +24,24 @@ pub(super) struct Scene<'a> {
     /// The runtime as just reported; the store's copy may lag behind it.
     pub runtime: &'a Runtime,
     pub handle: Option<&'a Handle>,
-    pub lease: Tenancy,
+    pub lease: GuestLease,
 }
 
 /// Executes the effect and returns the handle of the process that it started, if any.
-pub(super) async fn perform(scene: Scene<'_>, effect: &Effect) -> Result<Option<Handle>> {
+pub(super) async fn perform(scene: EffectContext<'_>, effect: &Effect) -> Result<Option<Handle>> {
     let (turns, volumes) = (&scene.node.turns, touched(scene, effect)?);
     // With a live guest, wait only briefly: a stop request may arrive meanwhile.
     let _turn = match scene.handle {
-        Some(_) => turns.take_soon(volumes).await?,
+        Some(_) => turns.try_lock_briefly(volumes).await?,
         None => turns.take(volumes).await,
     };
     let done = match effect {
         Effect::Start { paused } => return start(scene, *paused).await.map(Some),
-        Effect::Expect => return carry::expect(scene).await.map(Some),
+        Effect::Expect => return migration_effects::start_incoming(scene).await.map(Some),
         Effect::CleanUp => clean_up(scene).await,
         Effect::Snapshot(work) => snapshot::perform(scene, work).await,
         Effect::Restore { snapshot } => restore(scene, snapshot).await,
-        Effect::Press(how) => press(scene, *how).await,
+        Effect::Press(how) => press_power_button(scene, *how).await,
         Effect::Destroy | Effect::GiveUp(_) => destroy(scene).await,
         Effect::Pause => control(scene)?.pause(live(scene)?).await,
         Effect::Resume => resume(scene).await,
@@ -49,26 +49,26 @@ pub(super) async fn perform(scene: Scene<'_>, effect: &Effect) -> Result<Option<
         Effect::Release => scene.node.standings.release(live(scene)?).await,
         Effect::Reset => control(scene)?.reset(live(scene)?).await,
         Effect::Plug => plug(scene).await,
-        Effect::Change(change) => change::perform(scene, change).await,
-        Effect::Measure => carry::measure(scene).await,
-        Effect::Send => carry::send(scene).await,
-        Effect::Ship => carry::ship(scene).await,
-        Effect::Split => carry::split(scene).await,
-        Effect::Serve => carry::serve(scene),
-        Effect::Switch => carry::switch(scene).await,
-        Effect::TakeBack => carry::take_back(scene).await,
-        Effect::LetGo => carry::let_go(scene).await,
-        Effect::Tell(side, told) => carry::tell(scene, *side, told).await,
+        Effect::Change(change) => hotplug::perform(scene, change).await,
+        Effect::Measure => migration_effects::measure(scene).await,
+        Effect::Send => migration_effects::send(scene).await,
+        Effect::Ship => migration_effects::send_files(scene).await,
+        Effect::Split => migration_effects::start_post_copy(scene).await,
+        Effect::Serve => migration_effects::resume_post_copy(scene),
+        Effect::Switch => migration_effects::switch_over(scene).await,
+        Effect::TakeBack => migration_effects::roll_back(scene).await,
+        Effect::LetGo => migration_effects::clean_up_source(scene).await,
+        Effect::Tell(side, told) => migration_effects::report_side(scene, *side, told).await,
     };
     done.map(|()| None)
 }
 
 /// Uids of the volumes whose files the effect accesses.
-fn touched(scene: Scene<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
+fn touched(scene: EffectContext<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
     match effect {
         Effect::Start { .. } | Effect::Restore { .. } => uids(scene, &scene.vm.spec.disks),
         Effect::Snapshot(_) => uids(scene, &snapshot::disks(scene)),
-        Effect::Change(change) => Ok(change::volume(scene, change).into_iter().collect()),
+        Effect::Change(change) => Ok(hotplug::volume(scene, change).into_iter().collect()),
         Effect::LetGo => {
             let files = scene.vm.status.left.iter().flat_map(|left| &left.files);
             Ok(files.map(|file| file.volume).collect())
@@ -77,18 +77,18 @@ fn touched(scene: Scene<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
     }
 }
 
-fn uids(scene: Scene<'_>, disks: &[Disk]) -> Result<Vec<Uuid>> {
+fn uids(scene: EffectContext<'_>, disks: &[Disk]) -> Result<Vec<Uuid>> {
     let volumes = machine::volumes(scene.at, scene.family, disks)?;
     Ok(volumes.iter().map(|volume| volume.meta.uid).collect())
 }
 
-pub(super) fn live(scene: Scene<'_>) -> Result<&Handle> {
+pub(super) fn live(scene: EffectContext<'_>) -> Result<&Handle> {
     scene
         .handle
         .ok_or_else(|| Error::conflict(format!("VM \"{}\" is not running", scene.vm.name())))
 }
 
-pub(super) fn control(scene: Scene<'_>) -> Result<&dyn Control> {
+pub(super) fn control(scene: EffectContext<'_>) -> Result<&dyn Control> {
     scene.node.config.hypervisor.control().ok_or_else(|| {
         let driver = scene.node.config.hypervisor.capabilities().driver;
         Error::unsupported(format!("driver {driver} cannot pause, resume or reset guests"))
@@ -97,13 +97,13 @@ pub(super) fn control(scene: Scene<'_>) -> Result<&dyn Control> {
 
 /// Kills the process and unregisters it from the fencing watchdogs. No report names an incoming
 /// process, so nothing else would unregister it.
-async fn destroy(scene: Scene<'_>) -> Result<()> {
+async fn destroy(scene: EffectContext<'_>) -> Result<()> {
     let (node, guest) = (scene.node, live(scene)?);
     node.config.hypervisor.destroy(guest).await?;
     if node.standings.guards(guest) { node.standings.release(guest).await } else { Ok(()) }
 }
 
-async fn press(scene: Scene<'_>, how: Stop) -> Result<()> {
+async fn press_power_button(scene: EffectContext<'_>, how: Stop) -> Result<()> {
     let hypervisor = &scene.node.config.hypervisor;
     let pressed = hypervisor.stop(live(scene)?, how).await;
     if pressed.is_err() && how == Stop::Agent {
@@ -112,8 +112,8 @@ async fn press(scene: Scene<'_>, how: Stop) -> Result<()> {
     pressed
 }
 
-async fn start(scene: Scene<'_>, paused: bool) -> Result<Handle> {
-    let Scene { node, family, vm, lease, runtime, .. } = scene;
+async fn start(scene: EffectContext<'_>, paused: bool) -> Result<Handle> {
+    let EffectContext { node, family, vm, lease, runtime, .. } = scene;
     let permit = node.starts.acquire().await;
     let _permit = permit.map_err(|_| Error::unavailable("the agent is shutting down"))?;
     // A volume's limits may have changed while this actor waited for its lock.
@@ -129,7 +129,7 @@ async fn start(scene: Scene<'_>, paused: bool) -> Result<Handle> {
     claim::make(node, at, family, vm, &vm.spec.disks).await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed
-        && let Err(error) = begin(Scene { handle: Some(&handle), ..scene }, paused).await
+        && let Err(error) = begin(EffectContext { handle: Some(&handle), ..scene }, paused).await
     {
         node.config.hypervisor.destroy(&handle).await?;
         return Err(error);
@@ -138,12 +138,12 @@ async fn start(scene: Scene<'_>, paused: bool) -> Result<Handle> {
 }
 
 /// Registers a guest that was started paused with the fencing watchdogs, then lets it run.
-async fn begin(scene: Scene<'_>, paused: bool) -> Result<()> {
+async fn begin(scene: EffectContext<'_>, paused: bool) -> Result<()> {
     scene.node.standings.guard(live(scene)?).await?;
     if paused { Ok(()) } else { resume(scene).await }
 }
 
-pub(super) async fn resume(scene: Scene<'_>) -> Result<()> {
+pub(super) async fn resume(scene: EffectContext<'_>) -> Result<()> {
     if scene.lease.needed {
         let none = || Error::unavailable("the node has lost contact with the cluster");
         scene.node.standings.check(scene.lease.held.ok_or_else(none)?)?;
@@ -151,8 +151,8 @@ pub(super) async fn resume(scene: Scene<'_>) -> Result<()> {
     control(scene)?.resume(live(scene)?).await
 }
 
-async fn plug(scene: Scene<'_>) -> Result<()> {
-    let Scene { node, at, family, vm, .. } = scene;
+async fn plug(scene: EffectContext<'_>) -> Result<()> {
+    let EffectContext { node, at, family, vm, .. } = scene;
     let nics = bridges::ports(at, family, vm)?;
     match node.config.hypervisor.bridges() {
         Some(bridges) => bridges.plug(live(scene)?, &nics).await,
@@ -191,12 +191,12 @@ fn port_error(address: IpAddr, port: u16, error: &std::io::Error) -> Error {
     }
 }
 
-async fn clean_up(scene: Scene<'_>) -> Result<()> {
-    let Scene { node, at, family, vm, .. } = scene;
+async fn clean_up(scene: EffectContext<'_>) -> Result<()> {
+    let EffectContext { node, at, family, vm, .. } = scene;
     node.config.hypervisor.forget(vm.meta.uid).await?;
     node.meter.forget(vm.meta.uid);
     node.config.cidata.remove(vm.meta.uid).await?;
-    for work in look::snapshots(at, family, vm)? {
+    for work in observe::snapshots(at, family, vm)? {
         node.board.clear(work.uid);
     }
     node.commit(report::cleaned(node, at, family, vm.meta.uid, "runtime")?).await.map_err(|error| {
@@ -205,8 +205,8 @@ async fn clean_up(scene: Scene<'_>) -> Result<()> {
     })
 }
 
-async fn restore(scene: Scene<'_>, name: &str) -> Result<()> {
-    let Scene { node, at, family, vm, .. } = scene;
+async fn restore(scene: EffectContext<'_>, name: &str) -> Result<()> {
+    let EffectContext { node, at, family, vm, .. } = scene;
     let snapshot = object::expect::<VmSnapshot>(at, Some(project_of(family)?), name)?;
     let snapshots = node.config.hypervisor.snapshots().ok_or_else(no_snapshots)?;
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);

@@ -11,14 +11,14 @@ use novacron_model::{Error, Image, Name, Network, Object, Result, Vm, Volume, ne
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
-use super::luggage;
+use super::storage_migration;
 use super::view::{Disks, Unready};
-use crate::config::CidataOrder;
-use crate::copy;
-use crate::image::elsewhere;
+use crate::affinity;
+use crate::config::CidataRequest;
+use crate::image::replicate;
 use crate::node::{Node, project_of};
-use crate::seats;
 use crate::volume::backing;
+use crate::volume_clone;
 
 /// The disks of a VM that are not ready here, in their order.
 pub(crate) fn unready(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Vec<Unready> {
@@ -33,7 +33,7 @@ pub(crate) fn unready(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>)
 }
 
 /// The readiness entry for a drive or VM whose image is not on this node.
-pub(crate) fn without_image(vm: &Object<Vm>, missing: elsewhere::Missing) -> Result<Unready> {
+pub(crate) fn without_image(vm: &Object<Vm>, missing: replicate::Missing) -> Result<Unready> {
     let disk = missing.drive.map_or_else(|| Name::new(vm.name()), Ok)?;
     Ok(Unready { disk, state: Disks::Waiting(missing.reason) })
 }
@@ -51,7 +51,7 @@ fn readiness(
         return Disks::Failed(format!("volume \"{name}\" is not attached to this VM"));
     }
     let Some(data) = &status.data else {
-        let missing = elsewhere::missing_base(node, at, family, &volume.spec).ok().flatten();
+        let missing = replicate::missing_base(node, at, family, &volume.spec).ok().flatten();
         let waiting = || format!("waiting for volume \"{name}\"");
         return Disks::Waiting(missing.map_or_else(waiting, |missing| missing.reason));
     };
@@ -61,7 +61,7 @@ fn readiness(
     if status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
-    if let Some(copy) = copy::under_way(at, volume) {
+    if let Some(copy) = volume_clone::in_progress(at, volume) {
         return Disks::Waiting(format!("volume \"{name}\" is being copied into \"{copy}\""));
     }
     Disks::Ready
@@ -101,8 +101,8 @@ pub(crate) async fn build(
         cpus: vm.spec.cpus,
         cpu: None,
         memory: vm.spec.memory,
-        cells: seats::cells(&node.config.host.cells, vm),
-        seats: seats::of(node, at, vm),
+        cells: affinity::cells(&node.config.host.cells, vm),
+        seats: affinity::of(node, at, vm),
         boot: boot(node, at, family, vm).await?,
         drives: drives(node, at, family, vm, &vm.spec.disks).await?,
         cdroms: cdroms(node, at, family, vm).await?,
@@ -184,7 +184,7 @@ pub(super) async fn drive(
     disk: &Disk,
 ) -> Result<Drive> {
     let mut volume = volume_of(at, family, disk)?;
-    volume.spec.pool = luggage::pool_here(node, vm, &volume);
+    volume.spec.pool = storage_migration::pool_here(node, vm, &volume);
     let pool = node.pool(at, volume.spec.pool.as_str()).await?;
     let format = volume.spec.format;
     let backing = backing(node, at, family, &volume.spec).await?;
@@ -231,7 +231,7 @@ async fn cidata(node: &Node, family: &Key, vm: &Object<Vm>) -> Result<Option<Pat
         None => None,
     };
     let (uid, name) = (vm.meta.uid, vm.meta.name.clone());
-    let order = CidataOrder { uid, name, cloud_init, password };
+    let order = CidataRequest { uid, name, cloud_init, password };
     node.config.cidata.build(&order).await.map(Some)
 }
 

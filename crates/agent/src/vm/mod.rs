@@ -4,31 +4,31 @@
 //! decides, reports and acts, one step at a time.
 
 pub(crate) mod actor;
-mod alive;
-mod arrival;
 pub(crate) mod bridges;
-mod carry;
-mod change;
 mod claim;
 mod cpu;
 pub mod decide;
-mod down;
 mod effect;
-mod fit;
-mod happened;
-pub(crate) mod look;
-pub(crate) mod luggage;
+mod events;
+mod guest_agent;
+mod hotplug;
+mod hotplug_plan;
+mod initial_runtime;
+mod lease;
 pub(crate) mod machine;
-mod moving;
+mod migration;
+mod migration_effects;
+pub(crate) mod observe;
 mod outcome;
 mod policy;
-mod probe;
+mod running;
 mod snapshot;
-mod tenancy;
+mod stopped;
+pub(crate) mod storage_migration;
 pub mod view;
 
 #[cfg(test)]
 mod tests;
 
-pub(crate) use decide::at_rest;
-pub(crate) use look::handle as handle_of;
+pub(crate) use decide::is_idle;
+pub(crate) use observe::handle as handle_of;

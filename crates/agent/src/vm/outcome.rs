@@ -4,25 +4,27 @@ use novacron_model::Error;
 use novacron_model::task::Action;
 use novacron_model::vm::{Failure, Runtime};
 
-use super::view::{Effect, Memory, Unpluggable, View};
-use super::{alive, down, fit};
+use super::view::{ActorState, Effect, Unpluggable, View};
+use super::{hotplug_plan, running, stopped};
 
 /// The runtime and actor memory after `effect`, which failed if there is an `error`. The actor
 /// observes again before its next decision.
-pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtime, Memory) {
+pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtime, ActorState) {
     let mut runtime = view.runtime.clone();
     let mut memory = view.memory.clone();
     let orders = &view.vm.status.orders;
     let task = view.vm.status.migration.as_ref().map(|migration| migration.task);
     match effect {
         Effect::Start { .. } => {
-            memory = Memory::default();
+            memory = ActorState::default();
             if let Some(error) = error {
-                runtime = down::start_failed(view, error);
+                runtime = stopped::start_failed(view, error);
             }
         }
-        Effect::Press(_) => memory.pressed = Some(alive::pressed_now(view)),
-        Effect::Resume if alive::stop_wanted(view).is_some() => memory.woken = Some(view.demand()),
+        Effect::Press(_) => memory.pressed = Some(running::pressed_now(view)),
+        Effect::Resume if running::stop_wanted(view).is_some() => {
+            memory.woken = Some(view.demand())
+        }
         Effect::Pause | Effect::Resume => {
             memory.tried = Some(view.vm.meta.generation);
             let verb = if *effect == Effect::Pause { Action::Pause } else { Action::Resume };
@@ -36,7 +38,9 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             runtime.done.restore = orders.restore;
             fail(&mut runtime, view, Action::Restore, orders.restore, error);
         }
-        Effect::Change(change) => fit::note(view, &mut runtime, &mut memory, change, error),
+        Effect::Change(change) => {
+            hotplug_plan::note(view, &mut runtime, &mut memory, change, error)
+        }
         Effect::Plug => {
             let since = view.uptime;
             memory.unpluggable =

@@ -9,7 +9,7 @@ use novacron_model::{Bytes, Error, Result, Snapshot as VmSnapshot, key};
 use novacron_store::Key;
 use uuid::Uuid;
 
-use super::effect::{Scene, no_snapshots};
+use super::effect::{EffectContext, no_snapshots};
 use super::machine;
 use super::view::SnapshotWork;
 use crate::node::project_of;
@@ -24,8 +24,8 @@ struct Taken {
 
 /// Creates or deletes a snapshot. A failed creation is recorded in the snapshot's status; a failed
 /// deletion is retried.
-pub(super) async fn perform(scene: Scene<'_>, work: &SnapshotWork) -> Result<()> {
-    let Scene { node, at, family, .. } = scene;
+pub(super) async fn perform(scene: EffectContext<'_>, work: &SnapshotWork) -> Result<()> {
+    let EffectContext { node, at, family, .. } = scene;
     let key = Key::from(key::object::<VmSnapshot>(Some(project_of(family)?), &work.name));
     let step = if work.delete { step::DELETE_SNAPSHOT } else { step::TAKE_SNAPSHOT };
     node.board.step(work.uid, step);
@@ -52,7 +52,7 @@ pub(super) async fn perform(scene: Scene<'_>, work: &SnapshotWork) -> Result<()>
 }
 
 /// The disks that a snapshot covers: those in the spec, except any that a live guest does not have.
-pub(super) fn disks(scene: Scene<'_>) -> Vec<Disk> {
+pub(super) fn disks(scene: EffectContext<'_>) -> Vec<Disk> {
     let mut disks = scene.vm.spec.disks.clone();
     if let Some(has) = scene.runtime.hardware.as_ref().filter(|_| scene.handle.is_some()) {
         disks.retain(|disk| has.disks.iter().any(|had| had.volume == disk.volume));
@@ -60,21 +60,21 @@ pub(super) fn disks(scene: Scene<'_>) -> Vec<Disk> {
     disks
 }
 
-async fn drives(scene: Scene<'_>) -> Result<Vec<Drive>> {
-    let Scene { node, at, family, vm, .. } = scene;
+async fn drives(scene: EffectContext<'_>) -> Result<Vec<Drive>> {
+    let EffectContext { node, at, family, vm, .. } = scene;
     machine::drives(node, at, family, vm, &disks(scene)).await
 }
 
-fn snapshots(scene: Scene<'_>) -> Result<&dyn Snapshots> {
+fn snapshots(scene: EffectContext<'_>) -> Result<&dyn Snapshots> {
     scene.node.config.hypervisor.snapshots().ok_or_else(no_snapshots)
 }
 
-async fn delete(scene: Scene<'_>, tag: Uuid) -> Result<()> {
+async fn delete(scene: EffectContext<'_>, tag: Uuid) -> Result<()> {
     let snapshots = snapshots(scene)?;
     snapshots.delete(scene.handle, &drives(scene).await?, tag).await
 }
 
-async fn take(scene: Scene<'_>, tag: Uuid) -> Result<Taken> {
+async fn take(scene: EffectContext<'_>, tag: Uuid) -> Result<Taken> {
     let (snapshots, drives) = (snapshots(scene)?, drives(scene).await?);
     let whole = if let Some(handle) = scene.handle {
         take_live(scene, handle, &drives, tag).await?
@@ -90,7 +90,7 @@ async fn take(scene: Scene<'_>, tag: Uuid) -> Result<Taken> {
 }
 
 async fn take_live(
-    scene: Scene<'_>,
+    scene: EffectContext<'_>,
     handle: &Handle,
     drives: &[Drive],
     tag: Uuid,
@@ -123,7 +123,7 @@ fn shut_down(runtime: &Runtime) -> Result<()> {
     }
 }
 
-fn data(scene: Scene<'_>, done: Result<Taken>) -> SnapshotData {
+fn data(scene: EffectContext<'_>, done: Result<Taken>) -> SnapshotData {
     let volumes = disks(scene).into_iter().filter_map(|disk| disk.volume);
     let mut data = SnapshotData {
         taken: None,

@@ -1,12 +1,12 @@
 //! Tests of the VM decisions, one behaviour each.
 
-mod fitting;
+mod hotplug_order;
 mod leases;
-mod moving;
+mod migrations;
 
 use std::time::Duration;
 
-use novacron_host::hypervisor::Plug;
+use novacron_host::hypervisor::NicLink;
 use novacron_host::{Handle, Observed, Phase, Stop};
 use novacron_model::meta::Meta;
 use novacron_model::node::Hold;
@@ -18,18 +18,18 @@ use novacron_model::vm::{
 use novacron_model::{Bytes, Error, Name, Object, Seconds, Time, Vm};
 use uuid::Uuid;
 
-use super::decide::{at_rest, decide};
+use super::decide::{decide, is_idle};
 use super::outcome::after;
 use super::view::{
-    Decision, Demand, Disks, Effect, Guest, Memory, Nic, Pressed, SnapshotWork, Step, Tenancy,
-    Unready, View,
+    ActorState, Decision, Disks, Effect, Guest, GuestLease, Nic, PowerButtonPress, SnapshotWork,
+    Step, StopRequestId, Unready, View,
 };
 
 const NOW: Time = Time(1_000_000_000);
 
 /// A fixture: a VM and everything its actor observes.
 #[derive(Clone)]
-struct Scene {
+struct Fixture {
     node: &'static str,
     vm: Object<Vm>,
     runtime: Runtime,
@@ -37,15 +37,15 @@ struct Scene {
     unready: Vec<Unready>,
     snapshots: Vec<SnapshotWork>,
     nics: Vec<Nic>,
-    memory: Memory,
+    memory: ActorState,
     uptime: Duration,
     boot: &'static str,
     hold: Option<Hold>,
-    lease: Tenancy,
+    lease: GuestLease,
     lapsed: bool,
 }
 
-impl Scene {
+impl Fixture {
     fn view(&self) -> View<'_> {
         View {
             node: self.node,
@@ -81,7 +81,7 @@ impl Scene {
 }
 
 /// A new VM that should run and has not been acted on.
-fn new() -> Scene {
+fn new() -> Fixture {
     let meta = Meta {
         name: "web".into(),
         project: None,
@@ -98,7 +98,7 @@ fn new() -> Scene {
     let node = Name::new("n1").ok();
     let placement = Some(Placement { node, epoch: 3, ..Placement::default() });
     let status = VmStatus { placement, ..VmStatus::default() };
-    Scene {
+    Fixture {
         node: "n1",
         vm: Object { meta, spec, status },
         runtime: Runtime::default(),
@@ -106,11 +106,11 @@ fn new() -> Scene {
         unready: Vec::new(),
         snapshots: Vec::new(),
         nics: Vec::new(),
-        memory: Memory::default(),
+        memory: ActorState::default(),
         uptime: Duration::from_secs(1000),
         boot: "boot-1",
         hold: None,
-        lease: Tenancy::default(),
+        lease: GuestLease::default(),
         lapsed: false,
     }
 }
@@ -143,7 +143,7 @@ fn guest(phase: Phase) -> Guest {
 }
 
 /// A VM that runs and is reported as running.
-fn running() -> Scene {
+fn running() -> Fixture {
     let runtime = Runtime {
         state: VmState::Running,
         since: NOW,
@@ -154,11 +154,11 @@ fn running() -> Scene {
         started: Some(NOW),
         ..Runtime::default()
     };
-    Scene { runtime, guest: Some(guest(Phase::Running)), ..new() }
+    Fixture { runtime, guest: Some(guest(Phase::Running)), ..new() }
 }
 
 /// A running VM that a user has asked to stop.
-fn to_stop(timeout: u64, force: bool) -> Scene {
+fn to_stop(timeout: u64, force: bool) -> Fixture {
     let mut scene = running();
     scene.vm.spec.run = Run::Stopped;
     scene.vm.meta.generation = 2;
@@ -166,15 +166,15 @@ fn to_stop(timeout: u64, force: bool) -> Scene {
     scene
 }
 
-fn pressed(scene: &mut Scene, first: u64, last: u64) {
+fn pressed(scene: &mut Fixture, first: u64, last: u64) {
     let demand = scene.view().demand();
     let ago = |seconds| scene.uptime.saturating_sub(Duration::from_secs(seconds));
-    scene.memory.pressed = Some(Pressed { demand, first: ago(first), last: ago(last) });
+    scene.memory.pressed = Some(PowerButtonPress { demand, first: ago(first), last: ago(last) });
 }
 
 /// A VM whose process disappeared without a message.
-fn vanished() -> Scene {
-    Scene { guest: None, ..running() }
+fn vanished() -> Fixture {
+    Fixture { guest: None, ..running() }
 }
 
 fn destroy() -> Step {
@@ -197,18 +197,18 @@ fn a_new_vm_starts_once_its_disks_are_there() {
 
 #[test]
 fn a_disk_that_failed_fails_the_vm_and_its_task() {
-    let scene = Scene { unready: unready(Disks::Failed("volume \"x\": full".into())), ..new() };
+    let scene = Fixture { unready: unready(Disks::Failed("volume \"x\": full".into())), ..new() };
     let Decision { runtime, then } = scene.decide();
     assert_eq!((runtime.state, runtime.observed_generation), (VmState::Failed, 1));
     assert_eq!((runtime.reason.as_deref(), then), (Some("volume \"x\": full"), Step::Wait(None)));
     // Later the disk is there.
-    let scene = Scene { runtime, unready: Vec::new(), ..scene };
+    let scene = Fixture { runtime, unready: Vec::new(), ..scene };
     assert_eq!(scene.step(), Step::Do(Effect::Start { paused: false }));
 }
 
 #[test]
 fn a_started_guest_is_followed_only_when_it_is_seen() {
-    let mut scene = Scene { guest: Some(guest(Phase::Running)), ..new() };
+    let mut scene = Fixture { guest: Some(guest(Phase::Running)), ..new() };
     scene.runtime.state = VmState::Starting;
     let Decision { runtime, then } = scene.decide();
     assert_eq!((runtime.state, runtime.observed_generation), (VmState::Running, 1));
@@ -280,7 +280,7 @@ fn when_the_time_is_up_force_decides() {
     assert_eq!((failure.action, failure.generation), (Action::Stop, 2));
     assert_eq!(runtime.observed_generation, 2);
     // The button is not pressed again.
-    let scene = Scene { runtime, ..scene };
+    let scene = Fixture { runtime, ..scene };
     assert_eq!(scene.step(), Step::Wait(None));
     assert_eq!(
         scene.decide().runtime.reason.as_deref(),
@@ -296,9 +296,9 @@ fn force_without_time_does_not_even_press() {
 #[test]
 fn a_later_stop_is_a_new_demand() {
     let mut scene = to_stop(60, false);
-    let demand = Demand { generation: 1, ..scene.view().demand() };
+    let demand = StopRequestId { generation: 1, ..scene.view().demand() };
     let long_ago = Duration::ZERO;
-    scene.memory.pressed = Some(Pressed { demand, first: long_ago, last: long_ago });
+    scene.memory.pressed = Some(PowerButtonPress { demand, first: long_ago, last: long_ago });
     assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::PowerButton)));
 }
 
@@ -321,9 +321,9 @@ fn the_cause_of_an_end_is_written_down_before_the_process_goes() {
     assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Guest));
     assert!(runtime.handle.is_some() && runtime.started.is_none());
     // The daemon dies here; the next one may or may not find the process.
-    let found = Scene { runtime: runtime.clone(), ..scene.clone() };
+    let found = Fixture { runtime: runtime.clone(), ..scene.clone() };
     assert_eq!(found.step(), destroy());
-    let gone = Scene { runtime, guest: None, ..scene };
+    let gone = Fixture { runtime, guest: None, ..scene };
     assert_eq!((gone.state(), gone.step()), (VmState::Stopped, Step::Wait(None)));
 }
 
@@ -351,25 +351,25 @@ fn a_crash_is_answered_by_policy() {
     assert_eq!((runtime.state, runtime.handle.clone(), then), (VmState::Failed, None, wait(1)));
     // The pause is over.
     let due = Runtime { retry_at: Some(NOW), ..runtime };
-    let Decision { runtime, then } = Scene { runtime: due, ..vanished() }.decide();
+    let Decision { runtime, then } = Fixture { runtime: due, ..vanished() }.decide();
     assert_eq!((runtime.restarts, then), (1, Step::Do(Effect::Start { paused: false })));
 
     let mut never = vanished();
     never.vm.spec.restart = RestartPolicy::Never;
     let Decision { runtime, then } = never.decide();
     assert_eq!((runtime.state, then), (VmState::Failed, Step::Wait(None)));
-    let down = Scene { runtime, ..never };
+    let down = Fixture { runtime, ..never };
     assert_eq!(down.step(), Step::Wait(None), "it stays down");
     assert!({
         let mut vm = down.vm.clone();
         vm.status.runtime = Some(down.runtime.clone());
-        at_rest(&vm)
+        is_idle(&vm)
     });
 }
 
 #[test]
 fn a_boot_of_the_host_is_no_crash() {
-    let mut scene = Scene { boot: "boot-2", ..vanished() };
+    let mut scene = Fixture { boot: "boot-2", ..vanished() };
     scene.vm.spec.restart = RestartPolicy::Never;
     let Decision { runtime, then } = scene.decide();
     assert_eq!(runtime.exit.map(|exit| exit.cause), Some(ExitCause::HostBoot));
@@ -400,7 +400,7 @@ fn a_start_that_failed_is_told_and_retried() {
     let (runtime, _) = after(&scene.view(), &effect, Some(&error));
     assert_eq!((runtime.state, runtime.observed_generation), (VmState::Failed, 1));
     assert_eq!(runtime.reason.as_deref(), Some("port 8080 on 127.0.0.1 is in use on the host"));
-    assert_eq!(Scene { runtime, ..scene }.step(), wait(1));
+    assert_eq!(Fixture { runtime, ..scene }.step(), wait(1));
 }
 
 #[test]
@@ -412,11 +412,11 @@ fn a_restart_is_noted_before_the_new_process() {
     scene.guest = Some(guest(Phase::ShutDown));
     let Decision { runtime, .. } = scene.decide();
     assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Requested));
-    let scene = Scene { runtime, guest: None, ..scene };
+    let scene = Fixture { runtime, guest: None, ..scene };
     let Decision { runtime, then } = scene.decide();
     assert_eq!((runtime.done.restart, then), (1, Step::Do(Effect::Start { paused: false })));
     // The daemon died after the start: the new process is adopted, not restarted.
-    let scene = Scene { runtime, guest: Some(guest(Phase::Running)), ..scene };
+    let scene = Fixture { runtime, guest: Some(guest(Phase::Running)), ..scene };
     assert_eq!((scene.state(), scene.step()), (VmState::Running, Step::Wait(None)));
 }
 
@@ -428,7 +428,7 @@ fn a_reset_is_done_once() {
     assert_eq!(scene.step(), Step::Do(Effect::Reset));
     let (runtime, _) = after(&scene.view(), &Effect::Reset, None);
     assert_eq!(runtime.done, OrdersDone { reset: 1, ..OrdersDone::default() });
-    assert_eq!(Scene { runtime, ..scene }.step(), Step::Wait(None));
+    assert_eq!(Fixture { runtime, ..scene }.step(), Step::Wait(None));
 }
 
 #[test]
@@ -438,7 +438,7 @@ fn pause_is_tried_once_for_each_wish() {
     assert_eq!(scene.step(), Step::Do(Effect::Pause));
     let error = Error::unsupported("driver x cannot pause");
     let (runtime, memory) = after(&scene.view(), &Effect::Pause, Some(&error));
-    let scene = Scene { runtime, memory, ..scene };
+    let scene = Fixture { runtime, memory, ..scene };
     let Decision { runtime, then } = scene.decide();
     assert_eq!((runtime.state, then), (VmState::Running, Step::Wait(None)));
     assert_eq!(runtime.reason.as_deref(), Some("driver x cannot pause"));
@@ -458,7 +458,7 @@ fn a_full_disk_is_no_pause_of_the_users() {
     scene.vm.meta.generation = 2;
     assert_eq!(scene.step(), Step::Do(Effect::Resume));
     let (runtime, memory) = after(&scene.view(), &Effect::Resume, None);
-    let scene = Scene { runtime, memory, ..scene };
+    let scene = Fixture { runtime, memory, ..scene };
     assert_eq!((scene.state(), scene.step()), (VmState::Paused, Step::Wait(None)));
 }
 
@@ -468,7 +468,7 @@ fn a_guest_that_obeys_an_overtaken_stop_is_started_again() {
     scene.vm.meta.generation = 3;
     pressed(&mut scene, 20, 20);
     scene.guest = Some(guest(Phase::ShutDown));
-    let cause = |scene: &Scene| scene.decide().runtime.exit.map(|exit| exit.cause);
+    let cause = |scene: &Fixture| scene.decide().runtime.exit.map(|exit| exit.cause);
     assert_eq!(cause(&scene), Some(ExitCause::Requested));
     pressed(&mut scene, 400, 400);
     assert_eq!(cause(&scene), Some(ExitCause::Guest));
@@ -484,8 +484,8 @@ fn restore_comes_before_anything_else_and_only_when_down() {
     let restore = Effect::Restore { snapshot: "web.before".into() };
     assert_eq!(scene.step(), Step::Do(restore.clone()));
     let (runtime, _) = after(&scene.view(), &restore, None);
-    assert_eq!(Scene { runtime, ..scene.clone() }.step(), Step::Wait(None));
-    let live = Scene { guest: Some(guest(Phase::Running)), ..scene };
+    assert_eq!(Fixture { runtime, ..scene.clone() }.step(), Step::Wait(None));
+    let live = Fixture { guest: Some(guest(Phase::Running)), ..scene };
     assert_eq!(live.step(), Step::Do(Effect::Press(Stop::PowerButton)));
 }
 
@@ -493,7 +493,7 @@ fn restore_comes_before_anything_else_and_only_when_down() {
 fn snapshots_are_worked_on_up_or_down() {
     let work = SnapshotWork { name: "web.a".into(), uid: Uuid::from_u128(1), delete: false };
     for scene in [running(), vanished()] {
-        let mut scene = Scene { snapshots: vec![work.clone()], ..scene };
+        let mut scene = Fixture { snapshots: vec![work.clone()], ..scene };
         scene.unready.clear();
         assert_eq!(scene.step(), Step::Do(Effect::Snapshot(work.clone())));
     }
@@ -503,22 +503,22 @@ fn snapshots_are_worked_on_up_or_down() {
 fn a_snapshot_that_cannot_be_deleted_holds_up_nothing() {
     let work = SnapshotWork { name: "web.a".into(), uid: Uuid::from_u128(1), delete: true };
     let taken = SnapshotWork { delete: false, ..work.clone() };
-    let both = Scene { snapshots: vec![work.clone(), taken.clone()], ..running() };
+    let both = Fixture { snapshots: vec![work.clone(), taken.clone()], ..running() };
     assert_eq!(both.step(), Step::Do(Effect::Snapshot(taken)));
     let snapshots = vec![work.clone()];
-    let start = Scene { snapshots: snapshots.clone(), ..new() };
+    let start = Fixture { snapshots: snapshots.clone(), ..new() };
     assert_eq!(start.step(), Step::Do(Effect::Start { paused: false }));
-    let mut pause = Scene { snapshots: snapshots.clone(), ..running() };
+    let mut pause = Fixture { snapshots: snapshots.clone(), ..running() };
     pause.vm.spec.run = Run::Paused;
     assert_eq!(pause.step(), Step::Do(Effect::Pause));
-    let full = Scene { guest: Some(guest(Phase::PausedOnIoError)), snapshots, ..running() };
+    let full = Fixture { guest: Some(guest(Phase::PausedOnIoError)), snapshots, ..running() };
     assert_eq!((full.state(), full.step()), (VmState::Paused, Step::Do(Effect::Snapshot(work))));
 }
 
 #[test]
 fn a_back_off_that_is_due_is_counted_once() {
     for disks in [Disks::Failed("gone".into()), Disks::Waiting("not there yet".into())] {
-        let mut scene = Scene { unready: unready(disks), ..vanished() };
+        let mut scene = Fixture { unready: unready(disks), ..vanished() };
         scene.runtime = scene.decide().runtime;
         scene.runtime.retry_at = Some(NOW);
         scene.runtime = scene.decide().runtime;
@@ -532,7 +532,7 @@ fn deciding_twice_about_the_same_world_changes_nothing() {
     let scenes = vec![new(), running(), vanished(), to_stop(60, true), to_stop(0, true)];
     for scene in scenes {
         let first = scene.decide();
-        let again = Scene { runtime: first.runtime.clone(), ..scene.clone() }.decide();
+        let again = Fixture { runtime: first.runtime.clone(), ..scene.clone() }.decide();
         assert_eq!(first.runtime, again.runtime, "{:?}", scene.runtime.state);
     }
 }
@@ -546,7 +546,7 @@ fn hold(number: u64, force: bool) -> Hold {
 #[test]
 fn a_held_guest_is_shut_down_kept_down_and_started_again_whatever_its_policy() {
     for policy in [RestartPolicy::Never, RestartPolicy::OnFailure, RestartPolicy::Always] {
-        let mut scene = Scene { hold: Some(hold(1, false)), ..running() };
+        let mut scene = Fixture { hold: Some(hold(1, false)), ..running() };
         scene.vm.spec.restart = policy;
         assert_eq!(scene.state(), VmState::Stopping);
         assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::PowerButton)));
@@ -554,15 +554,15 @@ fn a_held_guest_is_shut_down_kept_down_and_started_again_whatever_its_policy() {
         let Decision { runtime, then } = scene.decide();
         assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Requested));
         assert_eq!(then, destroy());
-        let mut scene = Scene { runtime, guest: None, ..scene };
+        let mut scene = Fixture { runtime, guest: None, ..scene };
         let Decision { runtime, then } = scene.decide();
         assert_eq!((runtime.state, runtime.held, then), (VmState::Stopped, true, Step::Wait(None)));
         assert!(runtime.reason.as_ref().is_some_and(|reason| reason.contains("n1")));
         scene.vm.status.runtime = Some(runtime.clone());
-        assert!(!at_rest(&scene.vm), "whoever lists it looks at it again");
+        assert!(!is_idle(&scene.vm), "whoever lists it looks at it again");
         scene.runtime = runtime.clone();
         assert_eq!(scene.decide().runtime, runtime, "the next look finds nothing to say");
-        let released = Scene { hold: None, boot: "boot-2", ..scene.clone() };
+        let released = Fixture { hold: None, boot: "boot-2", ..scene.clone() };
         let Decision { runtime, then } = released.decide();
         assert_eq!((runtime.held, then), (false, Step::Do(Effect::Start { paused: false })));
         assert_eq!(runtime.restarts, 0);
@@ -571,21 +571,21 @@ fn a_held_guest_is_shut_down_kept_down_and_started_again_whatever_its_policy() {
 
 #[test]
 fn a_held_guest_that_does_not_listen_runs_on_unless_forced() {
-    let pressed = |scene: &Scene| {
-        Some(Pressed {
+    let pressed = |scene: &Fixture| {
+        Some(PowerButtonPress {
             demand: scene.view().demand(),
             first: Duration::from_mins(15),
             last: Duration::from_secs(985),
         })
     };
-    let mut deaf = Scene { hold: Some(hold(1, false)), ..running() };
+    let mut deaf = Fixture { hold: Some(hold(1, false)), ..running() };
     deaf.memory.pressed = pressed(&deaf);
     let Decision { runtime, then } = deaf.decide();
     assert_eq!((runtime.state, runtime.done.hold, then), (VmState::Running, 1, Step::Wait(None)));
     deaf.runtime = runtime;
     assert_eq!((deaf.state(), deaf.step()), (VmState::Running, Step::Wait(None)), "left alone");
     // The guest shuts down after all.
-    let late = Scene { guest: Some(guest(Phase::ShutDown)), ..deaf.clone() };
+    let late = Fixture { guest: Some(guest(Phase::ShutDown)), ..deaf.clone() };
     let exit = late.decide().runtime.exit;
     assert_eq!(exit.map(|exit| exit.cause), Some(ExitCause::Requested));
     deaf.hold = Some(hold(2, true));
@@ -596,32 +596,32 @@ fn a_held_guest_that_does_not_listen_runs_on_unless_forced() {
 
 #[test]
 fn nothing_starts_while_the_node_holds_its_guests() {
-    let asked = Scene { hold: Some(hold(1, false)), ..new() };
-    let mut restarted = Scene { hold: Some(hold(1, false)), ..vanished() };
+    let asked = Fixture { hold: Some(hold(1, false)), ..new() };
+    let mut restarted = Fixture { hold: Some(hold(1, false)), ..vanished() };
     restarted.runtime.retry_at = Some(NOW);
     restarted.runtime.state = VmState::Failed;
     restarted.runtime.started = None;
     for scene in [asked, restarted] {
         assert_eq!((scene.state(), scene.step()), (VmState::Stopped, Step::Wait(None)));
         let runtime = scene.decide().runtime;
-        let released = Scene { hold: None, runtime, ..scene };
+        let released = Fixture { hold: None, runtime, ..scene };
         assert_eq!(released.step(), Step::Do(Effect::Start { paused: false }));
     }
     // Told to stop meanwhile, it stays down after the boot.
-    let mut stopped = Scene { hold: Some(hold(1, false)), ..new() };
+    let mut stopped = Fixture { hold: Some(hold(1, false)), ..new() };
     stopped.runtime = stopped.decide().runtime;
     stopped.vm.spec.run = Run::Stopped;
     stopped.vm.meta.generation = 2;
     stopped.runtime = stopped.decide().runtime;
-    let after = Scene { hold: None, ..stopped };
+    let after = Fixture { hold: None, ..stopped };
     assert_eq!((after.state(), after.step()), (VmState::Stopped, Step::Wait(None)));
     assert!(!after.runtime.held);
 }
 
 #[test]
 fn a_patient_stop_does_not_hold_up_a_host_that_goes() {
-    let mut scene = Scene { hold: Some(hold(1, true)), ..to_stop(3600, false) };
-    scene.memory.pressed = Some(Pressed {
+    let mut scene = Fixture { hold: Some(hold(1, true)), ..to_stop(3600, false) };
+    scene.memory.pressed = Some(PowerButtonPress {
         demand: scene.view().demand(),
         first: Duration::from_mins(15),
         last: Duration::from_secs(985),
@@ -633,7 +633,7 @@ fn a_patient_stop_does_not_hold_up_a_host_that_goes() {
 fn what_was_down_before_the_hold_stays_down_after_it() {
     let exit =
         Exit { cause: ExitCause::Guest, time: NOW, generation: 1, detail: None, refused: None };
-    let mut scene = Scene { hold: Some(hold(1, false)), ..new() };
+    let mut scene = Fixture { hold: Some(hold(1, false)), ..new() };
     scene.runtime = Runtime {
         state: VmState::Stopping,
         observed_generation: 1,
@@ -642,7 +642,7 @@ fn what_was_down_before_the_hold_stays_down_after_it() {
     };
     scene.runtime = scene.decide().runtime;
     assert!(!scene.runtime.held);
-    let after = Scene { hold: None, ..scene };
+    let after = Fixture { hold: None, ..scene };
     assert_eq!((after.state(), after.step()), (VmState::Stopped, Step::Wait(None)));
 }
 
@@ -650,12 +650,12 @@ fn what_was_down_before_the_hold_stays_down_after_it() {
 fn a_nic_that_fell_out_is_plugged_in_where_it_can_be() {
     let nic = |plug| Nic { mac: "52:00".to_owned(), bridge: Some("br0".to_owned()), plug };
     let mut scene = running();
-    scene.nics = vec![nic(Plug::In)];
+    scene.nics = vec![nic(NicLink::In)];
     assert_eq!(scene.step(), Step::Wait(None));
     assert_eq!(scene.decide().runtime.nics[0].unplugged, None);
-    scene.nics = vec![nic(Plug::In), nic(Plug::Out)];
+    scene.nics = vec![nic(NicLink::In), nic(NicLink::Out)];
     assert_eq!(scene.step(), Step::Do(Effect::Plug));
-    scene.nics = vec![nic(Plug::In), nic(Plug::Cut("it is gone".to_owned()))];
+    scene.nics = vec![nic(NicLink::In), nic(NicLink::Cut("it is gone".to_owned()))];
     let decision = scene.decide();
     assert_eq!(decision.then, Step::Wait(None), "there is nothing to plug it into");
     assert_eq!(decision.runtime.state, VmState::Running);

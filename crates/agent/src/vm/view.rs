@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use novacron_host::hypervisor::Plug;
+use novacron_host::hypervisor::NicLink;
 use novacron_host::{Handle, Observed, Stop};
 use novacron_model::node::Hold;
 use novacron_model::vm::{Cpu, LiveChange, MigrationSide, Runtime};
 use novacron_model::{Error, Name, Object, Time, Vm};
 use uuid::Uuid;
 
-use crate::carrier::{Ended, Heard};
+use crate::migration_transport::{HaltNotice, TransferResult};
 
 /// All inputs of a decision.
 #[derive(Debug, Clone, Copy)]
@@ -36,10 +36,10 @@ pub struct View<'a> {
     pub nics: &'a [Nic],
     /// Set while all guests of the node must be shut down.
     pub hold: Option<&'a Hold>,
-    pub lease: Tenancy,
+    pub lease: GuestLease,
     /// The process was killed because the lease expired.
     pub lapsed: bool,
-    pub memory: &'a Memory,
+    pub memory: &'a ActorState,
     pub now: Time,
     /// Monotonic time since the actor started.
     pub uptime: Duration,
@@ -63,9 +63,9 @@ impl View<'_> {
         self.unready.first().map_or(&Disks::Ready, |unready| &unready.state)
     }
 
-    pub fn demand(&self) -> Demand {
+    pub fn demand(&self) -> StopRequestId {
         let orders = &self.vm.status.orders;
-        Demand {
+        StopRequestId {
             generation: self.vm.meta.generation,
             restart: orders.restart,
             restore: orders.restore,
@@ -76,7 +76,7 @@ impl View<'_> {
 
 /// A guest's lease state.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Tenancy {
+pub struct GuestLease {
     /// The VM may be restarted elsewhere, so it runs here only under a lease.
     pub needed: bool,
     /// The number of the currently valid lease.
@@ -113,7 +113,7 @@ pub enum Disks {
 pub struct Nic {
     pub mac: String,
     pub bridge: Option<String>,
-    pub plug: Plug,
+    pub plug: NicLink,
 }
 
 /// A snapshot that is to be taken or deleted.
@@ -126,29 +126,29 @@ pub struct SnapshotWork {
 
 /// An actor's in-memory record of its own actions. Losing it in a daemon restart is harmless.
 #[derive(Debug, Clone, Default)]
-pub struct Memory {
-    pub pressed: Option<Pressed>,
+pub struct ActorState {
+    pub pressed: Option<PowerButtonPress>,
     /// The stop request for which a paused guest was resumed, so that it can react to the power
     /// button.
-    pub woken: Option<Demand>,
+    pub woken: Option<StopRequestId>,
     /// The generation for which pause or resume was tried.
     pub tried: Option<u64>,
     /// Why NICs could not be plugged in.
     pub unpluggable: Option<Unpluggable>,
     /// Refused hot-plug changes since the last successful one, by device.
-    pub refused: BTreeMap<String, Refusals>,
-    pub moving: Moving,
+    pub refused: BTreeMap<String, RejectedChanges>,
+    pub moving: MigrationState,
 }
 
 /// The local state of a migration from or to this node.
 #[derive(Debug, Clone, Default)]
-pub struct Moving {
+pub struct MigrationState {
     /// A transfer is in progress.
     pub carrying: bool,
     /// The source's notice that its guest has halted.
-    pub heard: Option<Heard>,
+    pub heard: Option<HaltNotice>,
     /// The result of this node's transfer as the source.
-    pub ended: Option<Ended>,
+    pub ended: Option<TransferResult>,
     /// File bytes sent so far, and in total.
     pub gone: (u64, u64),
     /// Since when the guest has lacked memory without a stream, by [`View::uptime`].
@@ -171,7 +171,7 @@ pub struct Unpluggable {
 
 /// Failed attempts at one hot-plug change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Refusals {
+pub struct RejectedChanges {
     pub count: u32,
     /// Time of the last failure, by [`View::uptime`].
     pub last: Duration,
@@ -181,8 +181,8 @@ pub struct Refusals {
 
 /// The power button was pressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pressed {
-    pub demand: Demand,
+pub struct PowerButtonPress {
+    pub demand: StopRequestId,
     /// First and last time, by [`View::uptime`].
     pub first: Duration,
     pub last: Duration,
@@ -190,7 +190,7 @@ pub struct Pressed {
 
 /// Identifies one stop request, to distinguish it from the next.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Demand {
+pub struct StopRequestId {
     pub generation: u64,
     pub restart: u64,
     pub restore: u64,

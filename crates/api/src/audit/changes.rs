@@ -4,7 +4,7 @@ use novacron_model::audit::AuditChange;
 use serde_json::{Map, Value};
 
 use super::Stored;
-use crate::edge;
+use crate::entropy;
 use crate::resource::mask;
 
 /// Maximum number of fields, and of other objects, listed in one entry.
@@ -12,7 +12,7 @@ pub const MOST: usize = 64;
 
 /// Budget for values in one entry, in bytes of JSON. Values beyond it are recorded as size and
 /// hash.
-const ROOM: usize = 8 << 10;
+const MAX_BYTES: usize = 8 << 10;
 
 /// Diffs two versions of an object. When deletion starts, all its fields are recorded as removed.
 pub fn between(before: Option<&Stored>, after: Option<&Stored>) -> Vec<AuditChange> {
@@ -26,7 +26,7 @@ pub fn between(before: Option<&Stored>, after: Option<&Stored>) -> Vec<AuditChan
         compare(&format!("meta.{part}"), old, new, &mut found);
     }
     found.truncate(MOST);
-    let mut room = ROOM;
+    let mut room = MAX_BYTES;
     for change in &mut found {
         for value in [&mut change.before, &mut change.after].into_iter().flatten() {
             fit(value, &mut room);
@@ -58,7 +58,7 @@ fn compare(
             {
                 compare(&path, old, new, found);
             }
-            _ if WRITINGS.contains(&&**name) => {
+            _ if SENSITIVE_FIELDS.contains(&&**name) => {
                 let told = |value: Option<&Value>| value?.as_str().map(digest);
                 found.push(AuditChange { field: path, before: told(old), after: told(new) });
             }
@@ -75,7 +75,7 @@ fn shown(value: Option<&Value>) -> Option<Value> {
 }
 
 /// The cloud-init fields that often contain passwords and keys.
-pub const WRITINGS: [&str; 3] = ["user_data", "meta_data", "network_config"];
+pub const SENSITIVE_FIELDS: [&str; 3] = ["user_data", "meta_data", "network_config"];
 
 /// Replaces these fields with their length and hash.
 fn hide(value: &mut Value) {
@@ -83,7 +83,9 @@ fn hide(value: &mut Value) {
         Value::Object(fields) => {
             for (name, value) in fields {
                 match value {
-                    Value::String(text) if WRITINGS.contains(&&**name) => *value = digest(text),
+                    Value::String(text) if SENSITIVE_FIELDS.contains(&&**name) => {
+                        *value = digest(text)
+                    }
                     _ => hide(value),
                 }
             }
@@ -94,7 +96,7 @@ fn hide(value: &mut Value) {
 }
 
 fn digest(text: &str) -> Value {
-    format!("({} bytes, SHA-256 {})", text.len(), edge::sha256_hex(text)).into()
+    format!("({} bytes, SHA-256 {})", text.len(), entropy::sha256_hex(text)).into()
 }
 
 /// Whether a value is empty or false, as most default fields of a new object are.
@@ -184,7 +186,7 @@ mod tests {
 
     #[test]
     fn what_is_too_long_is_told_by_its_hash() {
-        let long = stored(json!({"a": "x".repeat(ROOM), "b": "short"}));
+        let long = stored(json!({"a": "x".repeat(MAX_BYTES), "b": "short"}));
         let told = told(None, Some(&long));
         assert!(told[0]["after"].as_str().unwrap().starts_with("(8194 bytes, SHA-256 "), "{told}");
         assert_eq!(told[1]["after"], "short");

@@ -10,7 +10,7 @@ use novacron_model::AuditEntry;
 use novacron_model::audit::AuditResult;
 
 use crate::auth::Caller;
-use crate::{edge, trace};
+use crate::{entropy, trace};
 
 const PAUSE: Duration = Duration::from_secs(1);
 
@@ -33,7 +33,7 @@ pub fn denied(caller: &Caller, what: &str) {
     if api.config.upwards.is_some() {
         return;
     }
-    let entry = super::entry(&api.config.node, caller, what, edge::now(), AuditResult::Denied);
+    let entry = super::entry(&api.config.node, caller, what, entropy::now(), AuditResult::Denied);
     if api.denials.add(entry) {
         tokio::spawn(async move {
             // On shutdown, write pending denials immediately.

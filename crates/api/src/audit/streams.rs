@@ -8,7 +8,7 @@ use novacron_model::{Scope, key};
 use super::Stored;
 use crate::auth::Caller;
 use crate::resource::{self, Target};
-use crate::{edge, trace};
+use crate::{entropy, trace};
 
 /// The audit action of a route, if it is such a request.
 pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
@@ -28,7 +28,7 @@ pub fn action_of(method: &Method, route: &str) -> Option<&'static str> {
 
 /// Writes the entry in the background, so that guests stay accessible when the store is
 /// unavailable.
-pub fn tell(caller: &Caller, action: &str, target: Target<'_>) {
+pub fn record_access(caller: &Caller, action: &str, target: Target<'_>) {
     let Some(api) = trace::api().filter(|api| api.config.upwards.is_none()) else { return };
     let (at, kind) = (api.store.snapshot(), action.split('.').next().unwrap_or_default());
     let Ok(project) = resource::scope_uid(&at, target.project) else { return };
@@ -37,6 +37,6 @@ pub fn tell(caller: &Caller, action: &str, target: Target<'_>) {
     if project.is_some() && object.is_none() {
         return;
     }
-    let entry = super::entry(&api.config.node, caller, action, edge::now(), AuditResult::Done);
+    let entry = super::entry(&api.config.node, caller, action, entropy::now(), AuditResult::Done);
     tokio::spawn(async move { super::write(&api, [AuditEntry { object, ..entry }]).await });
 }

@@ -8,16 +8,16 @@ use novacron_model::session::{
 use novacron_model::token::TokenPurpose;
 use novacron_model::{Code, Error, User, password};
 
-use super::sign_in::{confirm, mistaken};
-use super::{Caller, Credential, Visitor, factor};
-use crate::audit::Deed;
-use crate::problem::Answer;
+use super::sign_in::{confirm, invalid_credentials};
+use super::{Caller, ClientInfo, Credential, totp};
+use crate::audit::AuditedAction;
+use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{edge, keys};
+use crate::{entropy, keys};
 
 /// The caller's account. Local callers have none.
-fn own(api: &Api, caller: &Caller) -> Answer<Account> {
+fn own(api: &Api, caller: &Caller) -> ApiResult<Account> {
     let account = match &caller.user {
         Some(user) => Account::find(&api.store.snapshot(), user.name.as_str())?,
         None => None,
@@ -29,16 +29,16 @@ fn own(api: &Api, caller: &Caller) -> Answer<Account> {
 }
 
 /// Changes the password and revokes all other sessions.
-pub async fn change_password(api: &Api, caller: &Caller, asked: ChangePassword) -> Answer<()> {
+pub async fn change_password(api: &Api, caller: &Caller, asked: ChangePassword) -> ApiResult<()> {
     let account = own(api, caller)?;
     password::check("new_password", &asked.new_password, account.user.name())?;
-    confirm(api, Visitor::of(caller), &account, &asked.password).await?;
+    confirm(api, ClientInfo::of(caller), &account, &asked.password).await?;
     let new = api.passwords.hash(&asked.new_password).await?;
     let session = match &caller.credential {
         Credential::Token(token) if token.purpose == TokenPurpose::Session => Some(&*token.name),
         _ => None,
     };
-    let deed = Deed::on::<User>("change-password", account.user.name());
+    let deed = AuditedAction::on::<User>("change-password", account.user.name());
     commit::admitted(api, caller, deed, None, |request| {
         Ok((admit_password(request, &account, &new, session)?, ()))
     })
@@ -46,8 +46,8 @@ pub async fn change_password(api: &Api, caller: &Caller, asked: ChangePassword) 
     Ok(())
 }
 
-pub fn offer_second_factor(api: &Api, caller: &Caller) -> Answer<SecondFactorOffer> {
-    Ok(factor::offer(own(api, caller)?.user.name())?)
+pub fn offer_second_factor(api: &Api, caller: &Caller) -> ApiResult<SecondFactorOffer> {
+    Ok(totp::offer(own(api, caller)?.user.name())?)
 }
 
 /// Enables or disables two-factor authentication.
@@ -55,11 +55,11 @@ pub async fn choose_second_factor(
     api: &Api,
     caller: &Caller,
     asked: SecondFactorChoice,
-) -> Answer<RecoveryCodes> {
+) -> ApiResult<RecoveryCodes> {
     let account = own(api, caller)?;
     let (second_factor, codes) = match (&asked.secret, &asked.code) {
         (Some(secret), Some(code)) => {
-            let (factor, codes) = factor::set_up(&keys::current(api)?, secret, code, edge::now())?;
+            let (factor, codes) = totp::set_up(&keys::current(api)?, secret, code, entropy::now())?;
             (Some(factor), codes)
         }
         (Some(_), None) => {
@@ -67,15 +67,15 @@ pub async fn choose_second_factor(
         }
         (None, _) => (None, Vec::new()),
     };
-    confirm(api, Visitor::of(caller), &account, &asked.password).await?;
+    confirm(api, ClientInfo::of(caller), &account, &asked.password).await?;
     let shown = asked.second_factor.as_deref();
-    let shown = factor::read(keys::ring(api)?, &account.credentials, shown, edge::now());
+    let shown = totp::read(keys::ring(api)?, &account.credentials, shown, entropy::now());
     let wrong = Error::new(Code::Denied, "a code from the current second factor is also required")
         .at("second_factor");
     let Some(shown) = shown.map_err(|_| wrong.clone())? else {
-        return Err(mistaken(api, Visitor::of(caller), &account, wrong).await);
+        return Err(invalid_credentials(api, ClientInfo::of(caller), &account, wrong).await);
     };
-    let deed = Deed::on::<User>("second-factor", account.user.name());
+    let deed = AuditedAction::on::<User>("second-factor", account.user.name());
     commit::admitted(api, caller, deed, None, |request| {
         Ok((set_second_factor(request, &account, &shown, second_factor.clone())?, ()))
     })

@@ -13,18 +13,18 @@ use novacron_model::token::TokenPurpose;
 use novacron_model::{Code, Error, Token};
 use novacron_store::object;
 
-use super::{Caller, Peer, Visitor, access, address_of, origin, tokens};
-use crate::problem::{Answer, Refusal};
-use crate::relay::Vouched;
+use super::{Caller, ClientInfo, Peer, address_of, origin, session_tokens, tokens};
+use crate::problem::{ApiError, ApiResult};
+use crate::relay::RelayedCaller;
 use crate::state::Api;
-use crate::{audit, edge, forward, keys, rates};
+use crate::{audit, entropy, forward, keys, rate_limit};
 
 pub async fn guard(State(api): State<Arc<Api>>, mut request: Request, next: Next) -> Response {
     let origin = request.headers().get(header::ORIGIN);
     // A proxy or worker in front of this server may terminate TLS.
     let tls = matches!(request.extensions().get::<Peer>(), Some(Peer::Tcp { tls: true, .. }))
         || origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
-    let visitor = Visitor { address: address_of(&request), tls };
+    let visitor = ClientInfo { address: address_of(&request), tls };
     request.extensions_mut().insert(visitor);
     match admit(&api, &request) {
         Err(refusal) => {
@@ -50,19 +50,19 @@ fn shows_credential(request: &Request) -> bool {
         || cookie(request.headers(), crate::SESSION_COOKIE).is_some()
 }
 
-fn admit(api: &Api, request: &Request) -> Answer<Option<Caller>> {
+fn admit(api: &Api, request: &Request) -> ApiResult<Option<Caller>> {
     let open = is_open(request.method(), request.uri().path());
     let peer = request.extensions().get::<Peer>().copied();
     if let Some(Peer::Tcp { local, .. }) = peer {
         origin::check(api, local, request)?;
     }
     if let Some(address) = address_of(request).filter(|_| is_inside(request.uri().path())) {
-        rates::of_address(api, address)?;
+        rate_limit::of_address(api, address)?;
     }
     if !open && !api.config.readiness.is_ready() {
         return Err(Error::unavailable("the store is not ready yet").hint("try again").into());
     }
-    let vouched = request.extensions().get::<Vouched>().is_some();
+    let vouched = request.extensions().get::<RelayedCaller>().is_some();
     match peer {
         _ if vouched => Ok(Some(Caller::of_node(&api.config.node))),
         Some(Peer::Unix { .. }) if api.config.upwards.is_some() => {
@@ -71,7 +71,7 @@ fn admit(api: &Api, request: &Request) -> Answer<Option<Caller>> {
         Some(Peer::Unix { uid }) => Ok(Some(Caller::peer(uid))),
         Some(Peer::Member) if open => Ok(forward::caller_of(request)),
         Some(Peer::Member) => {
-            forward::caller_of(request).map(Some).ok_or_else(Refusal::unauthenticated)
+            forward::caller_of(request).map(Some).ok_or_else(ApiError::unauthenticated)
         }
         _ if open => Ok(credential(api, request).ok()),
         _ => credential(api, request).map(Some),
@@ -96,7 +96,7 @@ pub fn is_inside(path: &str) -> bool {
     ["/v1", "/graphql", "/metrics"].iter().any(|root| within(root))
 }
 
-fn credential(api: &Api, request: &Request) -> Answer<Caller> {
+fn credential(api: &Api, request: &Request) -> ApiResult<Caller> {
     let headers = request.headers();
     let caller = if let Some(value) = headers.get(header::AUTHORIZATION) {
         let secret = value.to_str().ok().and_then(|text| {
@@ -107,9 +107,9 @@ fn credential(api: &Api, request: &Request) -> Answer<Caller> {
     } else if let Some(access) = cookie(headers, crate::SESSION_COOKIE) {
         by_session(api, access)
     } else {
-        api.tickets.redeem(request.uri(), edge::now())
+        api.tickets.redeem(request.uri(), entropy::now())
     };
-    caller.ok_or_else(Refusal::unauthenticated)
+    caller.ok_or_else(ApiError::unauthenticated)
 }
 
 /// Authenticates a bearer token: an API token or a session's access token.
@@ -117,17 +117,18 @@ fn by_secret(api: &Api, secret: &str) -> Option<Caller> {
     if !secret.starts_with(tokens::MARK) {
         return by_session(api, secret);
     }
-    let hash = edge::sha256_hex(secret);
-    let token = token::find(&api.store.snapshot(), edge::now(), &hash)?;
+    let hash = entropy::sha256_hex(secret);
+    let token = token::find(&api.store.snapshot(), entropy::now(), &hash)?;
     (token.spec.purpose == TokenPurpose::Api).then(|| Caller::token(&token))
 }
 
 fn by_session(api: &Api, access: &str) -> Option<Caller> {
-    let now = edge::now();
-    let name = access::verify(&keys::current(api).ok()?, access, now)?;
+    let now = entropy::now();
+    let name = session_tokens::verify(&keys::current(api).ok()?, access, now)?;
     let at = api.store.snapshot();
     let session = object::get::<Token>(&at, None, &name).ok()??;
-    let holds = session.spec.purpose == TokenPurpose::Session && token::lets_in(&at, now, &session);
+    let holds =
+        session.spec.purpose == TokenPurpose::Session && token::is_valid(&at, now, &session);
     holds.then(|| Caller::token(&session))
 }
 

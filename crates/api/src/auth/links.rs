@@ -8,18 +8,18 @@ use novacron_model::{Code, Error, Seconds, Token, User};
 use novacron_store::object;
 
 use super::{Caller, Credential};
-use crate::access::concern;
-use crate::audit::Deed;
-use crate::edge;
-use crate::problem::Answer;
-use crate::resource::{Shown, Target, commit, to_json};
+use crate::audit::AuditedAction;
+use crate::authz::visibility;
+use crate::entropy;
+use crate::problem::ApiResult;
+use crate::resource::{RenderedObject, Target, commit, to_json};
 use crate::state::Api;
 
 const SIGN_IN_LIFETIME: Seconds = Seconds(5 * 60);
 
 /// Creates a one-time link that signs a browser in as the caller.
-pub async fn sign_in(api: &Api, caller: &Caller) -> Answer<SignInLink> {
-    concern::refuse_limited(caller)?;
+pub async fn sign_in(api: &Api, caller: &Caller) -> ApiResult<SignInLink> {
+    visibility::refuse_limited(caller)?;
     if let (Some(_), Credential::Token(token)) = (&caller.user, &caller.credential)
         && token.purpose == TokenPurpose::Api
     {
@@ -27,7 +27,7 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> Answer<SignInLink> {
         let error = Error::new(Code::Denied, "an API token cannot create a session for its user");
         return Err(error.hint("sign in with name and password").into());
     }
-    let expires = edge::now().plus(SIGN_IN_LIFETIME);
+    let expires = entropy::now().plus(SIGN_IN_LIFETIME);
     let user = caller.user.as_ref().and_then(|user| user::active(&api.store.snapshot(), user));
     if let Some(identity) = user.and_then(|user| user.status.identity) {
         // SSO users must go through the provider; chained links would keep a removed user signed
@@ -35,8 +35,8 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> Answer<SignInLink> {
         let url = super::providers::redirect_uri(api, identity.provider.as_str());
         return Ok(SignInLink { url, expires });
     }
-    let code = edge::random_secret()?;
-    let name = format!("signin-{}", edge::fresh_uid().simple());
+    let code = entropy::random_secret()?;
+    let name = format!("signin-{}", entropy::fresh_uid().simple());
     let meta = DraftMeta { name, ..DraftMeta::default() };
     let spec = TokenSpec {
         purpose: TokenPurpose::SignIn,
@@ -45,8 +45,8 @@ pub async fn sign_in(api: &Api, caller: &Caller) -> Answer<SignInLink> {
         expires: Some(expires),
         ..TokenSpec::default()
     };
-    let hash = edge::sha256_hex(&code);
-    let deed = Deed::on::<Token>("create", &meta.name);
+    let hash = entropy::sha256_hex(&code);
+    let deed = AuditedAction::on::<Token>("create", &meta.name);
     commit::admitted(api, caller, deed, None, |request| {
         let draft = Draft { meta: meta.clone(), spec: spec.clone() };
         Ok((token::issue(request, draft, &hash)?, ()))
@@ -61,22 +61,22 @@ pub async fn invite(
     caller: &Caller,
     target: Target<'_>,
     reset: &ResetPassword,
-) -> Answer<Shown> {
+) -> ApiResult<RenderedObject> {
     // Otherwise a stolen token or session could take over the account and bypass its second factor.
-    concern::refuse_limited(caller)?;
+    visibility::refuse_limited(caller)?;
     if caller.user.as_ref().is_some_and(|user| user.name.as_str() == target.name) {
         let error = Error::new(Code::Denied, "only another administrator can reset your password");
         return Err(error.hint("change it with `novacron account password`").into());
     }
-    let code = edge::random_secret()?;
-    let hash = edge::sha256_hex(&code);
-    let deed = Deed::on::<User>("reset-password", target.name);
+    let code = entropy::random_secret()?;
+    let hash = entropy::sha256_hex(&code);
+    let deed = AuditedAction::on::<User>("reset-password", target.name);
     commit::admitted(api, caller, deed, None, |request| {
         Ok((user::account::invite(request, target.name, reset, &hash)?, ()))
     })
     .await?;
     let meta = object::expect::<User>(&api.store.snapshot(), None, target.name)?.meta;
     let url = format!("{}/signin#invitation={code}&user={}", api.base_url, meta.name);
-    let expires = edge::now().plus(user::account::INVITATION_LIFETIME);
-    Ok(Shown { meta, json: to_json(&SignInLink { url, expires })? })
+    let expires = entropy::now().plus(user::account::INVITATION_LIFETIME);
+    Ok(RenderedObject { meta, json: to_json(&SignInLink { url, expires })? })
 }

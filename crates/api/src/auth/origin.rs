@@ -7,17 +7,17 @@ use axum::extract::Request;
 use axum::http::{Method, header};
 use novacron_model::{Code, Error};
 
-use crate::problem::{Answer, Refusal};
+use crate::problem::{ApiError, ApiResult};
 use crate::state::Api;
 
 /// Checks both headers of a request that came over TCP.
-pub fn check(api: &Api, local: SocketAddr, request: &Request) -> Answer<()> {
+pub fn check(api: &Api, local: SocketAddr, request: &Request) -> ApiResult<()> {
     let headers = request.headers();
     let mut hosts = headers.get_all(header::HOST).iter();
     let host = hosts.next().and_then(|value| value.to_str().ok());
     let Some(host) = host.filter(|_| hosts.next().is_none()) else {
         let error = Error::new(Code::Invalid, "the request needs one Host header");
-        return Err(Refusal::malformed(error.at("Host")));
+        return Err(ApiError::malformed(error.at("Host")));
     };
     let meant = request.uri().authority().map_or(host, |authority| authority.as_str());
     if !is_ours(api, local.ip(), host) || !is_ours(api, local.ip(), meant) {
@@ -39,7 +39,7 @@ pub fn check(api: &Api, local: SocketAddr, request: &Request) -> Answer<()> {
     Ok(())
 }
 
-fn denied(message: &str, field: &str) -> Refusal {
+fn denied(message: &str, field: &str) -> ApiError {
     Error::new(Code::Denied, message)
         .at(field)
         .hint("add the name to `hosts` in the server's configuration")

@@ -9,8 +9,8 @@ use argon2::{Algorithm, Argon2, Params, PasswordHash, Version};
 use novacron_model::{Error, Result};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
-use crate::edge;
-use crate::problem::{Answer, Refusal};
+use crate::entropy;
+use crate::problem::{ApiError, ApiResult};
 
 /// KiB, passes, lanes.
 const COST: (u32, u32, u32) = (64 << 10, 3, 2);
@@ -21,7 +21,7 @@ const NICE: i32 = 15;
 /// `Retry-After` in seconds when the queue is full.
 const PAUSE_S: u64 = 3;
 /// A dummy hash with the same cost, verified when an account has no password. It matches nothing.
-pub const NOBODY: &str = "$argon2id$v=19$m=65536,t=3,p=2$bm9ib2R5IGhhcyB0aGlzLg$\
+pub const DUMMY_HASH: &str = "$argon2id$v=19$m=65536,t=3,p=2$bm9ib2R5IGhhcyB0aGlzLg$\
     AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA";
 
 #[derive(Debug)]
@@ -45,7 +45,7 @@ impl Default for Passwords {
 
 impl Passwords {
     /// Whether a password matches a hash.
-    pub async fn verify(&self, password: &str, hash: &str) -> Answer<bool> {
+    pub async fn verify(&self, password: &str, hash: &str) -> ApiResult<bool> {
         let (password, hash) = (password.to_owned(), hash.to_owned());
         self.run(move || {
             Argon2::default().verify_password(password.as_bytes(), hash.as_str()).is_ok()
@@ -54,12 +54,15 @@ impl Passwords {
     }
 
     /// The hash of a new password.
-    pub async fn hash(&self, password: &str) -> Answer<String> {
-        let (password, salt) = (password.to_owned(), edge::random_bytes::<16>()?);
+    pub async fn hash(&self, password: &str) -> ApiResult<String> {
+        let (password, salt) = (password.to_owned(), entropy::random_bytes::<16>()?);
         Ok(self.run(move || hash(&password, &salt)).await??)
     }
 
-    async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> ApiResult<T> {
         let place = self.places.clone().try_acquire_owned().map_err(|_| busy())?;
         let closed = |_| Error::internal("password hashing is unavailable");
         let turn = self.hashing.clone().acquire_owned().await.map_err(closed)?;
@@ -99,9 +102,9 @@ fn hash(password: &str, salt: &[u8]) -> Result<String> {
     Ok(hashed.to_string())
 }
 
-fn busy() -> Refusal {
+fn busy() -> ApiError {
     let error = Error::unavailable("too many concurrent sign-ins");
-    Refusal::from(error.hint(format!("try again in {PAUSE_S} s"))).retry_after(PAUSE_S)
+    ApiError::from(error.hint(format!("try again in {PAUSE_S} s"))).retry_after(PAUSE_S)
 }
 
 #[cfg(test)]
@@ -112,15 +115,15 @@ mod tests {
     fn nobodys_hash_costs_as_much_as_any() {
         let hashed = hash("correct horse battery staple", &[1; 16]).unwrap();
         let cost = |hash: &str| hash.split('$').take(4).collect::<Vec<_>>().join("$");
-        assert_eq!(cost(&hashed), cost(NOBODY));
-        assert_eq!(hashed.len(), NOBODY.len());
+        assert_eq!(cost(&hashed), cost(DUMMY_HASH));
+        assert_eq!(hashed.len(), DUMMY_HASH.len());
         let right = |password: &str, hash: &str| {
             Argon2::default().verify_password(password.as_bytes(), hash)
         };
         assert!(right("correct horse battery staple", &hashed).is_ok());
         assert!(right("correct horse battery stable", &hashed).is_err());
         // The dummy hash must parse, and fail only at the comparison.
-        assert_eq!(right("", NOBODY), Err(argon2::password_hash::Error::PasswordInvalid));
+        assert_eq!(right("", DUMMY_HASH), Err(argon2::password_hash::Error::PasswordInvalid));
     }
 
     #[tokio::test]

@@ -24,12 +24,12 @@ use novacron_model::provider::{
 use novacron_model::{Code, Error, Object, Provider, Result, Seconds, User};
 use novacron_store::object;
 
-use super::Visitor;
-use crate::audit::{self, Deed};
-use crate::problem::Answer;
+use super::ClientInfo;
+use crate::audit::{self, AuditedAction};
+use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{edge, keys, rates};
+use crate::{entropy, keys, rate_limit};
 use attempt::{Attempt, Browser, Flow};
 use oauth::Client;
 
@@ -50,8 +50,12 @@ pub fn redirect_uri(api: &Api, provider: &str) -> String {
     format!("{}/signin/{provider}", api.base_url)
 }
 
-pub async fn begin(api: &Api, visitor: Visitor, asked: &BeginSignIn) -> Answer<SignInAttempt> {
-    rates::of_sign_in(api, visitor)?;
+pub async fn begin(
+    api: &Api,
+    visitor: ClientInfo,
+    asked: &BeginSignIn,
+) -> ApiResult<SignInAttempt> {
+    rate_limit::of_sign_in(api, visitor)?;
     let provider =
         object::expect::<Provider>(&api.store.snapshot(), None, asked.provider.as_str())?;
     let client = client(api, &provider, asked.device).await?;
@@ -64,15 +68,19 @@ pub async fn begin(api: &Api, visitor: Visitor, asked: &BeginSignIn) -> Answer<S
         let url = client.authorization_url(&browser)?;
         (Flow::Browser(browser), url, None, None)
     };
-    let expires = edge::now().plus(LIFETIME);
+    let expires = entropy::now().plus(LIFETIME);
     let attempt =
         Attempt { provider: provider.meta.uid, expires, flow }.seal(&keys::current(api)?)?;
     Ok(SignInAttempt { url, attempt, expires, user_code, interval })
 }
 
 /// Opens a session for the user that the provider identifies, and returns its name.
-pub(super) async fn finish(api: &Api, visitor: Visitor, answer: &ProviderAnswer) -> Answer<String> {
-    rates::of_sign_in(api, visitor)?;
+pub(super) async fn finish(
+    api: &Api,
+    visitor: ClientInfo,
+    answer: &ProviderAnswer,
+) -> ApiResult<String> {
+    rate_limit::of_sign_in(api, visitor)?;
     let provider = object::expect::<Provider>(&api.store.snapshot(), None, answer.name.as_str())?;
     let entered = match identify(api, &provider, answer).await {
         Ok(profile) => enter(api, visitor, &provider, &profile).await,
@@ -91,7 +99,7 @@ async fn identify(
     answer: &ProviderAnswer,
 ) -> Result<Profile> {
     let flow =
-        Attempt::open(&keys::current(api)?, &answer.attempt, provider.meta.uid, edge::now())?;
+        Attempt::open(&keys::current(api)?, &answer.attempt, provider.meta.uid, entropy::now())?;
     let client = client(api, provider, matches!(flow, Flow::Device(_))).await?;
     let (tokens, nonce) = match &flow {
         Flow::Browser(browser) => (client.redeem(browser, answer).await?, Some(&*browser.nonce)),
@@ -105,14 +113,18 @@ async fn identify(
 
 async fn enter(
     api: &Api,
-    visitor: Visitor,
+    visitor: ClientInfo,
     provider: &Object<Provider>,
     profile: &Profile,
-) -> Answer<String> {
-    if !sign_in::is_welcome(provider, profile) {
-        commit::admitted(api, &visitor.nobody(), Deed::on::<User>("refuse", ""), None, |request| {
-            Ok((sign_in::turn_away(request, provider, profile)?, ()))
-        })
+) -> ApiResult<String> {
+    if !sign_in::is_allowed(provider, profile) {
+        commit::admitted(
+            api,
+            &visitor.nobody(),
+            AuditedAction::on::<User>("refuse", ""),
+            None,
+            |request| Ok((sign_in::deny_sign_in(request, provider, profile)?, ())),
+        )
         .await?;
         let error = Error::new(Code::Denied, "none of your groups is mapped to a role");
         return Err(error
@@ -120,9 +132,9 @@ async fn enter(
             .into());
     }
     let name = sign_in::name(&api.store.snapshot(), provider, profile);
-    let (caller, deed) = (visitor.named(&name), Deed::on::<User>("sign-in", &name));
+    let (caller, deed) = (visitor.named(&name), AuditedAction::on::<User>("sign-in", &name));
     let opened = commit::admitted(api, &caller, deed, None, |request| {
-        Ok(sign_in::let_in(request, provider, profile, visitor.address)?)
+        Ok(sign_in::complete_sign_in(request, provider, profile, visitor.address)?)
     });
     Ok(opened.await?.0)
 }

@@ -1,6 +1,6 @@
 //! Session lifecycle: issuing credentials on sign-in and refresh, and signing out.
 
-use novacron_access::Place;
+use novacron_access::AccessScope;
 use novacron_control::session::{self, LIFETIME, Renewal};
 use novacron_control::user::credentials::Credentials;
 use novacron_model::session::{Account, Session, SessionTokens};
@@ -8,12 +8,12 @@ use novacron_model::token::TokenPurpose;
 use novacron_model::{Code, Error, Token, User};
 use novacron_store::object;
 
-use super::{Caller, Credential, Visitor, access};
-use crate::audit::Deed;
-use crate::problem::{Answer, Refusal};
+use super::{Caller, ClientInfo, Credential, session_tokens};
+use crate::audit::AuditedAction;
+use crate::problem::{ApiError, ApiResult};
 use crate::resource::{IfMatch, Operations, Target, Typed, commit};
 use crate::state::Api;
-use crate::{edge, keys};
+use crate::{entropy, keys};
 
 /// The only path to which a browser sends its refresh token.
 const REFRESH_PATH: &str = "/v1/session";
@@ -25,10 +25,10 @@ pub struct Granted {
 }
 
 /// Issues the credentials for a session name and refresh number.
-pub fn grant(api: &Api, name: &str, number: u64) -> Answer<Granted> {
+pub fn grant(api: &Api, name: &str, number: u64) -> ApiResult<Granted> {
     let token = object::expect::<Token>(&api.store.snapshot(), None, name)?;
-    let (access, expires) = access::sign(&keys::current(api)?, name, edge::now())?;
-    let refresh = access::sign_refresh(&keys::current(api)?, name, number);
+    let (access, expires) = session_tokens::sign(&keys::current(api)?, name, entropy::now())?;
+    let refresh = session_tokens::sign_refresh(&keys::current(api)?, name, number);
     let session = describe(api, &Caller::token(&token));
     Ok(Granted { session, tokens: SessionTokens { access, expires, refresh } })
 }
@@ -36,8 +36,8 @@ pub fn grant(api: &Api, name: &str, number: u64) -> Answer<Granted> {
 /// Describes the caller for `GET /v1/session`.
 pub fn describe(api: &Api, caller: &Caller) -> Session {
     let at = api.store.snapshot();
-    let rights = crate::access::rights(&at, caller);
-    let system = rights.is_none_or(|rights| !rights.at(Place::System).is_none());
+    let rights = crate::authz::caller_permissions(&at, caller);
+    let system = rights.is_none_or(|rights| !rights.at(AccessScope::System).is_none());
     let account = caller.user.as_ref().and_then(|user| {
         let found = object::get::<User>(&at, None, user.name.as_str()).ok()??;
         let factor = Credentials::of(&at, &found).ok()?.second_factor;
@@ -56,11 +56,11 @@ pub fn describe(api: &Api, caller: &Caller) -> Session {
 }
 
 /// Refreshes a session with its refresh token.
-pub async fn renew(api: &Api, visitor: Visitor, refresh: &str) -> Answer<Granted> {
-    let shown = access::verify_refresh(&keys::current(api)?, refresh);
-    let (name, number) = shown.ok_or_else(Refusal::unauthenticated)?;
+pub async fn renew(api: &Api, visitor: ClientInfo, refresh: &str) -> ApiResult<Granted> {
+    let shown = session_tokens::verify_refresh(&keys::current(api)?, refresh);
+    let (name, number) = shown.ok_or_else(ApiError::unauthenticated)?;
     let caller = visitor.nobody();
-    let deed = Deed::on::<Token>("renew", &name);
+    let deed = AuditedAction::on::<Token>("renew", &name);
     let renewed = commit::admitted(api, &caller, deed, None, |request| {
         Ok(session::renew(request, &name, number)?)
     })
@@ -70,7 +70,7 @@ pub async fn renew(api: &Api, visitor: Visitor, refresh: &str) -> Answer<Granted
         // Keep sessions alive without quorum or with a full disk, when operators most need access.
         Err(refusal)
             if matches!(refusal.error.code, Code::Unavailable | Code::StorageFull)
-                && session::is_newest(&api.store.snapshot(), edge::now(), &name, number) =>
+                && session::is_newest(&api.store.snapshot(), entropy::now(), &name, number) =>
         {
             Renewal::Next(number)
         }
@@ -87,7 +87,7 @@ pub async fn renew(api: &Api, visitor: Visitor, refresh: &str) -> Answer<Granted
 }
 
 /// Revokes the caller's session; does nothing for other credentials.
-pub async fn sign_out(api: &Api, caller: &Caller) -> Answer<()> {
+pub async fn sign_out(api: &Api, caller: &Caller) -> ApiResult<()> {
     let Credential::Token(token) = &caller.credential else { return Ok(()) };
     if token.purpose != TokenPurpose::Session {
         return Ok(());
@@ -96,7 +96,7 @@ pub async fn sign_out(api: &Api, caller: &Caller) -> Answer<()> {
     let options = novacron_control::DeleteOptions::default();
     let operations: &dyn Operations = Typed::<Token>::OPERATIONS;
     match operations.delete(api, caller, target, options, &IfMatch::default()).await {
-        Err(Refusal { error, .. }) if error.code != Code::NotFound => Err(error.into()),
+        Err(ApiError { error, .. }) if error.code != Code::NotFound => Err(error.into()),
         _ => Ok(()),
     }
 }
@@ -112,7 +112,7 @@ pub fn cookies(tokens: Option<&SessionTokens>, tls: bool) -> [String; 2] {
     let access = tokens.map(|tokens| tokens.access.as_str());
     let refresh = tokens.map(|tokens| tokens.refresh.as_str());
     [
-        line(crate::SESSION_COOKIE, access, "/", access::LIFETIME.0),
+        line(crate::SESSION_COOKIE, access, "/", session_tokens::LIFETIME.0),
         line(crate::REFRESH_COOKIE, refresh, REFRESH_PATH, LIFETIME.0),
     ]
 }

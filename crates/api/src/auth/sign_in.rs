@@ -4,22 +4,22 @@
 use novacron_control::session;
 use novacron_control::user::account::{accept, invited};
 use novacron_control::user::backoff::too_early;
-use novacron_control::user::credentials::Shown;
-use novacron_control::user::sign_in::{Account, let_in, refuse};
+use novacron_control::user::credentials::PresentedFactor;
+use novacron_control::user::sign_in::{Account, complete_sign_in, refuse};
 use novacron_model::session::SignIn;
 use novacron_model::{Code, Error, Name, Time, User, password};
 
-use super::attempts::Source;
-use super::passwords::NOBODY;
+use super::lockout::Source;
+use super::passwords::DUMMY_HASH;
 use super::sessions::{self, Granted};
-use super::{Visitor, factor, providers};
-use crate::audit::Deed;
-use crate::problem::{Answer, Refusal};
+use super::{ClientInfo, providers, totp};
+use crate::audit::AuditedAction;
+use crate::problem::{ApiError, ApiResult};
 use crate::resource::commit;
 use crate::state::Api;
-use crate::{edge, keys};
+use crate::{entropy, keys};
 
-pub async fn sign_in(api: &Api, visitor: Visitor, asked: SignIn) -> Answer<Granted> {
+pub async fn sign_in(api: &Api, visitor: ClientInfo, asked: SignIn) -> ApiResult<Granted> {
     let shown = asked.second_factor.as_deref();
     let name = match (&asked.code, &asked.user, &asked.password, &asked.provider) {
         (None, None, None, Some(answer)) => providers::finish(api, visitor, answer).await?,
@@ -39,30 +39,30 @@ pub async fn sign_in(api: &Api, visitor: Visitor, asked: SignIn) -> Answer<Grant
     sessions::grant(api, &name, 0)
 }
 
-fn entering(user: &str) -> Deed<'_> {
-    Deed::on::<User>("sign-in", user)
+fn entering(user: &str) -> AuditedAction<'_> {
+    AuditedAction::on::<User>("sign-in", user)
 }
 
-async fn by_link(api: &Api, visitor: Visitor, code: &str) -> Answer<String> {
-    let (hash, caller) = (edge::sha256_hex(code), visitor.browser());
+async fn by_link(api: &Api, visitor: ClientInfo, code: &str) -> ApiResult<String> {
+    let (hash, caller) = (entropy::sha256_hex(code), visitor.browser());
     let opened = commit::admitted(api, &caller, entering(""), None, |request| {
-        Ok(session::trade(request, &hash, visitor.address)?)
+        Ok(session::exchange_code(request, &hash, visitor.address)?)
     });
     Ok(opened.await?.0)
 }
 
 async fn by_invitation(
     api: &Api,
-    visitor: Visitor,
+    visitor: ClientInfo,
     code: &str,
     new: &str,
     shown: Option<&str>,
-) -> Answer<String> {
-    let (hash, now) = (edge::sha256_hex(code), edge::now());
+) -> ApiResult<String> {
+    let (hash, now) = (entropy::sha256_hex(code), entropy::now());
     let (_, account) = invited(&api.store.snapshot(), now, &hash)?;
     password::check("password", new, account.user.name())?;
     locked(api, visitor, account.user.name(), Some(&account), now)?;
-    let Some(shown) = factor::read(keys::ring(api)?, &account.credentials, shown, now)? else {
+    let Some(shown) = totp::read(keys::ring(api)?, &account.credentials, shown, now)? else {
         return Err(refused(api, visitor, account.user.name(), Some(&account)).await);
     };
     let new = api.passwords.hash(new).await?;
@@ -75,66 +75,81 @@ async fn by_invitation(
 
 async fn by_password(
     api: &Api,
-    visitor: Visitor,
+    visitor: ClientInfo,
     user: &str,
     given: &str,
     shown: Option<&str>,
-) -> Answer<String> {
+) -> ApiResult<String> {
     // Phones capitalize the first letter. An invalid name is treated as an unknown user.
     let name =
         Name::new(user.trim().to_lowercase()).map_or_else(|_| String::new(), |it| it.to_string());
-    let now = edge::now();
+    let now = entropy::now();
     let account = Account::find(&api.store.snapshot(), &name)?;
     locked(api, visitor, &name, account.as_ref(), now)?;
-    let right = is_right(api, visitor, &name, account.as_ref(), given).await?;
+    let right = verify_password(api, visitor, &name, account.as_ref(), given).await?;
     let account = match account {
         Some(account) if right => account,
         account => return Err(refused(api, visitor, &name, account.as_ref()).await),
     };
-    let Some(shown) = factor::read(keys::ring(api)?, &account.credentials, shown, now)? else {
+    let Some(shown) = totp::read(keys::ring(api)?, &account.credentials, shown, now)? else {
         return Err(refused(api, visitor, &name, Some(&account)).await);
     };
     enter(api, visitor, &account, &shown).await
 }
 
-async fn enter(api: &Api, visitor: Visitor, account: &Account, shown: &Shown) -> Answer<String> {
+async fn enter(
+    api: &Api,
+    visitor: ClientInfo,
+    account: &Account,
+    shown: &PresentedFactor,
+) -> ApiResult<String> {
     let caller = visitor.named(account.user.name());
     let opened = commit::admitted(api, &caller, entering(account.user.name()), None, |request| {
-        Ok(let_in(request, account, shown, visitor.address)?)
+        Ok(complete_sign_in(request, account, shown, visitor.address)?)
     });
     Ok(opened.await?.0)
 }
 
 /// Verifies a password, against the dummy hash if the account has none.
-async fn is_right(
+async fn verify_password(
     api: &Api,
-    visitor: Visitor,
+    visitor: ClientInfo,
     name: &str,
     account: Option<&Account>,
     given: &str,
-) -> Answer<bool> {
+) -> ApiResult<bool> {
     let hash = account.and_then(Account::password);
-    let same = api.passwords.verify(given, hash.unwrap_or(NOBODY)).await?;
+    let same = api.passwords.verify(given, hash.unwrap_or(DUMMY_HASH)).await?;
     // Check the lockout again: concurrent guesses must not reveal which one was correct.
     let newest = Account::find(&api.store.snapshot(), name)?;
-    locked(api, visitor, name, newest.as_ref(), edge::now())?;
+    locked(api, visitor, name, newest.as_ref(), entropy::now())?;
     Ok(same && hash.is_some())
 }
 
 /// Verifies the password of a signed-in user.
-pub async fn confirm(api: &Api, visitor: Visitor, account: &Account, given: &str) -> Answer<()> {
+pub async fn confirm(
+    api: &Api,
+    visitor: ClientInfo,
+    account: &Account,
+    given: &str,
+) -> ApiResult<()> {
     let name = account.user.name();
-    locked(api, visitor, name, Some(account), edge::now())?;
-    if is_right(api, visitor, name, Some(account), given).await? {
+    locked(api, visitor, name, Some(account), entropy::now())?;
+    if verify_password(api, visitor, name, Some(account), given).await? {
         return Ok(());
     }
     let wrong = Error::new(Code::Denied, "the password is wrong").at("password");
-    Err(mistaken(api, visitor, account, wrong).await)
+    Err(invalid_credentials(api, visitor, account, wrong).await)
 }
 
 /// Counts a wrong password or code from a signed-in user. Returns `wrong` instead of 401, because
 /// the session is still valid.
-pub async fn mistaken(api: &Api, visitor: Visitor, account: &Account, wrong: Error) -> Refusal {
+pub async fn invalid_credentials(
+    api: &Api,
+    visitor: ClientInfo,
+    account: &Account,
+    wrong: Error,
+) -> ApiError {
     let refusal = refused(api, visitor, account.user.name(), Some(account)).await;
     if refusal.error.code == Code::Unauthenticated { wrong.into() } else { refusal }
 }
@@ -142,11 +157,11 @@ pub async fn mistaken(api: &Api, visitor: Visitor, account: &Account, wrong: Err
 /// Rejects the attempt if the user, the unknown name or the address is locked out.
 fn locked(
     api: &Api,
-    visitor: Visitor,
+    visitor: ClientInfo,
     name: &str,
     account: Option<&Account>,
     now: Time,
-) -> Answer<()> {
+) -> ApiResult<()> {
     let user = match account {
         Some(account) => account.locked(now),
         None => api.attempts.locked(&Source::Name(name.to_owned()), now),
@@ -156,13 +171,18 @@ fn locked(
 }
 
 /// Counts a wrong password or code and returns the same error in every case.
-async fn refused(api: &Api, visitor: Visitor, name: &str, account: Option<&Account>) -> Refusal {
-    let now = edge::now();
+async fn refused(
+    api: &Api,
+    visitor: ClientInfo,
+    name: &str,
+    account: Option<&Account>,
+) -> ApiError {
+    let now = entropy::now();
     let name = account.is_none().then(|| Source::Name(name.to_owned()));
     for source in [visitor.source(), name].into_iter().flatten() {
         api.attempts.failed(source, now);
     }
-    let (caller, deed) = (visitor.nobody(), Deed::on::<User>("refuse", ""));
+    let (caller, deed) = (visitor.nobody(), AuditedAction::on::<User>("refuse", ""));
     let noted = commit::admitted(api, &caller, deed, None, |request| {
         Ok((refuse(request, account, visitor.address)?, ()))
     });
@@ -173,7 +193,7 @@ async fn refused(api: &Api, visitor: Visitor, name: &str, account: Option<&Accou
     error.hint("an administrator can reset the password: `novacron user reset-password`").into()
 }
 
-fn too_many(until: Time, now: Time) -> Refusal {
+fn too_many(until: Time, now: Time) -> ApiError {
     let wait = until.since(now).div_ceil(1000).max(1);
-    Refusal::from(too_early(until, now)).retry_after(wait)
+    ApiError::from(too_early(until, now)).retry_after(wait)
 }

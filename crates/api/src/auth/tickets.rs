@@ -8,7 +8,7 @@ use axum::http::Uri;
 use novacron_model::{Error, Result, Seconds, Time};
 
 use super::Caller;
-use crate::edge;
+use crate::entropy;
 
 pub const LIFETIME: Seconds = Seconds(30);
 /// Maximum number of unused tickets.
@@ -28,7 +28,7 @@ struct Waiting {
 impl Tickets {
     /// Issues a ticket for one path; returns it with its expiry time.
     pub fn issue(&self, caller: &Caller, path: &str, now: Time) -> Result<(String, Time)> {
-        let (ticket, expires) = (edge::random_secret()?, now.plus(LIFETIME));
+        let (ticket, expires) = (entropy::random_secret()?, now.plus(LIFETIME));
         let mut waiting = self.lock();
         waiting.retain(|_, each| each.expires > now);
         if waiting.len() >= WAITING_MAX {
@@ -36,7 +36,7 @@ impl Tickets {
         }
         let caller = caller.clone();
         let entry = Waiting { caller, path: path.to_owned(), expires };
-        waiting.insert(edge::sha256_hex(&ticket), entry);
+        waiting.insert(entropy::sha256_hex(&ticket), entry);
         Ok((ticket, expires))
     }
 
@@ -44,7 +44,7 @@ impl Tickets {
     pub fn redeem(&self, uri: &Uri, now: Time) -> Option<Caller> {
         let pairs = form_urlencoded::parse(uri.query()?.as_bytes());
         let ticket = pairs.into_iter().find(|(name, _)| name == "ticket")?.1;
-        let waiting = self.lock().remove(&edge::sha256_hex(ticket.as_bytes()))?;
+        let waiting = self.lock().remove(&entropy::sha256_hex(ticket.as_bytes()))?;
         (waiting.path == uri.path() && waiting.expires > now).then_some(waiting.caller)
     }
 

@@ -7,8 +7,8 @@ use novacron_model::{Error, Token};
 use serde_json::Value;
 
 use super::Caller;
-use crate::edge;
-use crate::problem::Answer;
+use crate::entropy;
+use crate::problem::ApiResult;
 use crate::resource::idempotency::Claim;
 use crate::resource::typed::create_from;
 use crate::resource::{Written, body, to_json};
@@ -23,7 +23,7 @@ pub async fn create(
     caller: &Caller,
     draft: Value,
     idempotency: Option<Claim>,
-) -> Answer<Written> {
+) -> ApiResult<Written> {
     let mut draft: Draft<Token> = body::strict(draft)?;
     if draft.spec.purpose != TokenPurpose::Api {
         let error =
@@ -34,8 +34,8 @@ pub async fn create(
     if let Some(user) = &caller.user {
         draft.meta.name = own_name(user.name.as_str(), &draft.meta.name)?;
     }
-    let secret = format!("{MARK}{}", edge::random_secret()?);
-    let hash = edge::sha256_hex(&secret);
+    let secret = format!("{MARK}{}", entropy::random_secret()?);
+    let hash = entropy::sha256_hex(&secret);
     let name = draft.meta.name.clone();
     let repeated = idempotency.is_some();
     let created = create_from::<Token>(api, caller, None, idempotency, name, |request| {
@@ -43,7 +43,7 @@ pub async fn create(
     })
     .await?;
     let at = api.store.snapshot();
-    let ours = token::find(&at, edge::now(), &hash);
+    let ours = token::find(&at, entropy::now(), &hash);
     if repeated && ours.is_none_or(|token| token.meta.uid != created.shown.meta.uid) {
         let error = Error::conflict(
             "this idempotency key already created a token; its secret was shown once",
@@ -54,7 +54,7 @@ pub async fn create(
 }
 
 /// Prefixes a token name with its user, so that name conflicts do not reveal other users' tokens.
-fn own_name(user: &str, name: &str) -> Answer<String> {
+fn own_name(user: &str, name: &str) -> ApiResult<String> {
     match name.split_once('.') {
         None => Ok(format!("{user}.{name}")),
         Some((owner, _)) if owner == user => Ok(name.to_owned()),
@@ -66,7 +66,7 @@ fn own_name(user: &str, name: &str) -> Answer<String> {
 }
 
 /// Adds the secret to the creation response.
-pub(super) fn reveal(mut created: Written, secret: &str) -> Answer<Written> {
+pub(super) fn reveal(mut created: Written, secret: &str) -> ApiResult<Written> {
     let mut object = created.shown.value()?;
     if let Some(fields) = object.as_object_mut() {
         fields.remove("status");

@@ -9,7 +9,7 @@ use super::inputs::{argument, text};
 use super::{answered, api, caller, failed, query};
 use crate::history;
 use crate::openapi::history::page;
-use crate::problem::Refusal;
+use crate::problem::ApiError;
 use crate::rest::history::{self as pages, Query};
 use crate::rest::usage;
 
@@ -54,7 +54,7 @@ fn filter(ctx: &ResolverContext<'_>) -> async_graphql::Result<Filter> {
 
 fn time(ctx: &ResolverContext<'_>, name: &str) -> async_graphql::Result<Option<Time>> {
     let time = text(ctx, name)?.map(|text| text.parse::<Time>()).transpose();
-    time.map_err(|error| failed(Refusal::malformed(error.at(name))))
+    time.map_err(|error| failed(ApiError::malformed(error.at(name))))
 }
 
 /// `auditVerification`
@@ -64,7 +64,7 @@ fn verify(stream: Stream) -> Field {
         FieldFuture::new(async move {
             caller(&ctx)?;
             let head = text(&ctx, "head")?.map(|head| head.parse::<Head>()).transpose();
-            let head = head.map_err(|error| failed(Refusal::malformed(error.at("head"))))?;
+            let head = head.map_err(|error| failed(ApiError::malformed(error.at("head"))))?;
             let seen = history::verify(api(&ctx)?, stream, head).await;
             let seen = seen.map_err(|error| failed(error.into()))?;
             Ok(Some(FieldValue::owned_any(serde_json::to_value(seen)?)))

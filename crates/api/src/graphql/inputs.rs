@@ -6,7 +6,7 @@ use novacron_model::{Scope, project};
 use serde_json::{Map, Value};
 
 use super::types::{Shape, camel};
-use crate::table::Row;
+use crate::route_table::Row;
 
 /// The `project: String` argument of project-scoped kinds.
 pub(super) fn project_argument(scope: Scope) -> Option<InputValue> {

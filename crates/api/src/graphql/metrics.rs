@@ -8,10 +8,10 @@ use serde::Serialize;
 
 use super::inputs::{argument, needed, project_argument, project_of, text, texts};
 use super::{api, caller, failed};
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource::Target;
 use crate::resource_metrics;
-use crate::table;
+use crate::route_table;
 
 pub(super) fn fields() -> [Field; 8] {
     [
@@ -30,7 +30,7 @@ fn vm(field_name: &str) -> Field {
     let field = Field::new(field_name, TypeRef::named_nn("Figures"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
-            let project = project_of(&ctx, &table::row_of(Vm::KIND))?;
+            let project = project_of(&ctx, &route_table::row_of(Vm::KIND))?;
             let name = text(&ctx, "name")?.unwrap_or_default();
             let target = Target { project: project.as_deref(), name: &name };
             value(resource_metrics::of_vm(api(&ctx)?, target, since(&ctx)?).await)
@@ -57,7 +57,7 @@ fn vms(field_name: &str) -> Field {
     let field = Field::new(field_name, TypeRef::named_nn("FigureList"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
-            let project = project_of(&ctx, &table::row_of(Vm::KIND))?;
+            let project = project_of(&ctx, &route_table::row_of(Vm::KIND))?;
             let given = ctx.args.get("names").is_some_and(|names| !names.is_null());
             let names = texts(&ctx, "names")?;
             let names = given.then_some(names.as_slice());
@@ -85,6 +85,6 @@ fn since(ctx: &ResolverContext<'_>) -> async_graphql::Result<Option<Time>> {
     since.as_deref().map(resource_metrics::parse_since).transpose().map_err(failed)
 }
 
-fn value<T: Serialize>(answer: Answer<T>) -> async_graphql::Result<Option<FieldValue<'static>>> {
+fn value<T: Serialize>(answer: ApiResult<T>) -> async_graphql::Result<Option<FieldValue<'static>>> {
     Ok(Some(FieldValue::owned_any(serde_json::to_value(answer.map_err(failed)?)?)))
 }

@@ -15,7 +15,7 @@ use crate::openapi::schemas::{created_name, object_name, patch_name};
 use crate::resource::idempotency::Claim;
 use crate::resource::{Deleted, IfMatch, Target};
 use crate::rest::{consoles, guests, objects, version};
-use crate::table::{self, Answer, Row, Verb};
+use crate::route_table::{self, Row, Verb, VerbResponse};
 use crate::{audit, auth, verbs};
 
 pub(super) type Components = Arc<Map<String, Value>>;
@@ -23,7 +23,7 @@ pub(super) type Components = Arc<Map<String, Value>>;
 pub(super) fn root(types: &Types) -> Object {
     let components: Components = Arc::new(types.components.clone());
     let mut root = Object::new("Mutation");
-    for row in table::rows() {
+    for row in route_table::rows() {
         if row.allows.create {
             root = root.field(create(row, components.clone()));
         }
@@ -56,7 +56,7 @@ fn activate_cluster() -> Field {
 
 /// The result types of create mutations: the object and its creation task.
 pub(super) fn created_types() -> Vec<Object> {
-    let rows = table::rows().into_iter().filter(|row| row.allows.create);
+    let rows = route_table::rows().into_iter().filter(|row| row.allows.create);
     rows.map(|row| {
         let object = object_name(row.kind);
         let made = created_name(row.kind);
@@ -147,9 +147,9 @@ fn delete(row: Row) -> Field {
 fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
     let object = object_name(row.kind);
     let answer = match verb.answer {
-        Answer::Task => object_name(Task::KIND),
-        Answer::Object => object.clone(),
-        Answer::Link => "SignInLink".to_owned(),
+        VerbResponse::Task => object_name(Task::KIND),
+        VerbResponse::Object => object.clone(),
+        VerbResponse::Link => "SignInLink".to_owned(),
     };
     let name = camel(&format!("{}{object}", verb.name));
     let field = Field::new(name, TypeRef::named_nn(answer), move |ctx| {
@@ -174,14 +174,14 @@ fn verb(row: Row, verb: &'static Verb, components: Components) -> Field {
 }
 
 fn exec(components: Components) -> Field {
-    let row = table::row_of(Vm::KIND);
+    let row = route_table::row_of(Vm::KIND);
     let field = Field::new("execVm", TypeRef::named_nn("ExecResult"), move |ctx| {
         let components = components.clone();
         FieldFuture::new(async move {
             let caller = caller(&ctx)?;
             let (api, named) = (api(&ctx)?, Named::read(&ctx, &row)?);
             let body = body(&ctx, &components, "input", "ExecRequest")?;
-            audit::tell(caller, "vm.exec", named.target());
+            audit::record_access(caller, "vm.exec", named.target());
             let result = guests::run(api, named.target(), body).await.map_err(failed)?;
             Ok(Some(FieldValue::owned_any(serde_json::to_value(result)?)))
         })
@@ -190,7 +190,7 @@ fn exec(components: Components) -> Field {
 }
 
 fn ticket(components: Components) -> Field {
-    let row = table::row_of(Vm::KIND);
+    let row = route_table::row_of(Vm::KIND);
     let field = Field::new("createTicket", TypeRef::named_nn("Ticket"), move |ctx| {
         let components = components.clone();
         FieldFuture::new(async move {

@@ -7,17 +7,17 @@ use novacron_model::{Kind, Scope, Vm};
 
 use super::inputs::{argument, needed, number, project_argument, project_of, text};
 use super::{api, caller, failed};
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource::Target;
 use crate::rest::placement;
+use crate::route_table;
 use crate::state::Api;
-use crate::table;
 
 pub(super) fn fields() -> [Field; 4] {
     [
         balance(),
         explain(),
-        what_if("whatIfNodeDown", placement::rehearsal),
+        what_if("whatIfNodeDown", placement::dry_run),
         what_if("whatIfNodeDrained", placement::drain),
     ]
 }
@@ -49,7 +49,7 @@ fn explain() -> Field {
     let field = Field::new("explainVm", TypeRef::named_nn("Explanation"), |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;
-            let project = project_of(&ctx, &table::row_of(Vm::KIND))?;
+            let project = project_of(&ctx, &route_table::row_of(Vm::KIND))?;
             let name = text(&ctx, "name")?.unwrap_or_default();
             let target = Target { project: project.as_deref(), name: &name };
             let explanation = placement::explanation(api(&ctx)?, target).map_err(failed)?;
@@ -60,7 +60,7 @@ fn explain() -> Field {
     project_argument(Scope::Project).into_iter().fold(field, Field::argument)
 }
 
-fn what_if(name: &str, rehearse: fn(&Api, &str) -> Answer<Rehearsal>) -> Field {
+fn what_if(name: &str, rehearse: fn(&Api, &str) -> ApiResult<Rehearsal>) -> Field {
     Field::new(name, TypeRef::named_nn("Rehearsal"), move |ctx| {
         FieldFuture::new(async move {
             caller(&ctx)?;

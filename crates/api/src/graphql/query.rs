@@ -13,11 +13,11 @@ use crate::auth::sessions;
 use crate::openapi::schemas::object_name;
 use crate::resource::{self, Target, list};
 use crate::rest::{events, system};
-use crate::table::{self, Row};
+use crate::route_table::{self, Row};
 
 pub(super) fn root(_types: &Types) -> Object {
     let mut root = Object::new("Query");
-    for row in table::rows() {
+    for row in route_table::rows() {
         root = root.field(one(row)).field(many(row));
         if row.allows.delete {
             root = root.field(delete_preview(row));

@@ -14,14 +14,14 @@ use super::types::{LONG, Shape, Types, camel, plain};
 use super::{api, caller, failed};
 use crate::openapi::schemas::object_name;
 use crate::resource::list;
-use crate::table::{self, Row};
-use crate::watch::feed::{Feed, Wanted};
-use crate::watch::{Notice, Told};
+use crate::route_table::{self, Row};
+use crate::watch::feed::{Feed, FeedSpec};
+use crate::watch::{FeedItem, Notice};
 
 /// The root, to be registered together with [`change_types`].
 pub(super) fn root(_types: &Types) -> Subscription {
     let mut root = Subscription::new("Subscription");
-    for row in table::rows() {
+    for row in route_table::rows() {
         root = root.field(changes(row));
     }
     root.field(events()).field(progress())
@@ -29,7 +29,7 @@ pub(super) fn root(_types: &Types) -> Subscription {
 
 /// One type of change for each kind, and the progress of a task.
 pub(super) fn change_types() -> Vec<Object> {
-    let kinds = table::rows();
+    let kinds = route_table::rows();
     let mut all: Vec<Object> = kinds.iter().map(change_type).collect();
     let live = Object::new("TaskProgress")
         .field(plain("task", Shape::Scalar(TypeRef::STRING), true))
@@ -55,12 +55,12 @@ fn changes(row: Row) -> SubscriptionField {
         SubscriptionFieldFuture::new(async move {
             let labels = texts(&ctx, "label")?;
             let labels = labels.iter().map(|label| list::parse_label(label));
-            let wanted = Wanted {
+            let wanted = FeedSpec {
                 rows: vec![row],
                 project: project_of(&ctx, &row)?,
                 labels: labels.collect::<Result<_, _>>().map_err(failed)?,
                 from: number(&ctx, "from")?,
-                ..Wanted::default()
+                ..FeedSpec::default()
             };
             Ok(told(&ctx, wanted)
                 .await?
@@ -78,7 +78,7 @@ fn events() -> SubscriptionField {
             let now = api(&ctx)?.store.snapshot().revision();
             let from = Some(number(&ctx, "from")?.unwrap_or(now));
             let events = Some(event_filter(&ctx)?);
-            let wanted = Wanted { from, events, ..Wanted::default() };
+            let wanted = FeedSpec { from, events, ..FeedSpec::default() };
             Ok(told(&ctx, wanted).await?.filter_map(|told| async {
                 match told.notice {
                     Notice::Event(event) => Some(field_value(event)),
@@ -97,11 +97,11 @@ fn events() -> SubscriptionField {
 }
 
 fn progress() -> SubscriptionField {
-    let row = table::row_of(Task::KIND);
+    let row = route_table::row_of(Task::KIND);
     let field = SubscriptionField::new("progress", TypeRef::named_nn("TaskProgress"), move |ctx| {
         SubscriptionFieldFuture::new(async move {
             let project = project_of(&ctx, &row)?;
-            let wanted = Wanted { rows: vec![row], project, live: true, ..Wanted::default() };
+            let wanted = FeedSpec { rows: vec![row], project, live: true, ..FeedSpec::default() };
             Ok(told(&ctx, wanted).await?.filter_map(|told| async {
                 match told.notice {
                     Notice::Live { task, live } => {
@@ -117,8 +117,8 @@ fn progress() -> SubscriptionField {
 
 async fn told(
     ctx: &ResolverContext<'_>,
-    wanted: Wanted,
-) -> async_graphql::Result<impl Stream<Item = Told> + use<>> {
+    wanted: FeedSpec,
+) -> async_graphql::Result<impl Stream<Item = FeedItem> + use<>> {
     let feed = Feed::open(api(ctx)?, caller(ctx)?, wanted).await.map_err(failed)?;
     Ok(futures::stream::unfold(feed, |mut feed| async {
         let told = feed.next().await?;
@@ -126,7 +126,7 @@ async fn told(
     }))
 }
 
-fn change_value(told: Told) -> Option<Value> {
+fn change_value(told: FeedItem) -> Option<Value> {
     let revision = told.id;
     match told.notice {
         Notice::Object { object, .. } => {

@@ -11,7 +11,7 @@ use async_graphql::dynamic::{
 use serde_json::{Map, Value};
 
 use crate::openapi::schemas;
-use crate::table;
+use crate::route_table;
 
 pub(super) const LONG: &str = "Long";
 pub(super) const JSON: &str = "JSON";
@@ -36,7 +36,7 @@ pub(super) enum Shape {
 
 impl Types {
     pub fn new() -> Self {
-        let rows = table::rows();
+        let rows = route_table::rows();
         let components = schemas::components(&rows);
         let inward = schemas::reachable_from_requests(&components, &rows);
         Self { components, inward }

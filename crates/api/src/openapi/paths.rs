@@ -5,7 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::operation::{Operation, schema_ref};
 use super::schemas::{created_name, object_name, patch_name};
-use crate::table::{Answer, Row, Verb};
+use crate::route_table::{Row, Verb, VerbResponse};
 
 pub(super) fn add(paths: &mut Map<String, Value>, row: &Row) {
     let all = collection(row);
@@ -181,9 +181,13 @@ fn verb(row: &Row, verb: &Verb) -> Operation {
         operation = operation.json_body(body.required, &(body.name)());
     }
     let operation = match verb.answer {
-        Answer::Task => operation.json_answer(202, "The task that runs the operation.", "Task"),
-        Answer::Object => operation.json_answer(200, "The updated object.", &object_name(row.kind)),
-        Answer::Link => operation.json_answer(201, "The single-use link.", "SignInLink"),
+        VerbResponse::Task => {
+            operation.json_answer(202, "The task that runs the operation.", "Task")
+        }
+        VerbResponse::Object => {
+            operation.json_answer(200, "The updated object.", &object_name(row.kind))
+        }
+        VerbResponse::Link => operation.json_answer(201, "The single-use link.", "SignInLink"),
     };
     operation.problems(&[404, 409, 422, 501, 507])
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 
 use novacron_model::catalogue::Catalogue;
 use novacron_model::chain::Verification;
-use novacron_model::figures::{FigureList, Figures};
 use novacron_model::image::Uploaded;
 use novacron_model::join_token::NewJoinToken;
 use novacron_model::keyring::KeyStatus;
+use novacron_model::metrics::{FigureList, Figures};
 use novacron_model::placement::{Explanation, Rehearsal};
 use novacron_model::provider::{BeginSignIn, SignInAttempt, SignInProviders};
-use novacron_model::quota::Counted;
+use novacron_model::quota::QuotaResource;
 use novacron_model::request::{
     BalanceRequest, DeletePreview, DraftMeta, ExecRequest, ExecResult, NewToken, System, Ticket,
     TicketRequest,
@@ -26,7 +26,7 @@ use serde_json::{Map, Value, json};
 
 use super::operation::{holder_pattern, schema_ref};
 use crate::problem::Problem;
-use crate::table::{Row, Schemas, collect};
+use crate::route_table::{Row, Schemas, collect};
 
 type Components = Map<String, Value>;
 
@@ -238,7 +238,7 @@ fn draft_meta(row: &Row) -> &'static str {
 
 /// Restricts the keys of quota limits to the known resources.
 fn name_amounts(all: &mut Components) {
-    let counted = json!({ "enum": Counted::ALL.map(Counted::as_str) });
+    let counted = json!({ "enum": QuotaResource::ALL.map(QuotaResource::as_str) });
     for schema in ["QuotaSpec", "QuotaSpecPatch"] {
         let Some(spec) = all.get_mut(schema) else { continue };
         for limits in ["hard", "soft"] {

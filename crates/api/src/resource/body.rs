@@ -5,16 +5,16 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::problem::{Answer, Refusal};
+use crate::problem::{ApiError, ApiResult};
 
 /// Decodes a request body.
-pub fn strict<T: Serialize + DeserializeOwned>(body: Value) -> Answer<T> {
-    strict::decode(body).map_err(Refusal::malformed)
+pub fn strict<T: Serialize + DeserializeOwned>(body: Value) -> ApiResult<T> {
+    strict::decode(body).map_err(ApiError::malformed)
 }
 
 /// Decodes a patched object. The request was well-formed, so errors are semantic (422).
-pub fn strict_merged<T: Serialize + DeserializeOwned>(merged: Value) -> Answer<T> {
-    strict::decode(merged).map_err(Refusal::from)
+pub fn strict_merged<T: Serialize + DeserializeOwned>(merged: Value) -> ApiResult<T> {
+    strict::decode(merged).map_err(ApiError::from)
 }
 
 /// Converts whole floats to integers: in JSON `2.0` equals `2`, and some clients send it.

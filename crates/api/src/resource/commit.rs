@@ -6,11 +6,11 @@ use novacron_model::{Object, Project, Secret};
 use novacron_store::{CommitError, Txn, object};
 use uuid::Uuid;
 
-use crate::audit::{self, Deed};
+use crate::audit::{self, AuditedAction};
 use crate::auth::Caller;
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::state::Api;
-use crate::{edge, keys};
+use crate::{entropy, keys};
 
 /// Maximum number of admission attempts per request.
 const ATTEMPTS: usize = 16;
@@ -20,10 +20,10 @@ const ATTEMPTS: usize = 16;
 pub async fn admitted<T: Send>(
     api: &Api,
     caller: &Caller,
-    deed: Deed<'_>,
+    deed: AuditedAction<'_>,
     project: Option<&str>,
-    mut admit: impl FnMut(&mut Request<'_>) -> Answer<(Admitted, T)> + Send,
-) -> Answer<(T, Option<Uuid>)> {
+    mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<(Admitted, T)> + Send,
+) -> ApiResult<(T, Option<Uuid>)> {
     let mut attempt = 1;
     loop {
         let (Admitted { txn, task }, value) = decide(api, caller, deed, project, &mut admit)?;
@@ -33,7 +33,7 @@ pub async fn admitted<T: Send>(
         match api.store.commit(txn).await {
             Ok(_) => return Ok((value, task)),
             Err(CommitError::Precondition { .. }) if attempt < ATTEMPTS => attempt += 1,
-            Err(error) => return Err(admission::refusal(&error).into()),
+            Err(error) => return Err(admission::commit_error(&error).into()),
         }
     }
 }
@@ -42,10 +42,10 @@ pub async fn admitted<T: Send>(
 fn decide<T>(
     api: &Api,
     caller: &Caller,
-    deed: Deed<'_>,
+    deed: AuditedAction<'_>,
     project: Option<&str>,
-    admit: &mut (impl FnMut(&mut Request<'_>) -> Answer<(Admitted, T)> + Send),
-) -> Answer<(Admitted, T)> {
+    admit: &mut (impl FnMut(&mut Request<'_>) -> ApiResult<(Admitted, T)> + Send),
+) -> ApiResult<(Admitted, T)> {
     let at = api.store.snapshot();
     let project: Option<Object<Project>> = match project {
         None => None,
@@ -54,18 +54,18 @@ fn decide<T>(
             Some(object::expect(&at, None, name)?)
         }
     };
-    let seal = |secret: &Secret| edge::seal(&data_key::current(&at, keys::ring(api)?)?, secret);
-    let now = edge::now();
+    let seal = |secret: &Secret| entropy::seal(&data_key::current(&at, keys::ring(api)?)?, secret);
+    let now = entropy::now();
     let owner = caller.user.as_ref().map_or(&*caller.actor, |user| user.name.as_str());
     let mut request = Request {
         at: &at,
         now,
         actor: &caller.actor,
         owner,
-        fresh_uid: &mut edge::fresh_uid,
+        fresh_uid: &mut entropy::fresh_uid,
         seal: &seal,
         project: project.as_ref(),
-        published: novacron_control::published::Published::default(),
+        published: novacron_control::catalogue::Published::default(),
     };
     let (mut admitted, value) = admit(&mut request)?;
     // A worker has no replica and therefore no quota counters.

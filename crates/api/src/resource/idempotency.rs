@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::to_raw_value;
 use uuid::Uuid;
 
-use crate::edge;
-use crate::problem::Answer;
+use crate::entropy;
+use crate::problem::ApiResult;
 
 const PREFIX: &str = "idempotency/";
 const LIFETIME: Seconds = Seconds(24 * 60 * 60);
@@ -42,14 +42,14 @@ impl Claim {
     /// `path` and `body` tell whether a repeated request is the same.
     pub fn new(actor: &str, key: &str, path: &str, body: &serde_json::Value) -> Self {
         Self {
-            key: format!("{PREFIX}{}", edge::sha256_hex(format!("{actor}\n{key}"))),
-            request: edge::sha256_hex(format!("{key}\n{path}\n{body}")),
+            key: format!("{PREFIX}{}", entropy::sha256_hex(format!("{actor}\n{key}"))),
+            request: entropy::sha256_hex(format!("{key}\n{path}\n{body}")),
         }
     }
 }
 
 /// Looks up the key's earlier result. Fails if the key was used for a different request.
-pub fn earlier(at: &Snapshot, claim: &Claim, now: Time) -> Answer<Option<Earlier>> {
+pub fn earlier(at: &Snapshot, claim: &Claim, now: Time) -> ApiResult<Option<Earlier>> {
     let Some(record) = at.get(&claim.key) else { return Ok(None) };
     let earlier: Earlier = serde_json::from_str(record.value.get())
         .map_err(|error| Error::internal(format!("record {}: {error}", claim.key)))?;
@@ -73,7 +73,7 @@ pub fn record(claim: &Claim, family: &str, admitted: &Admitted, now: Time) -> Ea
 }
 
 /// Adds the record, and the deletion of expired ones, to the creation's transaction.
-pub fn remember(at: &Snapshot, claim: &Claim, record: &Earlier, txn: &mut Txn) -> Answer<()> {
+pub fn remember(at: &Snapshot, claim: &Claim, record: &Earlier, txn: &mut Txn) -> ApiResult<()> {
     let key = Key::new(&claim.key);
     txn.preconditions.push(match at.get(&claim.key) {
         None => Precondition::Absent(key.clone()),

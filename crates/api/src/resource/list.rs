@@ -11,13 +11,13 @@ use serde_json::Value;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use super::Shown;
-use crate::access::concern::Sight;
+use super::RenderedObject;
 use crate::auth::Caller;
-use crate::edge;
-use crate::problem::{Answer, Refusal};
+use crate::authz::visibility::Visibility;
+use crate::entropy;
+use crate::problem::{ApiError, ApiResult};
+use crate::route_table::Row;
 use crate::state::Api;
-use crate::table::Row;
 
 pub const LIMIT: usize = 100;
 pub const LIMIT_MAX: usize = 1000;
@@ -47,19 +47,19 @@ pub enum Sort {
 }
 
 impl Sort {
-    pub fn parse(text: &str) -> Answer<Self> {
+    pub fn parse(text: &str) -> ApiResult<Self> {
         serde_json::from_value(Value::from(text)).map_err(|_| {
             let error = Error::invalid("sort", "unknown sort order");
-            Refusal::malformed(error.hint("write name, -name, created or -created"))
+            ApiError::malformed(error.hint("write name, -name, created or -created"))
         })
     }
 }
 
 /// `KEY=VALUE`.
-pub fn parse_label(text: &str) -> Answer<(String, String)> {
+pub fn parse_label(text: &str) -> ApiResult<(String, String)> {
     let bad = || {
         let error = Error::invalid("label", "not a valid label selector");
-        Refusal::malformed(error.hint("write KEY=VALUE"))
+        ApiError::malformed(error.hint("write KEY=VALUE"))
     };
     let (key, value) = text.split_once('=').ok_or_else(bad)?;
     let labels = std::collections::BTreeMap::from([(key.to_owned(), value.to_owned())]);
@@ -103,9 +103,9 @@ pub fn page(
     row: &Row,
     project: Option<&str>,
     query: &Query,
-) -> Answer<Page> {
+) -> ApiResult<Page> {
     let at = api.store.snapshot();
-    let sight = Sight::of(&at, caller);
+    let sight = Visibility::of(&at, caller);
     let sees = |own: &Record| {
         let name = own.key.as_str().rsplit('/').next().unwrap_or_default();
         sight.as_ref().is_none_or(|sight| sight.sees(&at, row.kind, name, own.value.get()))
@@ -125,8 +125,8 @@ pub fn page(
     let next = more.then(|| entries.last().map(|last| encode(last, list, at.revision())));
     let (mut items, mut unreadable) = (Vec::with_capacity(entries.len()), Vec::new());
     for entry in &entries {
-        let shown = row.ops.show(api, &at, &at.family(&entry.family));
-        match shown.and_then(|shown| spared(sight.as_ref(), row, shown)) {
+        let shown = row.ops.show(api, &at, &at.object_records(&entry.family));
+        match shown.and_then(|shown| redacted(sight.as_ref(), row, shown)) {
             Ok(shown) => items.extend(shown.map(|shown| shown.json)),
             Err(refusal) => {
                 let name = entry.name().to_owned();
@@ -138,9 +138,13 @@ pub fn page(
 }
 
 /// Redacts an object for the caller.
-fn spared(sight: Option<&Sight>, row: &Row, shown: Option<Shown>) -> Answer<Option<Shown>> {
+fn redacted(
+    sight: Option<&Visibility>,
+    row: &Row,
+    shown: Option<RenderedObject>,
+) -> ApiResult<Option<RenderedObject>> {
     match (sight, shown) {
-        (Some(sight), Some(shown)) => sight.spare(row.kind, shown).map(Some),
+        (Some(sight), Some(shown)) => sight.redact(row.kind, shown).map(Some),
         (_, shown) => Ok(shown),
     }
 }
@@ -254,7 +258,7 @@ pub fn carries(record: &Record, labels: &[(String, String)]) -> bool {
 
 fn fingerprint(row: &Row, scope: Option<Uuid>, query: &Query) -> String {
     let text = format!("{} {scope:?} {:?} {:?}", row.kind, query.labels, query.sort);
-    edge::sha256_hex(text)[..16].to_owned()
+    entropy::sha256_hex(text)[..16].to_owned()
 }
 
 fn encode(end: &Entry, list: String, revision: u64) -> String {
@@ -263,7 +267,7 @@ fn encode(end: &Entry, list: String, revision: u64) -> String {
     URL_SAFE_NO_PAD.encode(serde_json::to_vec(&position).unwrap_or_default())
 }
 
-fn decode(text: &str, list: &str) -> Answer<Position> {
+fn decode(text: &str, list: &str) -> ApiResult<Position> {
     let bytes = URL_SAFE_NO_PAD.decode(text).ok();
     let position: Option<Position> = bytes.and_then(|bytes| serde_json::from_slice(&bytes).ok());
     position.filter(|position| position.list == list).ok_or_else(|| {

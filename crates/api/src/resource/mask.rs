@@ -3,7 +3,7 @@
 use novacron_model::Error;
 use serde_json::{Value, json};
 
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 
 /// Replaces every sealed secret of a spec.
 pub fn mask(spec: &mut Value) {
@@ -19,7 +19,7 @@ pub fn mask(spec: &mut Value) {
 }
 
 /// Rejects a spec with a secret in sealed form, or in masked form when there is no value to keep.
-pub fn refuse_sealed(body: &Value) -> Answer<()> {
+pub fn refuse_sealed(body: &Value) -> ApiResult<()> {
     match find(&body["spec"], "spec") {
         None => Ok(()),
         Some(field) => {

@@ -6,12 +6,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 
 use super::{body, mask};
-use crate::problem::{Answer, Refusal};
+use crate::problem::{ApiError, ApiResult};
 
 /// Returns the patched object. Fails if the patch touches a read-only field.
-pub fn apply<K: Resource>(old: &Object<K>, patch: &Value) -> Answer<Object<K>> {
+pub fn apply<K: Resource>(old: &Object<K>, patch: &Value) -> ApiResult<Object<K>> {
     let Value::Object(parts) = patch else {
-        return Err(Refusal::malformed(Error::invalid("", "a patch must be a JSON object")));
+        return Err(ApiError::malformed(Error::invalid("", "a patch must be a JSON object")));
     };
     let mut new = old.clone();
     for (name, part) in parts {
@@ -30,9 +30,9 @@ struct Notes {
     annotations: std::collections::BTreeMap<String, String>,
 }
 
-fn patched_meta(old: &Meta, patch: &Value) -> Answer<Meta> {
+fn patched_meta(old: &Meta, patch: &Value) -> ApiResult<Meta> {
     let Value::Object(fields) = patch else {
-        return Err(Refusal::malformed(Error::invalid("meta", "meta must be a JSON object")));
+        return Err(ApiError::malformed(Error::invalid("meta", "meta must be a JSON object")));
     };
     let current = to_value(old)?;
     let mut notes = json!({ "labels": old.labels, "annotations": old.annotations });
@@ -50,7 +50,7 @@ fn patched_meta(old: &Meta, patch: &Value) -> Answer<Meta> {
         if !(value.is_object() || value.is_null()) {
             let field = format!("meta.{name}");
             let error = Error::invalid(field.clone(), format!("{field} must be a JSON object"));
-            return Err(Refusal::malformed(error));
+            return Err(ApiError::malformed(error));
         }
         merge(slot, value);
         if slot.is_null() {
@@ -68,9 +68,9 @@ struct Wrapped<K: Resource> {
     spec: K::Spec,
 }
 
-fn patched_spec<K: Resource>(old: &K::Spec, patch: &Value) -> Answer<K::Spec> {
+fn patched_spec<K: Resource>(old: &K::Spec, patch: &Value) -> ApiResult<K::Spec> {
     if !patch.is_object() {
-        return Err(Refusal::malformed(Error::invalid("spec", "spec must be a JSON object")));
+        return Err(ApiError::malformed(Error::invalid("spec", "spec must be a JSON object")));
     }
     let mut spec = to_value(old)?;
     merge(&mut spec, patch);
@@ -101,13 +101,13 @@ pub fn merge(target: &mut Value, patch: &Value) {
     }
 }
 
-fn unknown(field: &str) -> Refusal {
+fn unknown(field: &str) -> ApiError {
     let field: String = field.chars().filter(|c| !c.is_control()).take(256).collect();
     let error = Error::invalid(field.clone(), format!("there is no field {field}"));
-    Refusal::malformed(error.hint("a patch may have meta.labels, meta.annotations and spec"))
+    ApiError::malformed(error.hint("a patch may have meta.labels, meta.annotations and spec"))
 }
 
-fn to_value<T: Serialize>(value: &T) -> Answer<Value> {
+fn to_value<T: Serialize>(value: &T) -> ApiResult<Value> {
     serde_json::to_value(value).map_err(|error| Error::internal(error.to_string()).into())
 }
 

@@ -4,7 +4,7 @@ use std::any::Any;
 use std::marker::PhantomData;
 
 use async_trait::async_trait;
-use novacron_control::{DeleteOptions, Request, Resource, coming, maintenance};
+use novacron_control::{DeleteOptions, Request, Resource, maintenance, pending_image};
 use novacron_model::catalogue::{CatalogueEntry, is_entry};
 use novacron_model::meta::check_name;
 use novacron_model::request::{DeletePreview, Draft};
@@ -15,12 +15,14 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::idempotency::{self, Claim};
-use super::{Deleted, IfMatch, Operations, Shown, Target, Written, body, commit, mask, patch};
-use crate::audit::Deed;
+use super::{
+    Deleted, IfMatch, Operations, RenderedObject, Target, Written, body, commit, mask, patch,
+};
+use crate::audit::AuditedAction;
 use crate::auth::{Caller, providers};
-use crate::edge;
+use crate::entropy;
 use crate::forward;
-use crate::problem::{Answer, Refusal};
+use crate::problem::{ApiError, ApiResult};
 use crate::state::Api;
 
 /// Implements `Operations` for kind `K`.
@@ -36,11 +38,16 @@ impl<K: Resource> Operations for Typed<K> {
         key::prefix::<K>(project)
     }
 
-    fn check_name(&self, name: &str) -> Answer<()> {
-        check_name::<K>(name).map_err(|error| Refusal::malformed(error.at("name")))
+    fn check_name(&self, name: &str) -> ApiResult<()> {
+        check_name::<K>(name).map_err(|error| ApiError::malformed(error.at("name")))
     }
 
-    fn show(&self, api: &Api, at: &Snapshot, records: &[&Record]) -> Answer<Option<Shown>> {
+    fn show(
+        &self,
+        api: &Api,
+        at: &Snapshot,
+        records: &[&Record],
+    ) -> ApiResult<Option<RenderedObject>> {
         object::assemble::<K>(records)?.map(|object| shown(api, at, object)).transpose()
     }
 
@@ -51,10 +58,10 @@ impl<K: Resource> Operations for Typed<K> {
         project: Option<&str>,
         mut body: Value,
         idempotency: Option<Claim>,
-    ) -> Answer<Written> {
+    ) -> ApiResult<Written> {
         mask::refuse_sealed(&body)?;
         if K::NAMES == NameRule::Uid && body["meta"].is_object() && body["meta"]["name"].is_null() {
-            body["meta"]["name"] = edge::fresh_uid().to_string().into();
+            body["meta"]["name"] = entropy::fresh_uid().to_string().into();
         }
         let entries = published(api, &body).await;
         let draft: Draft<K> = body::strict(body.clone())?;
@@ -75,9 +82,9 @@ impl<K: Resource> Operations for Typed<K> {
         target: Target<'_>,
         wanted: &Value,
         if_match: &IfMatch,
-    ) -> Answer<Written> {
+    ) -> ApiResult<Written> {
         self.check_name(target.name)?;
-        let deed = Deed::on::<K>("update", target.name);
+        let deed = AuditedAction::on::<K>("update", target.name);
         let ((), task) = commit::admitted(api, caller, deed, target.project, |request| {
             let old = expect::<K>(request, target.name)?;
             if_match.check(&old)?;
@@ -98,9 +105,9 @@ impl<K: Resource> Operations for Typed<K> {
         target: Target<'_>,
         options: DeleteOptions,
         if_match: &IfMatch,
-    ) -> Answer<Deleted> {
+    ) -> ApiResult<Deleted> {
         self.check_name(target.name)?;
-        let deed = Deed::on::<K>("delete", target.name);
+        let deed = AuditedAction::on::<K>("delete", target.name);
         let ((), task) = commit::admitted(api, caller, deed, target.project, |request| {
             let old = expect::<K>(request, target.name)?;
             if_match.check(&old)?;
@@ -110,7 +117,7 @@ impl<K: Resource> Operations for Typed<K> {
         Ok(task.map_or(Deleted::Gone, Deleted::Task))
     }
 
-    fn preview_delete(&self, api: &Api, target: Target<'_>) -> Answer<DeletePreview> {
+    fn preview_delete(&self, api: &Api, target: Target<'_>) -> ApiResult<DeletePreview> {
         self.check_name(target.name)?;
         let at = api.store.snapshot();
         let scope = super::scope_uid(&at, target.project)?;
@@ -138,9 +145,9 @@ pub async fn create_from<K: Resource>(
     project: Option<&str>,
     idempotency: Option<Claim>,
     name: String,
-    mut admit: impl FnMut(&mut Request<'_>) -> Answer<novacron_control::Admitted> + Send,
-) -> Answer<Written> {
-    let deed = Deed::on::<K>("create", &name);
+    mut admit: impl FnMut(&mut Request<'_>) -> ApiResult<novacron_control::Admitted> + Send,
+) -> ApiResult<Written> {
+    let deed = AuditedAction::on::<K>("create", &name);
     let (earlier, task) = commit::admitted(api, caller, deed, project, |request| {
         if let Some(claim) = &idempotency
             && let Some(earlier) = idempotency::earlier(request.at, claim, request.now)?
@@ -167,12 +174,16 @@ pub async fn create_from<K: Resource>(
     Ok(Written { shown: shown(api, &at, object)?, task })
 }
 
-fn expect<K: Resource>(request: &Request<'_>, name: &str) -> Answer<Object<K>> {
+fn expect<K: Resource>(request: &Request<'_>, name: &str) -> ApiResult<Object<K>> {
     let scope = request.project.map(|project| project.meta.uid);
     Ok(object::expect::<K>(request.at, scope, name)?)
 }
 
-fn shown<K: Resource>(api: &Api, at: &Snapshot, mut object: Object<K>) -> Answer<Shown> {
+fn shown<K: Resource>(
+    api: &Api,
+    at: &Snapshot,
+    mut object: Object<K>,
+) -> ApiResult<RenderedObject> {
     K::complete(at, &mut object);
     if let Some(task) = (&mut object as &mut dyn Any).downcast_mut::<Object<Task>>()
         && task.status.outcome.is_none()
@@ -183,7 +194,7 @@ fn shown<K: Resource>(api: &Api, at: &Snapshot, mut object: Object<K>) -> Answer
         provider.status.redirect_uri = providers::redirect_uri(api, provider.name());
     }
     let json = super::to_json(&object)?;
-    let mut shown = Shown { meta: object.meta, json };
+    let mut shown = RenderedObject { meta: object.meta, json };
     if mask::may_hold_sealed(shown.json.get()) {
         let mut value = shown.value()?;
         mask::mask(&mut value["spec"]);
@@ -194,14 +205,14 @@ fn shown<K: Resource>(api: &Api, at: &Snapshot, mut object: Object<K>) -> Answer
 
 /// The progress of a running task.
 pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
-    let node = forward::at_work(&api.store.snapshot(), &task.target);
+    let node = forward::progress_node(&api.store.snapshot(), &task.target);
     let of = |uid| match &node {
         Some(node) => api.gateway.live_on(node, uid),
         None => api.gateway.live(uid),
     };
     let own = of(task.target.uid).map(|live| task.place(live));
     // A task that waits for an image or disk shows that object's progress.
-    let awaited = || of(coming::awaited_by(&api.store.snapshot(), task)?);
+    let awaited = || of(pending_image::awaited_by(&api.store.snapshot(), task)?);
     match own {
         Some(own) if own.step == step::WAIT_FOR_DISKS => {
             let shown = awaited().map(|live| Live { log: own.log.clone(), ..task.place(live) });
@@ -209,15 +220,15 @@ pub fn live(api: &Api, task: &TaskSpec) -> Option<Live> {
         }
         own => own.or_else(awaited).or_else(|| {
             let at = api.store.snapshot();
-            let pending = || Some(Live::at(&coming::why_pending(&at, task)?, 0, 0));
-            maintenance::live(&at, task, edge::now()).or_else(pending)
+            let pending = || Some(Live::at(&pending_image::why_pending(&at, task)?, 0, 0));
+            maintenance::live(&at, task, entropy::now()).or_else(pending)
         }),
     }
 }
 
 impl IfMatch {
     /// Refuses unless the object's spec was last written at an accepted revision.
-    pub fn check<K: Resource>(&self, object: &Object<K>) -> Answer<()> {
+    pub fn check<K: Resource>(&self, object: &Object<K>) -> ApiResult<()> {
         let revision = object.meta.revision;
         match self {
             Self::Any => Ok(()),

@@ -13,14 +13,14 @@ use novacron_model::{Code, Error};
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::guests::vm;
 use super::payload::Payload;
 use crate::auth::Caller;
-use crate::auth::watchdog::{self, Ended};
-use crate::edge;
+use crate::auth::stream_expiry::{self, Ended};
+use crate::entropy;
 use crate::gateway::Duplex;
-use crate::problem::{Answer, Refusal};
+use crate::problem::{ApiError, ApiResult};
 use crate::resource::{Target, body};
 use crate::state::Api;
 
@@ -37,14 +37,19 @@ const UNAUTHENTICATED: u16 = 4401;
 
 type Upgrade = Result<WebSocketUpgrade, WebSocketUpgradeRejection>;
 
-pub async fn ticket(call: Call, payload: Payload) -> Answer<Response> {
+pub async fn ticket(call: RequestContext, payload: Payload) -> ApiResult<Response> {
     call.params(&[])?;
     let ticket = make_ticket(&call.api, &call.caller, call.target(), payload.required()?)?;
     Ok((StatusCode::CREATED, Json(ticket)).into_response())
 }
 
 /// Makes a ticket; `body` is a [`TicketRequest`].
-pub fn make_ticket(api: &Api, caller: &Caller, target: Target<'_>, body: Value) -> Answer<Ticket> {
+pub fn make_ticket(
+    api: &Api,
+    caller: &Caller,
+    target: Target<'_>,
+    body: Value,
+) -> ApiResult<Ticket> {
     let TicketRequest { stream } = body::strict(body)?;
     vm(api, target)?;
     let stream = match stream {
@@ -53,12 +58,12 @@ pub fn make_ticket(api: &Api, caller: &Caller, target: Target<'_>, body: Value) 
     };
     let project = target.project.unwrap_or_default();
     let path = format!("/v1/projects/{project}/vms/{}/{stream}", target.name);
-    let (ticket, expires) = api.tickets.issue(caller, &path, edge::now())?;
+    let (ticket, expires) = api.tickets.issue(caller, &path, entropy::now())?;
     let url = format!("{path}?ticket={ticket}");
     Ok(Ticket { ticket, url, expires })
 }
 
-pub async fn serial(call: Call, upgrade: Upgrade) -> Answer<Response> {
+pub async fn serial(call: RequestContext, upgrade: Upgrade) -> ApiResult<Response> {
     let params = call.params(&["replay", "ticket"])?;
     let replay = params.number("replay", 0..=REPLAY_MAX)?.unwrap_or(REPLAY);
     let vm = vm(&call.api, call.target())?;
@@ -67,7 +72,7 @@ pub async fn serial(call: Call, upgrade: Upgrade) -> Answer<Response> {
     Ok(open(upgrade, call, line))
 }
 
-pub async fn screen(call: Call, upgrade: Upgrade) -> Answer<Response> {
+pub async fn screen(call: RequestContext, upgrade: Upgrade) -> ApiResult<Response> {
     call.params(&["ticket"])?;
     let vm = vm(&call.api, call.target())?;
     let upgrade = websocket(upgrade)?;
@@ -75,14 +80,14 @@ pub async fn screen(call: Call, upgrade: Upgrade) -> Answer<Response> {
     Ok(open(upgrade, call, line))
 }
 
-fn websocket(upgrade: Upgrade) -> Answer<WebSocketUpgrade> {
+fn websocket(upgrade: Upgrade) -> ApiResult<WebSocketUpgrade> {
     upgrade.map_err(|_| {
         let error = Error::new(Code::Invalid, "only WebSockets are served here");
-        Refusal::new(StatusCode::UPGRADE_REQUIRED, error)
+        ApiError::new(StatusCode::UPGRADE_REQUIRED, error)
     })
 }
 
-fn open(upgrade: WebSocketUpgrade, call: Call, line: Box<dyn Duplex>) -> Response {
+fn open(upgrade: WebSocketUpgrade, call: RequestContext, line: Box<dyn Duplex>) -> Response {
     upgrade
         .protocols(["binary"])
         .max_message_size(FRAME_MAX)
@@ -119,13 +124,13 @@ async fn bridge(socket: WebSocket, api: Arc<Api>, caller: Caller, line: Box<dyn 
     let frame = tokio::select! {
         () = outward => None,
         () = inward => None,
-        ended = watchdog::ended(api, caller) => Some(farewell(ended)),
+        ended = stream_expiry::ended(api, caller) => Some(close_frame(ended)),
     };
     // Both halves are dropped first if the client has gone; a failed close changes nothing.
     let _ = to_client.send(Message::Close(frame)).await;
 }
 
-fn farewell(ended: Ended) -> CloseFrame {
+fn close_frame(ended: Ended) -> CloseFrame {
     let (code, reason) = match ended {
         Ended::Closing => (GOING_AWAY, "the server is shutting down"),
         Ended::Expired => (UNAUTHENTICATED, "the token has expired"),

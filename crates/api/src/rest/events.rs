@@ -6,13 +6,13 @@ use novacron_model::{Error, Event, Level, Project, Time, event};
 use novacron_store::{Snapshot, StreamEntry, object};
 use serde_json::{Value, json};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::objects::resume;
 use super::params::{Params, bad};
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource::{self, list};
 use crate::state::Api;
-use crate::watch::feed::{Feed, Wanted};
+use crate::watch::feed::{Feed, FeedSpec};
 use crate::watch::sse::{self, Form};
 
 /// Selects events, for both lists and streams.
@@ -66,7 +66,7 @@ pub struct Query {
     pub page_token: Option<String>,
 }
 
-pub async fn list(call: Call) -> Answer<Response> {
+pub async fn list(call: RequestContext) -> ApiResult<Response> {
     let known = ["limit", "page_token", "object", "level", "watch", "from", "consistent"];
     let params = call.params(&known)?;
     params.flag("consistent")?;
@@ -79,7 +79,7 @@ pub async fn list(call: Call) -> Answer<Response> {
         call.accepts("text/event-stream")?;
         let at = call.api.store.snapshot().revision();
         let from = from.or(Some(at));
-        let wanted = Wanted { from, events: Some(query.filter), ..Wanted::default() };
+        let wanted = FeedSpec { from, events: Some(query.filter), ..FeedSpec::default() };
         let feed = Feed::open(&call.api, &call.caller, wanted).await?;
         return Ok(sse::respond(call.api, call.caller, feed, Form::Plain, call.project));
     }
@@ -87,7 +87,7 @@ pub async fn list(call: Call) -> Answer<Response> {
     Ok(Json(page(&call.api, &query)?).into_response())
 }
 
-fn query(call: &Call, params: &Params) -> Answer<Query> {
+fn query(call: &RequestContext, params: &Params) -> ApiResult<Query> {
     let limit = params.number("limit", 1..=list::LIMIT_MAX as u64)?.unwrap_or(0);
     let filter = Filter {
         project: call.project.clone(),
@@ -104,13 +104,13 @@ fn query(call: &Call, params: &Params) -> Answer<Query> {
 }
 
 /// `vm/web`.
-pub fn parse_object(text: &str) -> Answer<(String, String)> {
+pub fn parse_object(text: &str) -> ApiResult<(String, String)> {
     let (kind, name) = text.split_once('/').ok_or_else(|| bad("object", "not KIND/NAME"))?;
     Ok((kind.to_owned(), name.to_owned()))
 }
 
 /// One page, newest first. The token is the sequence number that the page ended at.
-pub fn page(api: &Api, query: &Query) -> Answer<Value> {
+pub fn page(api: &Api, query: &Query) -> ApiResult<Value> {
     let at = api.store.snapshot();
     let filter = query.filter.clone().at(&at);
     let before = match &query.page_token {

@@ -5,14 +5,14 @@ use axum::response::{IntoResponse, Response};
 use novacron_model::{Name, Object, Vm, Volume};
 use novacron_store::object;
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::params::{Params, bad};
-use super::streams::{outward, while_read};
+use super::streams::{response_body, with_min_rate};
 use crate::gateway::Content;
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource::{Typed, scope_uid};
 
-pub async fn of_volume(call: Call) -> Answer<Response> {
+pub async fn of_volume(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["format", "snapshot"])?;
     let format = params.word("format")?.unwrap_or_default();
     let snapshot = snapshot(&params)?;
@@ -21,7 +21,7 @@ pub async fn of_volume(call: Call) -> Answer<Response> {
     Ok(file(&call, content, &named(&call.name, snapshot, format.as_str())))
 }
 
-pub async fn of_vm(call: Call) -> Answer<Response> {
+pub async fn of_vm(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["snapshot"])?;
     let snapshot = snapshot(&params)?;
     let vm = find::<Vm>(&call)?;
@@ -29,7 +29,7 @@ pub async fn of_vm(call: Call) -> Answer<Response> {
     Ok(file(&call, content, &named(&call.name, snapshot, "tar")))
 }
 
-fn find<K: novacron_control::Resource>(call: &Call) -> Answer<Object<K>> {
+fn find<K: novacron_control::Resource>(call: &RequestContext) -> ApiResult<Object<K>> {
     Typed::<K>::OPERATIONS.check_name(&call.name)?;
     let at = call.api.store.snapshot();
     let scope = scope_uid(&at, call.project())?;
@@ -37,7 +37,7 @@ fn find<K: novacron_control::Resource>(call: &Call) -> Answer<Object<K>> {
 }
 
 /// `SNAPSHOT` or `VM.SNAPSHOT`.
-fn snapshot(params: &Params) -> Answer<Option<&str>> {
+fn snapshot(params: &Params) -> ApiResult<Option<&str>> {
     let Some(name) = params.text("snapshot") else { return Ok(None) };
     if name.split('.').count() > 2 || name.split('.').any(|part| Name::new(part).is_err()) {
         return Err(bad("snapshot", "not the name of a snapshot"));
@@ -53,7 +53,7 @@ fn named(name: &str, snapshot: Option<&str>, end: &str) -> String {
     }
 }
 
-fn file(call: &Call, content: Content, name: &str) -> Response {
+fn file(call: &RequestContext, content: Content, name: &str) -> Response {
     let headers = [
         (header::CONTENT_TYPE, "application/octet-stream".to_owned()),
         (header::CONTENT_LENGTH, content.size.to_string()),
@@ -61,5 +61,5 @@ fn file(call: &Call, content: Content, name: &str) -> Response {
         (header::CONTENT_DISPOSITION, format!("attachment; filename=\"{name}\"")),
         (header::CACHE_CONTROL, "no-store".to_owned()),
     ];
-    (headers, outward(call, while_read(content.bytes))).into_response()
+    (headers, response_body(call, with_min_rate(content.bytes))).into_response()
 }

@@ -10,23 +10,23 @@ use novacron_model::{FileMode, Object, Vm};
 use novacron_store::object;
 use serde_json::Value;
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::params::{Params, bad};
 use super::payload::Payload;
-use super::streams::{inward, outward};
-use crate::problem::Answer;
+use super::streams::{request_stream, response_body};
+use crate::problem::ApiResult;
 use crate::resource::{Target, Typed, body, scope_uid};
 use crate::state::Api;
 
 const PATH_BYTES_MAX: usize = 4096;
 
-pub async fn exec(call: Call, payload: Payload) -> Answer<Response> {
+pub async fn exec(call: RequestContext, payload: Payload) -> ApiResult<Response> {
     call.params(&[])?;
     Ok(Json(run(&call.api, call.target(), payload.required()?).await?).into_response())
 }
 
 /// Runs a program; `body` is an [`ExecRequest`].
-pub async fn run(api: &Api, target: Target<'_>, body: Value) -> Answer<ExecResult> {
+pub async fn run(api: &Api, target: Target<'_>, body: Value) -> ApiResult<ExecResult> {
     let request: ExecRequest = body::strict(body)?;
     if request.argv.is_empty() {
         return Err(bad("argv", "a program is needed"));
@@ -35,24 +35,24 @@ pub async fn run(api: &Api, target: Target<'_>, body: Value) -> Answer<ExecResul
     Ok(api.gateway.exec(&vm, request).await?)
 }
 
-pub async fn pull(call: Call) -> Answer<Response> {
+pub async fn pull(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["path"])?;
     let path = guest_path(&params)?;
     let vm = vm(&call.api, call.target())?;
     let mode = call.api.gateway.file_mode(&vm, path).await?;
     let content = call.api.gateway.pull(&vm, path).await?;
     let media = [(header::CONTENT_TYPE, "application/octet-stream")];
-    Ok((media, mode_header(mode), outward(&call, content)).into_response())
+    Ok((media, mode_header(mode), response_body(&call, content)).into_response())
 }
 
-pub async fn push(call: Call, headers: HeaderMap, body: Body) -> Answer<Response> {
+pub async fn push(call: RequestContext, headers: HeaderMap, body: Body) -> ApiResult<Response> {
     let params = call.params(&["path"])?;
     let path = guest_path(&params)?;
     let requested = headers.get(FILE_MODE_HEADER).map(|value| value.to_str().unwrap_or_default());
     let requested = requested.map(str::parse).transpose();
     let requested = requested.map_err(|message| bad(FILE_MODE_HEADER, message))?;
     let vm = vm(&call.api, call.target())?;
-    let mode = call.api.gateway.push(&vm, path, requested, inward(body)).await?;
+    let mode = call.api.gateway.push(&vm, path, requested, request_stream(body)).await?;
     Ok((StatusCode::NO_CONTENT, mode_header(mode), ()).into_response())
 }
 
@@ -61,14 +61,14 @@ fn mode_header(mode: Option<FileMode>) -> Option<[(&'static str, String); 1]> {
 }
 
 /// The VM that a request names.
-pub fn vm(api: &Api, target: Target<'_>) -> Answer<Object<Vm>> {
+pub fn vm(api: &Api, target: Target<'_>) -> ApiResult<Object<Vm>> {
     Typed::<Vm>::OPERATIONS.check_name(target.name)?;
     let at = api.store.snapshot();
     let scope = scope_uid(&at, target.project)?;
     Ok(object::expect::<Vm>(&at, scope, target.name)?)
 }
 
-fn guest_path(params: &Params) -> Answer<&str> {
+fn guest_path(params: &Params) -> ApiResult<&str> {
     let path = params.text("path").ok_or_else(|| bad("path", "it is needed"))?;
     if !is_guest_path(path) || path.contains('\0') || path.len() > PATH_BYTES_MAX {
         return Err(bad("path", "not an absolute path"));

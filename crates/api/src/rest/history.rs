@@ -5,18 +5,18 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use futures::StreamExt;
-use novacron_model::chain::{Head, Line};
+use novacron_model::chain::{ChainEntry, Head};
 use novacron_model::history::{Filter, Stream};
 use novacron_model::{Error, Project, Result};
 use novacron_store::object;
 use serde_json::{Value, json};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::events::parse_object;
 use super::params::{Params, bad};
-use super::streams::outward;
+use super::streams::response_body;
 use crate::history::{self, BATCH};
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource::{self, list};
 use crate::state::Api;
 
@@ -29,7 +29,7 @@ pub struct Query {
     pub page_token: Option<String>,
 }
 
-pub async fn list(stream: Stream, call: Call) -> Answer<Response> {
+pub async fn list(stream: Stream, call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&[
         "limit",
         "page_token",
@@ -52,7 +52,7 @@ pub async fn list(stream: Stream, call: Call) -> Answer<Response> {
     Ok(Json(page(&call.api, stream, &query).await?).into_response())
 }
 
-fn filter(call: &Call, params: &Params) -> Answer<Filter> {
+fn filter(call: &RequestContext, params: &Params) -> ApiResult<Filter> {
     Ok(Filter {
         project: call.project.clone(),
         object: params.text("object").map(parse_object).transpose()?,
@@ -65,7 +65,7 @@ fn filter(call: &Call, params: &Params) -> Answer<Filter> {
 }
 
 /// One page. The token is the sequence number that the page ended at.
-pub async fn page(api: &Api, stream: Stream, query: &Query) -> Answer<Value> {
+pub async fn page(api: &Api, stream: Stream, query: &Query) -> ApiResult<Value> {
     let at = api.store.snapshot();
     let mut filter = query.filter.clone();
     if let Some(name) = &filter.project {
@@ -94,7 +94,7 @@ pub async fn page(api: &Api, stream: Stream, query: &Query) -> Answer<Value> {
 }
 
 /// Tasks keep their usual form; other entries get their sequence number.
-fn shown(stream: Stream, line: &Line) -> Option<Value> {
+fn shown(stream: Stream, line: &ChainEntry) -> Option<Value> {
     let mut entry: Value = serde_json::from_str(line.entry.get()).ok()?;
     if stream != Stream::Tasks {
         entry["sequence"] = line.sequence.into();
@@ -102,7 +102,7 @@ fn shown(stream: Stream, line: &Line) -> Option<Value> {
     Some(entry)
 }
 
-pub async fn verify(stream: Stream, call: Call) -> Answer<Response> {
+pub async fn verify(stream: Stream, call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["head", "consistent"])?;
     params.flag("consistent")?;
     call.accepts("application/json")?;
@@ -111,7 +111,7 @@ pub async fn verify(stream: Stream, call: Call) -> Answer<Response> {
     Ok(Json(history::verify(&call.api, stream, head).await?).into_response())
 }
 
-pub fn export(stream: Stream, call: &Call) -> Answer<Response> {
+pub fn export(stream: Stream, call: &RequestContext) -> ApiResult<Response> {
     let params = call.params(&["after", "limit"])?;
     let after = params.number("after", 0..=i64::MAX as u64)?.unwrap_or(0);
     let limit = params.number("limit", 1..=i64::MAX as u64)?.unwrap_or(u64::MAX);
@@ -140,10 +140,10 @@ pub fn export(stream: Stream, call: &Call) -> Answer<Response> {
             format!("attachment; filename=\"novacron-{}.jsonl\"", stream.name()),
         ),
     ];
-    Ok((headers, outward(call, pieces.boxed())).into_response())
+    Ok((headers, response_body(call, pieces.boxed())).into_response())
 }
 
-fn text(lines: &[Line]) -> Result<Bytes> {
+fn text(lines: &[ChainEntry]) -> Result<Bytes> {
     let mut text = Vec::new();
     for line in lines {
         serde_json::to_writer(&mut text, line)

@@ -6,18 +6,18 @@ use novacron_model::Node;
 use novacron_model::request::LogSource;
 use novacron_store::object;
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::guests::vm;
 use super::params::Params;
-use super::streams::outward;
+use super::streams::response_body;
 use crate::gateway::ByteStream;
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource::Typed;
 
 const TAIL: u64 = 64 << 10;
 const TAIL_MAX: u64 = 64 << 20;
 
-pub async fn of_vm(call: Call) -> Answer<Response> {
+pub async fn of_vm(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["source", "tail", "follow"])?;
     let source: LogSource = params.word("source")?.unwrap_or_default();
     let (tail, follow) = extent(&params)?;
@@ -26,7 +26,7 @@ pub async fn of_vm(call: Call) -> Answer<Response> {
     Ok(plain(&call, log))
 }
 
-pub async fn of_node(call: Call) -> Answer<Response> {
+pub async fn of_node(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["tail", "follow"])?;
     let (tail, follow) = extent(&params)?;
     Typed::<Node>::OPERATIONS.check_name(&call.name)?;
@@ -36,11 +36,11 @@ pub async fn of_node(call: Call) -> Answer<Response> {
 }
 
 /// The number of trailing bytes, and whether to follow.
-fn extent(params: &Params) -> Answer<(u64, bool)> {
+fn extent(params: &Params) -> ApiResult<(u64, bool)> {
     Ok((params.number("tail", 0..=TAIL_MAX)?.unwrap_or(TAIL), params.flag("follow")?))
 }
 
-fn plain(call: &Call, log: ByteStream) -> Response {
+fn plain(call: &RequestContext, log: ByteStream) -> Response {
     let media = [(header::CONTENT_TYPE, "text/plain; charset=utf-8")];
-    (media, outward(call, log)).into_response()
+    (media, response_body(call, log)).into_response()
 }

@@ -3,22 +3,22 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::params::Params;
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource_metrics::{self, parse_since};
 
-pub async fn vm(call: Call) -> Answer<Response> {
+pub async fn vm(call: RequestContext) -> ApiResult<Response> {
     let since = since(&call)?;
     Ok(Json(resource_metrics::of_vm(&call.api, call.target(), since).await?).into_response())
 }
 
-pub async fn node(call: Call) -> Answer<Response> {
+pub async fn node(call: RequestContext) -> ApiResult<Response> {
     let since = since(&call)?;
     Ok(Json(resource_metrics::of_node(&call.api, &call.name, since).await?).into_response())
 }
 
-pub async fn vms(call: Call) -> Answer<Response> {
+pub async fn vms(call: RequestContext) -> ApiResult<Response> {
     let params = json(&call, &["names"])?;
     let names = params.text("names");
     let names = names.map(|names| names.split(',').map(str::to_owned).collect::<Vec<_>>());
@@ -26,16 +26,16 @@ pub async fn vms(call: Call) -> Answer<Response> {
     Ok(Json(list).into_response())
 }
 
-pub async fn nodes(call: Call) -> Answer<Response> {
+pub async fn nodes(call: RequestContext) -> ApiResult<Response> {
     json(&call, &[])?;
     Ok(Json(resource_metrics::of_nodes(&call.api).await?).into_response())
 }
 
-fn since(call: &Call) -> Answer<Option<novacron_model::Time>> {
+fn since(call: &RequestContext) -> ApiResult<Option<novacron_model::Time>> {
     json(call, &["since"])?.text("since").map(parse_since).transpose()
 }
 
-fn json(call: &Call, known: &[&str]) -> Answer<Params> {
+fn json(call: &RequestContext, known: &[&str]) -> ApiResult<Params> {
     let params = call.params(known)?;
     call.accepts("application/json")?;
     Ok(params)

@@ -6,22 +6,22 @@ use axum::response::{IntoResponse, Response};
 use novacron_control::DeleteOptions;
 use novacron_model::{Kind, Scope, Task};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::params::{Params, bad};
 use super::payload::Payload;
-use crate::problem::Answer;
-use crate::resource::{self, Deleted, Shown, Target, Written, list as lists};
+use crate::problem::ApiResult;
+use crate::resource::{self, Deleted, RenderedObject, Target, Written, list as lists};
+use crate::route_table::{self, Row, Verb, VerbResponse as VerbAnswer};
 use crate::state::Api;
-use crate::table::{self, Answer as VerbAnswer, Row, Verb};
 use crate::verbs;
-use crate::watch::feed::{Feed, Wanted};
+use crate::watch::feed::{Feed, FeedSpec};
 use crate::watch::sse::{self, Form};
 
-pub async fn list(row: Row, call: Call) -> Answer<Response> {
+pub async fn list(row: Row, call: RequestContext) -> ApiResult<Response> {
     let known = ["limit", "page_token", "label", "sort", "watch", "from", "consistent"];
     let params = call.params(&known)?;
     let query = list_query(&params)?;
-    // `Call` has already waited for a consistent read.
+    // `RequestContext` has already waited for a consistent read.
     params.flag("consistent")?;
     params.number("from", FROM)?;
     if params.flag("watch")? {
@@ -32,27 +32,27 @@ pub async fn list(row: Row, call: Call) -> Answer<Response> {
     Ok(Json(page).into_response())
 }
 
-fn list_query(params: &Params) -> Answer<lists::Query> {
+fn list_query(params: &Params) -> ApiResult<lists::Query> {
     let limit = params.number("limit", 1..=lists::LIMIT_MAX as u64)?.unwrap_or(0);
     Ok(lists::Query {
         limit: usize::try_from(limit).unwrap_or(lists::LIMIT_MAX),
         page_token: params.text("page_token").map(str::to_owned),
-        labels: params.all("label").map(lists::parse_label).collect::<Answer<_>>()?,
+        labels: params.all("label").map(lists::parse_label).collect::<ApiResult<_>>()?,
         sort: params.text("sort").map(lists::Sort::parse).transpose()?.unwrap_or_default(),
     })
 }
 
 async fn watch(
     row: Row,
-    call: Call,
+    call: RequestContext,
     params: &Params,
     labels: Vec<(String, String)>,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     call.accepts("text/event-stream")?;
     let from = resume(&call, params)?;
     let project = call.project.clone();
     let live = row.kind == Task::KIND;
-    let wanted = Wanted { rows: vec![row], project, labels, from, live, ..Wanted::default() };
+    let wanted = FeedSpec { rows: vec![row], project, labels, from, live, ..FeedSpec::default() };
     let feed = Feed::open(&call.api, &call.caller, wanted).await?;
     Ok(sse::respond(call.api, call.caller, feed, Form::Plain, call.project))
 }
@@ -60,7 +60,7 @@ async fn watch(
 const FROM: std::ops::RangeInclusive<u64> = 0..=i64::MAX as u64;
 
 /// The revision to resume a stream from; `Last-Event-ID` takes precedence over `from`.
-pub fn resume(call: &Call, params: &Params) -> Answer<Option<u64>> {
+pub fn resume(call: &RequestContext, params: &Params) -> ApiResult<Option<u64>> {
     let last = call.headers.get("last-event-id").and_then(|id| id.to_str().ok());
     match last.filter(|id| !id.is_empty()) {
         None => params.number("from", FROM),
@@ -68,14 +68,14 @@ pub fn resume(call: &Call, params: &Params) -> Answer<Option<u64>> {
     }
 }
 
-pub fn get(row: Row, call: &Call) -> Answer<Response> {
+pub fn get(row: Row, call: &RequestContext) -> ApiResult<Response> {
     call.params(&["consistent"])?.flag("consistent")?;
     call.accepts("application/json")?;
     let shown = resource::read(&call.api, &call.caller, &row, call.target())?;
     Ok(object(StatusCode::OK, &shown))
 }
 
-pub async fn create(row: Row, call: Call, body: Payload) -> Answer<Response> {
+pub async fn create(row: Row, call: RequestContext, body: Payload) -> ApiResult<Response> {
     call.params(&[])?;
     let body = body.required()?;
     let claim = call.claim(&body)?;
@@ -89,7 +89,7 @@ pub async fn create(row: Row, call: Call, body: Payload) -> Answer<Response> {
     Ok(response)
 }
 
-pub async fn patch(row: Row, call: Call, body: Payload) -> Answer<Response> {
+pub async fn patch(row: Row, call: RequestContext, body: Payload) -> ApiResult<Response> {
     call.params(&[])?;
     let (patch, if_match) = (body.required()?, call.if_match());
     let (api, caller) = (&call.api, &call.caller);
@@ -97,7 +97,7 @@ pub async fn patch(row: Row, call: Call, body: Payload) -> Answer<Response> {
     Ok(written(StatusCode::OK, &patched))
 }
 
-pub async fn delete(row: Row, call: Call) -> Answer<Response> {
+pub async fn delete(row: Row, call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["force", "unprotect", "dry_run"])?;
     let options =
         DeleteOptions { force: params.flag("force")?, unprotect: params.flag("unprotect")? };
@@ -116,7 +116,12 @@ pub async fn delete(row: Row, call: Call) -> Answer<Response> {
     }
 }
 
-pub async fn verb(row: Row, verb: &'static Verb, call: Call, body: Payload) -> Answer<Response> {
+pub async fn verb(
+    row: Row,
+    verb: &'static Verb,
+    call: RequestContext,
+    body: Payload,
+) -> ApiResult<Response> {
     call.params(&[])?;
     let body = match verb.body {
         Some(wanted) if wanted.required => body.required()?,
@@ -138,8 +143,8 @@ pub async fn verb(row: Row, verb: &'static Verb, call: Call, body: Payload) -> A
 }
 
 /// A task by its name.
-pub fn task(api: &Api, project: Option<&str>, name: &str) -> Answer<Shown> {
-    let row = table::row_of(Task::KIND);
+pub fn task(api: &Api, project: Option<&str>, name: &str) -> ApiResult<RenderedObject> {
+    let row = route_table::row_of(Task::KIND);
     debug_assert_eq!(row.scope, Scope::Project);
     resource::get(api, &api.store.snapshot(), &row, Target { project, name })
 }
@@ -154,7 +159,7 @@ fn written(status: StatusCode, written: &Written) -> Response {
 }
 
 /// An object with its `ETag`.
-pub fn object(status: StatusCode, shown: &Shown) -> Response {
+pub fn object(status: StatusCode, shown: &RenderedObject) -> Response {
     let mut response = (status, Json(&shown.json)).into_response();
     if let Ok(tag) = HeaderValue::from_str(&format!("\"{}\"", shown.meta.revision)) {
         response.headers_mut().insert(header::ETAG, tag);

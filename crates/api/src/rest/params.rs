@@ -7,7 +7,7 @@ use novacron_model::{Error, Time};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::problem::{Answer, Refusal};
+use crate::problem::{ApiError, ApiResult};
 
 /// The only parameter that may be given several times.
 const REPEATABLE: &str = "label";
@@ -16,7 +16,7 @@ const REPEATABLE: &str = "label";
 pub struct Params(Vec<(String, String)>);
 
 impl Params {
-    pub fn parse(query: &str, known: &[&str]) -> Answer<Self> {
+    pub fn parse(query: &str, known: &[&str]) -> ApiResult<Self> {
         let mut pairs: Vec<(String, String)> = Vec::new();
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
             if !known.contains(&name.as_ref()) {
@@ -26,7 +26,7 @@ impl Params {
                     [] => "this path takes no parameters".to_owned(),
                     _ => format!("supported parameters: {}", known.join(", ")),
                 };
-                return Err(Refusal::malformed(Error::invalid(name, message).hint(hint)));
+                return Err(ApiError::malformed(Error::invalid(name, message).hint(hint)));
             }
             if name != REPEATABLE && pairs.iter().any(|(held, _)| *held == name) {
                 return Err(bad(&name, "given more than once"));
@@ -44,7 +44,7 @@ impl Params {
         self.0.iter().filter(move |(held, _)| held == name).map(|(_, value)| value.as_str())
     }
 
-    pub fn flag(&self, name: &str) -> Answer<bool> {
+    pub fn flag(&self, name: &str) -> ApiResult<bool> {
         match self.text(name) {
             None | Some("false") => Ok(false),
             Some("true") => Ok(true),
@@ -52,7 +52,7 @@ impl Params {
         }
     }
 
-    pub fn number(&self, name: &str, range: RangeInclusive<u64>) -> Answer<Option<u64>> {
+    pub fn number(&self, name: &str, range: RangeInclusive<u64>) -> ApiResult<Option<u64>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         let plain = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let number = text.parse().ok().filter(|number| plain && range.contains(number));
@@ -61,13 +61,13 @@ impl Params {
     }
 
     /// RFC 3339.
-    pub fn time(&self, name: &str) -> Answer<Option<Time>> {
+    pub fn time(&self, name: &str) -> ApiResult<Option<Time>> {
         let time = self.text(name).map(str::parse::<Time>).transpose();
         time.map_err(|error| bad(name, &error.message))
     }
 
     /// Parses a parameter as an enum value.
-    pub fn word<T: DeserializeOwned>(&self, name: &str) -> Answer<Option<T>> {
+    pub fn word<T: DeserializeOwned>(&self, name: &str) -> ApiResult<Option<T>> {
         let Some(text) = self.text(name) else { return Ok(None) };
         serde_json::from_value(Value::from(text))
             .map(Some)
@@ -75,6 +75,6 @@ impl Params {
     }
 }
 
-pub fn bad(name: &str, what: &str) -> Refusal {
-    Refusal::malformed(Error::invalid(name, format!("{name}: {what}")))
+pub fn bad(name: &str, what: &str) -> ApiError {
+    ApiError::malformed(Error::invalid(name, format!("{name}: {what}")))
 }

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 
 use crate::auth::Caller;
-use crate::problem::{Answer, Refusal};
+use crate::problem::{ApiError, ApiResult};
 use crate::resource::body;
 use crate::state::Api;
 
@@ -31,14 +31,14 @@ const TIME_MAX: Duration = Duration::from_secs(30);
 pub struct Payload(Option<Value>);
 
 impl Payload {
-    pub fn required(self) -> Answer<Value> {
+    pub fn required(self) -> ApiResult<Value> {
         self.0.ok_or_else(|| {
-            Refusal::malformed(Error::new(Code::Invalid, "the request needs a JSON body"))
+            ApiError::malformed(Error::new(Code::Invalid, "the request needs a JSON body"))
         })
     }
 
     /// Decodes the body strictly.
-    pub fn into<T: Serialize + DeserializeOwned>(self) -> Answer<T> {
+    pub fn into<T: Serialize + DeserializeOwned>(self) -> ApiResult<T> {
         body::strict(self.required()?)
     }
 
@@ -53,9 +53,9 @@ impl Payload {
 }
 
 impl FromRequest<Arc<Api>> for Payload {
-    type Rejection = Refusal;
+    type Rejection = ApiError;
 
-    async fn from_request(request: Request, _api: &Arc<Api>) -> Answer<Self> {
+    async fn from_request(request: Request, _api: &Arc<Api>) -> ApiResult<Self> {
         let known = request.extensions().get::<Caller>().is_some();
         let (parts, body) = request.into_parts();
         let max = if known { BYTES_MAX } else { STRANGERS_BYTES_MAX };
@@ -65,11 +65,11 @@ impl FromRequest<Arc<Api>> for Payload {
             Ok(Ok(None)) => return Err(too_large(max)),
             Ok(Err(_)) => {
                 let error = Error::new(Code::Invalid, "the body could not be read to its end");
-                return Err(Refusal::malformed(error));
+                return Err(ApiError::malformed(error));
             }
             Err(_) => {
                 let error = Error::new(Code::Timeout, "the body took too long to arrive");
-                return Err(Refusal::new(StatusCode::REQUEST_TIMEOUT, error));
+                return Err(ApiError::new(StatusCode::REQUEST_TIMEOUT, error));
             }
         };
         if bytes.is_empty() {
@@ -78,7 +78,7 @@ impl FromRequest<Arc<Api>> for Payload {
         check_type(&parts.headers)?;
         let mut value = serde_json::from_slice(&bytes).map_err(|error| {
             let error = Error::new(Code::Invalid, format!("the body is not JSON: {error}"));
-            Refusal::malformed(error)
+            ApiError::malformed(error)
         })?;
         body::whole_numbers(&mut value);
         Ok(Self(Some(value)))
@@ -100,12 +100,12 @@ async fn read(mut body: Body, max: usize, dropped: usize) -> Result<Option<Bytes
     Ok((size <= max).then(|| bytes.freeze()))
 }
 
-fn too_large(max: usize) -> Refusal {
+fn too_large(max: usize) -> ApiError {
     let message = format!("the body is larger than {} KiB", max >> 10);
     Error::new(Code::TooLarge, message).into()
 }
 
-fn check_type(headers: &HeaderMap) -> Answer<()> {
+fn check_type(headers: &HeaderMap) -> ApiResult<()> {
     let given = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     let media = given.unwrap_or_default().split(';').next().unwrap_or_default().trim();
     let known = ["application/json", "application/merge-patch+json"];
@@ -114,5 +114,5 @@ fn check_type(headers: &HeaderMap) -> Answer<()> {
     }
     let error = Error::invalid("Content-Type", "the body must be JSON");
     let error = error.hint("send Content-Type: application/json");
-    Err(Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error))
+    Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, error))
 }

@@ -10,41 +10,41 @@ use novacron_model::request::BalanceRequest;
 use novacron_model::{Error, Node, Scope, Vm, project};
 use novacron_store::object;
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::objects;
 use super::payload::Payload;
-use crate::audit::Deed;
+use crate::audit::AuditedAction;
 use crate::auth::Caller;
-use crate::edge;
-use crate::problem::Answer;
-use crate::resource::{Shown, Target, Typed, body, commit, scope_uid};
+use crate::entropy;
+use crate::problem::ApiResult;
+use crate::resource::{RenderedObject, Target, Typed, body, commit, scope_uid};
 use crate::state::Api;
 
-pub async fn explain(call: Call) -> Answer<Response> {
+pub async fn explain(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     call.accepts("application/json")?;
     Ok(Json(explanation(&call.api, call.target())?).into_response())
 }
 
-pub async fn without(call: Call) -> Answer<Response> {
+pub async fn without(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     call.accepts("application/json")?;
-    Ok(Json(rehearsal(&call.api, &call.name)?).into_response())
+    Ok(Json(dry_run(&call.api, &call.name)?).into_response())
 }
 
-pub async fn drained(call: Call) -> Answer<Response> {
+pub async fn drained(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     call.accepts("application/json")?;
     Ok(Json(drain(&call.api, &call.name)?).into_response())
 }
 
-pub async fn balance(call: Call) -> Answer<Response> {
+pub async fn balance(call: RequestContext) -> ApiResult<Response> {
     let gain = call.params(&["gain"])?.number("gain", 1..=100)?;
     call.accepts("application/json")?;
     Ok(Json(proposal(&call.api, gain)?).into_response())
 }
 
-pub async fn apply_balance(call: Call, body: Payload) -> Answer<Response> {
+pub async fn apply_balance(call: RequestContext, body: Payload) -> ApiResult<Response> {
     call.params(&[])?;
     let body: BalanceRequest = body::strict(body.or_empty())?;
     let task = rebalance(&call.api, &call.caller, &body).await?;
@@ -52,7 +52,7 @@ pub async fn apply_balance(call: Call, body: Payload) -> Answer<Response> {
 }
 
 /// Explains a VM's placement, or why it has no node.
-pub fn explanation(api: &Api, target: Target<'_>) -> Answer<Explanation> {
+pub fn explanation(api: &Api, target: Target<'_>) -> ApiResult<Explanation> {
     Typed::<Vm>::OPERATIONS.check_name(target.name)?;
     let at = api.store.snapshot();
     let vm = object::expect::<Vm>(&at, scope_uid(&at, target.project)?, target.name)?;
@@ -60,32 +60,36 @@ pub fn explanation(api: &Api, target: Target<'_>) -> Answer<Explanation> {
 }
 
 /// Where the VMs of a node would go without it.
-pub fn rehearsal(api: &Api, node: &str) -> Answer<Rehearsal> {
+pub fn dry_run(api: &Api, node: &str) -> ApiResult<Rehearsal> {
     Typed::<Node>::OPERATIONS.check_name(node)?;
     let at = api.store.snapshot();
     Ok(scheduler::without(&at, &object::expect::<Node>(&at, None, node)?)?)
 }
 
 /// Where the VMs of a node would go if it were drained.
-pub fn drain(api: &Api, node: &str) -> Answer<Rehearsal> {
+pub fn drain(api: &Api, node: &str) -> ApiResult<Rehearsal> {
     Typed::<Node>::OPERATIONS.check_name(node)?;
     let at = api.store.snapshot();
     let node = object::expect::<Node>(&at, None, node)?;
-    Ok(maintenance::rehearse(&at, &node, edge::now())?)
+    Ok(maintenance::dry_run_drain(&at, &node, entropy::now())?)
 }
 
 /// Proposes migrations that even out node load. `gain` is in percentage points.
-pub fn proposal(api: &Api, gain: Option<u64>) -> Answer<Balance> {
+pub fn proposal(api: &Api, gain: Option<u64>) -> ApiResult<Balance> {
     let gain = gain.map(|gain| u32::try_from(gain).unwrap_or(u32::MAX));
-    Ok(balances::propose(&api.store.snapshot(), &BalanceRequest { gain }, edge::now())?)
+    Ok(balances::propose(&api.store.snapshot(), &BalanceRequest { gain }, entropy::now())?)
 }
 
 /// Starts these migrations and returns the task.
-pub async fn rebalance(api: &Api, caller: &Caller, body: &BalanceRequest) -> Answer<Shown> {
+pub async fn rebalance(
+    api: &Api,
+    caller: &Caller,
+    body: &BalanceRequest,
+) -> ApiResult<RenderedObject> {
     let home = Some(project::DEFAULT);
     let admit =
         |request: &mut novacron_control::Request<'_>| Ok((balances::apply(request, body)?, ()));
-    let deed = Deed { kind: "cluster", scope: Scope::Cluster, verb: "balance", name: "" };
+    let deed = AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "balance", name: "" };
     let ((), task) = commit::admitted(api, caller, deed, home, admit).await?;
     let task = task.ok_or_else(|| Error::internal("a balance without a task"))?;
     objects::task(api, home, &task.to_string())

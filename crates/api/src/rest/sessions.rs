@@ -10,15 +10,15 @@ use axum::response::{IntoResponse, Response};
 use novacron_model::Error;
 use novacron_model::session::{RefreshSession, SignIn};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::payload::Payload;
 use crate::REFRESH_COOKIE;
 use crate::auth::sessions::Granted;
-use crate::auth::{Visitor, account, guard, links, providers, sessions, sign_in};
-use crate::problem::{Answer, Refusal};
+use crate::auth::{ClientInfo, account, guard, links, providers, sessions, sign_in};
+use crate::problem::{ApiError, ApiResult};
 use crate::state::Api;
 
-pub async fn show(call: Call) -> Answer<Response> {
+pub async fn show(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     call.accepts("application/json")?;
     Ok(Json(sessions::describe(&call.api, &call.caller)).into_response())
@@ -26,9 +26,9 @@ pub async fn show(call: Call) -> Answer<Response> {
 
 pub async fn open(
     State(api): State<Arc<Api>>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(visitor): Extension<ClientInfo>,
     body: Payload,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     ready(&api)?;
     let asked: SignIn = body.into()?;
     let tokens = asked.tokens;
@@ -36,16 +36,16 @@ pub async fn open(
     answer(StatusCode::CREATED, granted, tokens, visitor)
 }
 
-pub async fn offer_providers(State(api): State<Arc<Api>>) -> Answer<Response> {
+pub async fn offer_providers(State(api): State<Arc<Api>>) -> ApiResult<Response> {
     ready(&api)?;
     Ok(Json(providers::offered(&api)).into_response())
 }
 
 pub async fn begin(
     State(api): State<Arc<Api>>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(visitor): Extension<ClientInfo>,
     body: Payload,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     ready(&api)?;
     Ok(private(Json(providers::begin(&api, visitor, &body.into()?).await?).into_response()))
 }
@@ -53,23 +53,26 @@ pub async fn begin(
 /// Browsers send a cookie and no body.
 pub async fn renew(
     State(api): State<Arc<Api>>,
-    Extension(visitor): Extension<Visitor>,
+    Extension(visitor): Extension<ClientInfo>,
     headers: HeaderMap,
     body: Payload,
-) -> Answer<Response> {
+) -> ApiResult<Response> {
     ready(&api)?;
     let tokens = !body.is_absent();
     let shown = if tokens {
         body.into::<RefreshSession>()?.refresh
     } else {
         let cookie = guard::cookie(&headers, REFRESH_COOKIE);
-        cookie.ok_or_else(Refusal::unauthenticated)?.to_owned()
+        cookie.ok_or_else(ApiError::unauthenticated)?.to_owned()
     };
     let granted = sessions::renew(&api, visitor, &shown).await?;
     answer(StatusCode::OK, granted, tokens, visitor)
 }
 
-pub async fn end(Extension(visitor): Extension<Visitor>, call: Call) -> Answer<Response> {
+pub async fn end(
+    Extension(visitor): Extension<ClientInfo>,
+    call: RequestContext,
+) -> ApiResult<Response> {
     call.params(&[])?;
     sessions::sign_out(&call.api, &call.caller).await?;
     let mut response = StatusCode::NO_CONTENT.into_response();
@@ -77,7 +80,7 @@ pub async fn end(Extension(visitor): Extension<Visitor>, call: Call) -> Answer<R
     Ok(response)
 }
 
-fn ready(api: &Api) -> Answer<()> {
+fn ready(api: &Api) -> ApiResult<()> {
     if api.config.readiness.is_ready() {
         return Ok(());
     }
@@ -88,8 +91,8 @@ fn answer(
     status: StatusCode,
     granted: Granted,
     tokens: bool,
-    visitor: Visitor,
-) -> Answer<Response> {
+    visitor: ClientInfo,
+) -> ApiResult<Response> {
     let Granted { mut session, tokens: made } = granted;
     if tokens {
         session.tokens = Some(made);
@@ -100,7 +103,7 @@ fn answer(
     Ok(response)
 }
 
-fn set_cookies(response: &mut Response, lines: [String; 2]) -> Answer<()> {
+fn set_cookies(response: &mut Response, lines: [String; 2]) -> ApiResult<()> {
     for line in lines {
         let line =
             HeaderValue::from_str(&line).map_err(|error| Error::internal(error.to_string()))?;
@@ -116,26 +119,26 @@ fn private(mut response: Response) -> Response {
     response
 }
 
-pub async fn link(call: Call) -> Answer<Response> {
+pub async fn link(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     let link = links::sign_in(&call.api, &call.caller).await?;
     Ok(private((StatusCode::CREATED, Json(link)).into_response()))
 }
 
-pub async fn change_password(call: Call, body: Payload) -> Answer<StatusCode> {
+pub async fn change_password(call: RequestContext, body: Payload) -> ApiResult<StatusCode> {
     call.params(&[])?;
     account::change_password(&call.api, &call.caller, body.into()?).await?;
     Ok(StatusCode::NO_CONTENT)
 }
 
-pub async fn offer_second_factor(call: Call) -> Answer<Response> {
+pub async fn offer_second_factor(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     call.accepts("application/json")?;
     let offer = account::offer_second_factor(&call.api, &call.caller)?;
     Ok(private(Json(offer).into_response()))
 }
 
-pub async fn choose_second_factor(call: Call, body: Payload) -> Answer<Response> {
+pub async fn choose_second_factor(call: RequestContext, body: Payload) -> ApiResult<Response> {
     call.params(&[])?;
     let codes = account::choose_second_factor(&call.api, &call.caller, body.into()?).await?;
     Ok(private(Json(codes).into_response()))

@@ -9,8 +9,8 @@ use futures::{SinkExt, StreamExt, TryStreamExt};
 use novacron_model::{Code, Error};
 use tokio::time::{Instant, timeout};
 
-use super::call::Call;
-use crate::auth::watchdog;
+use super::context::RequestContext;
+use crate::auth::stream_expiry;
 use crate::gateway::ByteStream;
 
 /// How long a client may pause in the middle of a file.
@@ -22,7 +22,7 @@ const READ_LEAST: u64 = 1 << 20;
 const READ_WITHIN: Duration = Duration::from_mins(1);
 
 /// What a client sends, chunk by chunk.
-pub fn inward(body: Body) -> ByteStream {
+pub fn request_stream(body: Body) -> ByteStream {
     let chunks = body.into_data_stream();
     futures::stream::unfold(Some(chunks), |chunks| async {
         let mut chunks = chunks?;
@@ -40,17 +40,17 @@ pub fn inward(body: Body) -> ByteStream {
 }
 
 /// A response body that streams until the caller's credential becomes invalid.
-pub fn outward(call: &Call, content: ByteStream) -> Body {
-    let ended = Box::pin(watchdog::ended(call.api.clone(), call.caller.clone()));
+pub fn response_body(call: &RequestContext, content: ByteStream) -> Body {
+    let ended = Box::pin(stream_expiry::ended(call.api.clone(), call.caller.clone()));
     Body::from_stream(content.take_until(ended).map_err(std::io::Error::other))
 }
 
 /// Drops `content`, and the space or slot that it holds, when the reader stalls or falls below the
 /// minimum rate. The reader then gets a truncated body.
-pub fn while_read(mut content: ByteStream) -> ByteStream {
+pub fn with_min_rate(mut content: ByteStream) -> ByteStream {
     let (mut reader, chunks) = mpsc::channel(0);
     tokio::spawn(async move {
-        let mut pace = Pace::default();
+        let mut pace = MinRate::default();
         while let Some(chunk) = content.next().await {
             let size = chunk.as_ref().map_or(0, |bytes| bytes.len() as u64);
             let asked = Instant::now();
@@ -66,12 +66,12 @@ pub fn while_read(mut content: ByteStream) -> ByteStream {
 
 /// Tracks a reader's throughput. Time spent producing the content does not count against it.
 #[derive(Default)]
-struct Pace {
+struct MinRate {
     taken: u64,
     waited: Duration,
 }
 
-impl Pace {
+impl MinRate {
     /// The remaining time to wait for the reader.
     fn left(&self) -> Duration {
         READ_WITHIN.saturating_sub(self.waited)
@@ -109,7 +109,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_file_is_let_go_when_it_is_not_read_on() {
         let (content, held) = endless(READ_LEAST);
-        let mut read = while_read(content);
+        let mut read = with_min_rate(content);
         for _ in 0..10 {
             sleep(READ_WITHIN / 2).await;
             read.next().await.unwrap().unwrap();
@@ -123,7 +123,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_file_is_let_go_when_it_is_read_to_keep_its_place() {
         let (content, held) = endless(READ_LEAST / 8);
-        let mut read = while_read(content);
+        let mut read = with_min_rate(content);
         for _ in 0..10 {
             sleep(READ_WITHIN / 2).await;
             read.next().await;
@@ -138,7 +138,7 @@ mod tests {
             sleep(READ_WITHIN / 2).await;
             chunk
         });
-        let mut read = while_read(slow.boxed());
+        let mut read = with_min_rate(slow.boxed());
         for _ in 0..10 {
             read.next().await.unwrap().unwrap();
         }
@@ -148,7 +148,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_file_is_let_go_with_its_reader() {
         let (content, held) = endless(1);
-        let mut read = while_read(content);
+        let mut read = with_min_rate(content);
         read.next().await.unwrap().unwrap();
         drop(read);
         sleep(Duration::from_millis(1)).await;

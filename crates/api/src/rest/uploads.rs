@@ -13,12 +13,12 @@ use novacron_model::image::Uploaded;
 use novacron_model::{Code, Error, Image, Object, Task};
 use novacron_store::{Snapshot, object};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::objects;
-use super::streams::inward;
-use crate::problem::{Answer, Refusal};
+use super::streams::request_stream;
+use crate::problem::{ApiError, ApiResult};
 use crate::resource::{Typed, scope_uid};
-use crate::server::handed::Handed;
+use crate::server::fd_passing::ReceivedFd;
 
 /// Where a part begins, as in the IETF's draft of resumable uploads.
 pub const OFFSET: HeaderName = HeaderName::from_static("upload-offset");
@@ -29,7 +29,11 @@ pub const LENGTH: HeaderName = HeaderName::from_static("upload-length");
 pub const FROM: HeaderName = HeaderName::from_static("upload-from");
 const DESCRIPTOR: &[u8] = b"descriptor";
 
-pub async fn upload(call: Call, handed: Option<Extension<Handed>>, body: Body) -> Answer<Response> {
+pub async fn upload(
+    call: RequestContext,
+    handed: Option<Extension<ReceivedFd>>,
+    body: Body,
+) -> ApiResult<Response> {
     call.params(&[])?;
     let image = image(&call)?;
     if let Some(from) = call.headers.get(FROM) {
@@ -46,14 +50,14 @@ pub async fn upload(call: Call, handed: Option<Extension<Handed>>, body: Body) -
     }
     let length = call.headers.get(header::CONTENT_LENGTH);
     let length = length.and_then(|value| value.to_str().ok()?.parse().ok());
-    call.api.gateway.upload(&image, length, inward(body)).await?;
+    call.api.gateway.upload(&image, length, request_stream(body)).await?;
     accepted(&call, &image)
 }
 
-fn file(from: &HeaderValue, handed: Option<File>) -> Answer<File> {
+fn file(from: &HeaderValue, handed: Option<File>) -> ApiResult<File> {
     if from.as_bytes() != DESCRIPTOR {
         let error = Error::invalid("Upload-From", "the header must be `descriptor` or absent");
-        return Err(Refusal::malformed(error));
+        return Err(ApiError::malformed(error));
     }
     handed.ok_or_else(|| {
         let error = Error::invalid("Upload-From", "no open file came with the request");
@@ -62,18 +66,23 @@ fn file(from: &HeaderValue, handed: Option<File>) -> Answer<File> {
 }
 
 /// Returns the upload's progress.
-pub async fn uploaded(call: Call) -> Answer<Response> {
+pub async fn uploaded(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     let uploaded = call.api.gateway.uploaded(&image(&call)?).await?;
     Ok(progress(uploaded))
 }
 
-async fn part(call: &Call, image: &Object<Image>, offset: u64, body: Body) -> Answer<Response> {
+async fn part(
+    call: &RequestContext,
+    image: &Object<Image>,
+    offset: u64,
+    body: Body,
+) -> ApiResult<Response> {
     let total = number(call, &LENGTH)?.ok_or_else(|| {
         let error = Error::invalid("Upload-Length", "a partial upload needs the total length");
-        Refusal::malformed(error.hint("send Upload-Length with Upload-Offset"))
+        ApiError::malformed(error.hint("send Upload-Length with Upload-Offset"))
     })?;
-    let uploaded = call.api.gateway.upload_part(image, offset, total, inward(body)).await?;
+    let uploaded = call.api.gateway.upload_part(image, offset, total, request_stream(body)).await?;
     if uploaded.complete { accepted(call, image) } else { Ok(progress(uploaded)) }
 }
 
@@ -83,29 +92,29 @@ fn progress(uploaded: Uploaded) -> Response {
     ([never, offset], Json(uploaded)).into_response()
 }
 
-fn accepted(call: &Call, image: &Object<Image>) -> Answer<Response> {
+fn accepted(call: &RequestContext, image: &Object<Image>) -> ApiResult<Response> {
     let task = import_task(&call.api.store.snapshot(), image)?;
     let shown = objects::task(&call.api, call.project(), task.name())?;
     Ok(objects::object(StatusCode::ACCEPTED, &shown))
 }
 
-fn image(call: &Call) -> Answer<Object<Image>> {
+fn image(call: &RequestContext) -> ApiResult<Object<Image>> {
     Typed::<Image>::OPERATIONS.check_name(&call.name)?;
     let at = call.api.store.snapshot();
     let scope = scope_uid(&at, call.project())?;
     Ok(object::expect::<Image>(&at, scope, &call.name)?)
 }
 
-fn number(call: &Call, name: &HeaderName) -> Answer<Option<u64>> {
+fn number(call: &RequestContext, name: &HeaderName) -> ApiResult<Option<u64>> {
     let Some(value) = call.headers.get(name) else { return Ok(None) };
     let number = value.to_str().ok().and_then(|text| text.parse().ok());
     let shown = if *name == OFFSET { "Upload-Offset" } else { "Upload-Length" };
-    let bad = || Refusal::malformed(Error::invalid(shown, "must be a number of bytes"));
+    let bad = || ApiError::malformed(Error::invalid(shown, "must be a number of bytes"));
     number.map(Some).ok_or_else(bad)
 }
 
 /// The newest task about an image: its import.
-fn import_task(at: &Snapshot, image: &Object<Image>) -> Answer<Object<Task>> {
+fn import_task(at: &Snapshot, image: &Object<Image>) -> ApiResult<Object<Task>> {
     let tasks = object::indexed::<Task>(at, index::TARGET, &image.meta.uid.to_string());
     let none = || Error::conflict(format!("image \"{}\" has no task any more", image.name()));
     Ok(tasks.into_iter().next_back().ok_or_else(none)?)

@@ -14,11 +14,11 @@ use novacron_model::usage::{
 use novacron_model::{Error, Kind, Project, Time};
 use serde::Deserialize;
 
-use super::call::Call;
+use super::context::RequestContext;
 use crate::history::BATCH;
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::state::Api;
-use crate::{edge, resource};
+use crate::{entropy, resource};
 
 const ROWS_MAX: usize = 100_000;
 
@@ -38,7 +38,7 @@ enum Format {
     Csv,
 }
 
-pub async fn show(call: Call) -> Answer<Response> {
+pub async fn show(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["since", "until", "by", "format"])?;
     let (since, until) = (params.time("since")?, params.time("until")?);
     let by = params.word("by")?.unwrap_or_default();
@@ -56,8 +56,8 @@ pub async fn show(call: Call) -> Answer<Response> {
     Ok((headers, csv(&report)).into_response())
 }
 
-pub async fn report(api: &Api, query: &Query) -> Answer<UsageReport> {
-    let (at, now) = (api.store.snapshot(), edge::now());
+pub async fn report(api: &Api, query: &Query) -> ApiResult<UsageReport> {
+    let (at, now) = (api.store.snapshot(), entropy::now());
     let uid = resource::scope_uid(&at, query.project.as_deref())?;
     let (since, until) = hours(query, now)?;
     let object = query.project.clone().map(|name| (Project::KIND.to_owned(), name));
@@ -91,7 +91,7 @@ pub async fn report(api: &Api, query: &Query) -> Answer<UsageReport> {
 }
 
 /// Rounds both ends down to the hour, so that adjacent reports count each hour once.
-fn hours(query: &Query, now: Time) -> Answer<(Time, Time)> {
+fn hours(query: &Query, now: Time) -> ApiResult<(Time, Time)> {
     let until = UsagePeriod::Hour.start(query.until.unwrap_or(now.plus(HOUR)));
     let month = UsagePeriod::Month.start(now.min(Time(until.0 - 1)));
     let since = UsagePeriod::Hour.start(query.since.unwrap_or(month));

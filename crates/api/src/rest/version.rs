@@ -7,21 +7,21 @@ use novacron_control::member::version;
 use novacron_model::Scope;
 use novacron_model::cluster::ClusterVersion;
 
-use super::call::Call;
-use crate::audit::Deed;
+use super::context::RequestContext;
+use crate::audit::AuditedAction;
 use crate::auth::Caller;
-use crate::problem::Answer;
+use crate::problem::ApiResult;
 use crate::resource::commit;
 use crate::state::Api;
 
-pub async fn activate(call: Call) -> Answer<Response> {
+pub async fn activate(call: RequestContext) -> ApiResult<Response> {
     call.params(&[])?;
     Ok(Json(activated(&call.api, &call.caller).await?).into_response())
 }
 
 /// Activates the newest version that all members support and returns the resulting status.
-pub async fn activated(api: &Api, caller: &Caller) -> Answer<ClusterVersion> {
+pub async fn activated(api: &Api, caller: &Caller) -> ApiResult<ClusterVersion> {
     let admit = |request: &mut Request<'_>| Ok(version::activate(request)?);
-    let deed = Deed { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };
+    let deed = AuditedAction { kind: "cluster", scope: Scope::Cluster, verb: "activate", name: "" };
     Ok(commit::admitted(api, caller, deed, None, admit).await?.0)
 }

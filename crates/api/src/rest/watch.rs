@@ -3,28 +3,28 @@
 use axum::response::Response;
 use novacron_model::{Kind, Task, project};
 
-use super::call::Call;
+use super::context::RequestContext;
 use super::events::Filter;
 use super::objects::resume;
 use super::params::bad;
-use crate::access;
-use crate::problem::Answer;
+use crate::authz;
+use crate::problem::ApiResult;
 use crate::resource;
-use crate::table::{self, Row};
-use crate::watch::feed::{Feed, Wanted};
+use crate::route_table::{self, Row};
+use crate::watch::feed::{Feed, FeedSpec};
 use crate::watch::sse::{self, Form};
 
 const EVENTS: &str = "events";
 
-pub async fn watch(call: Call) -> Answer<Response> {
+pub async fn watch(call: RequestContext) -> ApiResult<Response> {
     let params = call.params(&["project", "kinds", "from"])?;
     let project = params.text("project").unwrap_or(project::DEFAULT).to_owned();
     let at = call.api.store.snapshot();
-    access::enter(&at, &call.caller, &project)?;
+    authz::enter(&at, &call.caller, &project)?;
     resource::project_uid(&at, &project)?;
     let (rows, events) = kinds(params.text("kinds"))?;
     let from = resume(&call, &params)?;
-    let wanted = Wanted {
+    let wanted = FeedSpec {
         live: rows.iter().any(|row| row.kind == Task::KIND),
         rows,
         project: Some(project.clone()),
@@ -34,15 +34,15 @@ pub async fn watch(call: Call) -> Answer<Response> {
             cluster: true,
             ..Filter::default()
         }),
-        ..Wanted::default()
+        ..FeedSpec::default()
     };
     let feed = Feed::open(&call.api, &call.caller, wanted).await?;
     Ok(sse::respond(call.api, call.caller, feed, Form::Named, Some(project)))
 }
 
 /// The kinds that `kinds` names, and whether events are among them.
-fn kinds(text: Option<&str>) -> Answer<(Vec<Row>, bool)> {
-    let all = table::rows();
+fn kinds(text: Option<&str>) -> ApiResult<(Vec<Row>, bool)> {
+    let all = route_table::rows();
     let Some(text) = text else { return Ok((all.to_vec(), true)) };
     let (mut rows, mut events) = (Vec::<Row>::new(), false);
     for name in text.split(',') {

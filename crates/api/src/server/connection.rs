@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-use super::handed::{Handed, Taking};
+use super::fd_passing::{FdStream, ReceivedFd};
 use super::unix;
 use crate::auth::Peer;
 
@@ -91,7 +91,7 @@ impl Serving {
                 continue;
             }
             let serving = self.clone();
-            let (stream, handed) = Taking::new(stream);
+            let (stream, handed) = FdStream::new(stream);
             self.connections.spawn(async move {
                 serving.client(stream, Peer::Unix { uid }, Some(handed), permit).await;
             });
@@ -111,7 +111,7 @@ impl Serving {
         self,
         stream: S,
         peer: Peer,
-        handed: Option<Handed>,
+        handed: Option<ReceivedFd>,
         _permit: OwnedSemaphorePermit,
     ) where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -120,7 +120,7 @@ impl Serving {
     }
 
     /// `handed` receives the file descriptors passed on the connection.
-    async fn http<S>(self, stream: S, peer: Peer, handed: Option<Handed>)
+    async fn http<S>(self, stream: S, peer: Peer, handed: Option<ReceivedFd>)
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {

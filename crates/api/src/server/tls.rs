@@ -21,7 +21,7 @@ use super::names;
 use crate::config::{ApiConfig, TlsFiles};
 
 /// Clients refuse server certificates that live longer than 825 days.
-const LASTS: Duration = Duration::from_hours(800 * 24);
+const CERT_LIFETIME: Duration = Duration::from_hours(800 * 24);
 
 /// The public part of the server's own CA.
 #[derive(Debug, Clone)]
@@ -48,7 +48,7 @@ pub(super) fn setup(config: &ApiConfig, addresses: &[SocketAddr]) -> Result<Tls>
         return Ok(Tls { acceptor: Some(acceptor(chain, key)?), authority: None });
     }
     let folder = if config.upwards.is_some() { "worker-tls" } else { "tls" };
-    let ca = Ca::load_or_make(&config.data_dir.join(folder))?;
+    let ca = Ca::load_or_create(&config.data_dir.join(folder))?;
     let (chain, key) = issue(&ca, names::for_certificate(config, addresses))?;
     let authority = Authority { fingerprint: ca.fingerprint(), ca_pem: ca.pem().to_owned() };
     Ok(Tls { acceptor: Some(acceptor(chain, key)?), authority: Some(authority) })
@@ -84,7 +84,7 @@ fn acceptor(chain: Chain, key: PrivateKeyDer<'static>) -> Result<TlsAcceptor> {
 
 fn issue(ca: &Ca, names: Vec<String>) -> Result<(Chain, PrivateKeyDer<'static>)> {
     let key = KeyPair::generate().map_err(|error| broken(&error))?;
-    let signed = ca.issue(&key, names, Purpose::Server, LASTS)?;
+    let signed = ca.issue(&key, names, Purpose::Server, CERT_LIFETIME)?;
     let private = PrivateKeyDer::try_from(key.serialize_der()).map_err(Error::internal)?;
     Ok((vec![signed], private))
 }

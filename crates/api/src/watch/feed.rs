@@ -14,18 +14,18 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::listing::Listing;
-use super::{Notice, Told};
-use crate::access::concern::{OF_TENANTS, Sight};
+use super::{FeedItem, Notice};
 use crate::auth::Caller;
-use crate::problem::Answer;
-use crate::resource::{self, Shown, list};
+use crate::authz::visibility::{OF_TENANTS, Visibility};
+use crate::problem::ApiResult;
+use crate::resource::{self, RenderedObject, list};
 use crate::rest::events;
+use crate::route_table::Row;
 use crate::state::Api;
-use crate::table::Row;
 
 /// What a feed follows.
 #[derive(Debug, Clone, Default)]
-pub struct Wanted {
+pub struct FeedSpec {
     pub rows: Vec<Row>,
     /// Set for project-scoped kinds.
     pub project: Option<String>,
@@ -48,7 +48,7 @@ const LIVE_PAUSE: Duration = Duration::from_millis(100);
 
 pub struct Feed {
     api: Arc<Api>,
-    sight: Option<Sight>,
+    sight: Option<Visibility>,
     parts: Vec<Part>,
     labels: Vec<(String, String)>,
     listing: Option<Listing>,
@@ -58,7 +58,7 @@ pub struct Feed {
     filter: events::Filter,
     live: Option<watch::Receiver<u64>>,
     live_due: Option<Instant>,
-    queue: VecDeque<Told>,
+    queue: VecDeque<FeedItem>,
     /// Uids of the objects sent so far, by object key, for their `gone` notices.
     known: BTreeMap<String, Uuid>,
     /// Running tasks sent so far: their spec and last reported progress.
@@ -68,14 +68,14 @@ pub struct Feed {
 impl Feed {
     /// Opens a feed, omitting anything that the caller may not read. If `from` is ahead of this
     /// node, waits for the node to catch up, so that the watcher never sees older state.
-    pub async fn open(api: &Arc<Api>, caller: &Caller, wanted: Wanted) -> Answer<Self> {
+    pub async fn open(api: &Arc<Api>, caller: &Caller, wanted: FeedSpec) -> ApiResult<Self> {
         let ahead = wanted.from.is_some_and(|from| from > api.store.snapshot().revision());
         if ahead && !api.config.cluster.catch_up().await {
             let error = Error::unavailable("this node has not yet reached the requested revision");
             return Err(error.hint("try again once there is a leader, or omit `from`").into());
         }
         let at = api.store.snapshot();
-        let sight = Sight::of(&at, caller);
+        let sight = Visibility::of(&at, caller);
         let wanted = sight.iter().fold(wanted, narrowed);
         let mut parts = Vec::new();
         for row in wanted.rows {
@@ -98,7 +98,7 @@ impl Feed {
         let events = wanted.events.as_ref().map(|_| api.store.watch(stream(), start));
         let mut queue = VecDeque::new();
         if wanted.from.is_some() && from.is_none() {
-            queue.push_back(Told { notice: Notice::Reset, id: None });
+            queue.push_back(FeedItem { notice: Notice::Reset, id: None });
         }
         Ok(Self {
             api: api.clone(),
@@ -118,7 +118,7 @@ impl Feed {
     }
 
     /// The next notice; `None` once the store has shut down. Cancel-safe.
-    pub async fn next(&mut self) -> Option<Told> {
+    pub async fn next(&mut self) -> Option<FeedItem> {
         loop {
             if let Some(told) = self.queue.pop_front() {
                 return Some(told);
@@ -158,7 +158,7 @@ impl Feed {
         }
         let revision = listing.at.revision();
         self.listing = None;
-        self.queue.push_back(Told { notice: Notice::Synced { revision }, id: Some(revision) });
+        self.queue.push_back(FeedItem { notice: Notice::Synced { revision }, id: Some(revision) });
         self.progressed();
     }
 
@@ -172,7 +172,7 @@ impl Feed {
         }
         self.known.clear();
         self.running.clear();
-        self.queue.push_back(Told { notice: Notice::Reset, id: None });
+        self.queue.push_back(FeedItem { notice: Notice::Reset, id: None });
         self.listing = Some(Listing::new(at));
     }
 
@@ -186,7 +186,7 @@ impl Feed {
             let id = whole.map(|revision| events_seen.map_or(revision, |seen| seen.min(revision)));
             match change {
                 Change::Family { family, records, .. } => {
-                    self.family(&at, family.as_str(), records, id);
+                    self.object_records(&at, family.as_str(), records, id);
                 }
                 Change::Gone { family, .. } => self.gone(family.as_str(), id),
                 Change::Entry { .. } => {}
@@ -194,7 +194,13 @@ impl Feed {
         }
     }
 
-    fn family(&mut self, at: &Snapshot, family: &str, records: &[Record], id: Option<Revision>) {
+    fn object_records(
+        &mut self,
+        at: &Snapshot,
+        family: &str,
+        records: &[Record],
+        id: Option<Revision>,
+    ) {
         let Some(part) = self.part_of(family) else { return };
         let own = records.iter().find(|record| record.key.section().is_none());
         if !own.is_some_and(|own| list::carries(own, &self.labels)) {
@@ -208,7 +214,7 @@ impl Feed {
         }
     }
 
-    fn tell(&mut self, part: usize, family: String, shown: Shown, id: Option<Revision>) {
+    fn tell(&mut self, part: usize, family: String, shown: RenderedObject, id: Option<Revision>) {
         let row = self.parts[part].row;
         let Some(shown) = self.seen(&row, shown) else {
             if self.known.contains_key(&family) {
@@ -232,15 +238,15 @@ impl Feed {
         }
         self.known.insert(family, shown.meta.uid);
         let notice = Notice::Object { kind: row.kind, object: shown };
-        self.queue.push_back(Told { notice, id });
+        self.queue.push_back(FeedItem { notice, id });
     }
 
     /// The object redacted for the watcher; `None` if it is not visible.
-    fn seen(&self, row: &Row, shown: Shown) -> Option<Shown> {
+    fn seen(&self, row: &Row, shown: RenderedObject) -> Option<RenderedObject> {
         let Some(sight) = &self.sight else { return Some(shown) };
         let at = self.api.store.snapshot();
         let seen = sight.sees(&at, row.kind, &shown.meta.name, shown.json.get());
-        seen.then(|| sight.spare(row.kind, shown).ok()).flatten()
+        seen.then(|| sight.redact(row.kind, shown).ok()).flatten()
     }
 
     fn gone(&mut self, family: &str, id: Option<Revision>) {
@@ -253,7 +259,7 @@ impl Feed {
         let name = family[self.parts[part].prefix.len()..].to_owned();
         self.running.remove(&name);
         let notice = Notice::Gone { kind: self.parts[part].row.kind, name, uid };
-        self.queue.push_back(Told { notice, id });
+        self.queue.push_back(FeedItem { notice, id });
     }
 
     fn happened(&mut self, entries: &[Change]) {
@@ -263,7 +269,7 @@ impl Feed {
                 && self.filter.matches(&event)
                 && let Ok(event) = serde_json::to_value(event)
             {
-                self.queue.push_back(Told { notice: Notice::Event(event), id: None });
+                self.queue.push_back(FeedItem { notice: Notice::Event(event), id: None });
             }
         }
     }
@@ -275,7 +281,7 @@ impl Feed {
             if !live.is_null() && live != *told {
                 told.clone_from(&live);
                 let notice = Notice::Live { task: task.clone(), live };
-                self.queue.push_back(Told { notice, id: None });
+                self.queue.push_back(FeedItem { notice, id: None });
             }
         }
     }
@@ -286,10 +292,10 @@ impl Feed {
 }
 
 /// Removes the kinds and events that the caller may not read.
-fn narrowed(mut wanted: Wanted, sight: &Sight) -> Wanted {
+fn narrowed(mut wanted: FeedSpec, sight: &Visibility) -> FeedSpec {
     let project = wanted.project.as_deref();
     wanted.rows.retain(|row| sight.reads(row, project));
-    wanted.events = wanted.events.and_then(|filter| sight.hears(filter));
+    wanted.events = wanted.events.and_then(|filter| sight.can_see_event(filter));
     wanted
 }
 

@@ -4,7 +4,7 @@ use novacron_model::key;
 use novacron_store::Snapshot;
 
 use super::feed::Part;
-use crate::resource::Shown;
+use crate::resource::RenderedObject;
 use crate::resource::list::carries;
 use crate::state::Api;
 
@@ -31,7 +31,7 @@ impl Listing {
         api: &Api,
         parts: &[Part],
         labels: &[(String, String)],
-    ) -> Option<Vec<(usize, String, Shown)>> {
+    ) -> Option<Vec<(usize, String, RenderedObject)>> {
         let part = parts.get(self.part)?;
         let families = self.families(part, labels);
         match families.last() {
@@ -43,7 +43,8 @@ impl Listing {
         }
         let index = parts.iter().position(|each| each.prefix == part.prefix)?;
         let show = |family: String| {
-            let shown = part.row.ops.show(api, &self.at, &self.at.family(&family)).ok().flatten();
+            let shown =
+                part.row.ops.show(api, &self.at, &self.at.object_records(&family)).ok().flatten();
             shown.map(|shown| (index, family, shown))
         };
         Some(families.into_iter().filter_map(show).collect())

@@ -10,8 +10,8 @@ use futures::StreamExt;
 use serde_json::json;
 
 use super::feed::Feed;
-use super::{Notice, Told};
-use crate::auth::{Caller, watchdog};
+use super::{FeedItem, Notice};
+use crate::auth::{Caller, stream_expiry};
 use crate::state::Api;
 
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -39,13 +39,13 @@ pub fn respond(
         Some((told, feed))
     });
     let lines = told.map(move |told| Ok::<_, Infallible>(line(told, &form, project.as_deref())));
-    let ended = Box::pin(watchdog::ended(api, caller));
+    let ended = Box::pin(stream_expiry::ended(api, caller));
     Sse::new(lines.take_until(ended))
         .keep_alive(KeepAlive::new().interval(KEEP_ALIVE))
         .into_response()
 }
 
-fn line(told: Told, form: &Form, project: Option<&str>) -> Event {
+fn line(told: FeedItem, form: &Form, project: Option<&str>) -> Event {
     let (name, data) = parts(told.notice, form, project);
     let event = Event::default().event(name).data(data);
     match told.id {

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::{Error as WsError, Message};
 
-use crate::harness::{Answer, NETWORKS, PATIENCE, Server, Sse, VMS};
+use crate::harness::{Answer, NETWORKS, Server, Sse, TIMEOUT, VMS};
 
 /// Every operation of the OpenAPI document, as (method, path, open).
 fn operations() -> Vec<(Method, String, bool)> {
@@ -213,7 +213,7 @@ async fn revoking_a_token_ends_its_streams() {
             }
         }
     };
-    let ended = tokio::time::timeout(PATIENCE, ended).await;
+    let ended = tokio::time::timeout(TIMEOUT, ended).await;
     let frame = ended.expect("a stream outlived its token").expect("the console says why");
     assert_eq!((u16::from(frame.code), &*frame.reason), (4401, "the token was revoked"));
     Answer::of(open(NETWORKS).await).await.problem(401, "");

@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use novacron_api::{Cluster, Invite};
 use novacron_control::member;
 use novacron_model::cluster::{ClusterView, MemberView};
-use novacron_model::{Error, Invitation, Name, Result, Time};
+use novacron_model::{Error, JoinString, Name, Result, Time};
 use novacron_store::Store;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
@@ -116,7 +116,7 @@ async fn a_join_token_leads_to_the_cluster() {
     assert_eq!(made.header("location"), format!("{TOKENS}/a"));
     let made = made.expect(StatusCode::CREATED);
     assert_eq!(*cluster.asked.lock().unwrap(), [false, true]);
-    let invitation: Invitation = made["secret"].as_str().unwrap().parse().unwrap();
+    let invitation: JoinString = made["secret"].as_str().unwrap().parse().unwrap();
     assert_eq!(invitation.address, "127.0.0.1:7601");
     assert_eq!(invitation.fingerprint, "ab".repeat(32));
     assert!(made["spec"]["expires"].is_string(), "an hour from now");
@@ -198,7 +198,7 @@ async fn graphql_tells_and_does_the_same() {
     )
     .await;
     let secret = made["createJoinToken"]["object"]["secret"].as_str().unwrap();
-    assert!(secret.parse::<Invitation>().is_ok());
+    assert!(secret.parse::<JoinString>().is_ok());
     let told = data(
         "{ joinTokens { items { meta { name } status { used { member } } } } members { items { meta { name } spec { number role } } } }",
     )
@@ -242,7 +242,11 @@ async fn a_version_is_activated_when_the_last_member_knows_it() {
     let (server, _cluster) = meeting().await;
     two_members(&server).await;
     let upgrade = async |name: &str| {
-        let txn = member::version::tell(&server.store.snapshot(), &Name::new(name).unwrap(), 99);
+        let txn = member::version::report_version(
+            &server.store.snapshot(),
+            &Name::new(name).unwrap(),
+            99,
+        );
         server.store.commit(txn.unwrap()).await.unwrap();
     };
     upgrade("a").await;

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 
-use crate::harness::{Answer, NETWORKS, PATIENCE, Server, VMS};
+use crate::harness::{Answer, NETWORKS, Server, TIMEOUT, VMS};
 
 async fn ask(server: &Server, query: &str, variables: Value) -> Value {
     let body = json!({ "query": query, "variables": variables });
@@ -241,7 +241,7 @@ async fn a_subscription_follows_and_ends_with_its_token() {
     let subscribe = json!({ "type": "subscribe", "id": "1", "payload": { "query": query } });
     socket.send(send(subscribe)).await.unwrap();
     let mut next = async |wanted: &str| loop {
-        let message = tokio::time::timeout(PATIENCE, socket.next()).await.unwrap();
+        let message = tokio::time::timeout(TIMEOUT, socket.next()).await.unwrap();
         let Some(Ok(Message::Text(text))) = message else { return None };
         let message: Value = serde_json::from_str(&text).unwrap();
         let change = message["payload"]["data"]["networks"].clone();

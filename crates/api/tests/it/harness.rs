@@ -10,10 +10,10 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::gateway::{ByteStream, Content, Duplex};
-use novacron_api::{ApiConfig, Gateway, Rates, ServerHandle};
+use novacron_api::{ApiConfig, Gateway, RateLimits, ServerHandle};
 use novacron_model::catalogue::{Catalogue, CatalogueEntry};
-use novacron_model::figures::{Hour, Reading};
 use novacron_model::image::Uploaded;
+use novacron_model::metrics::{MetricHistory, Reading};
 use novacron_model::node::NodeSpec;
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::task::Live;
@@ -60,7 +60,7 @@ impl Server {
             ApiConfig::new(data.path(), "n1", Some(Arc::new(Keyring::from(DataKey::new([7; 32])))));
         config.listen = vec!["127.0.0.1:0".parse().unwrap()];
         config.readiness.set(true);
-        config.rates = Rates { token: 0, user: 0, address: 0 };
+        config.rates = RateLimits { token: 0, user: 0, address: 0 };
         change(&mut config);
         let gateway = Arc::new(Node::default());
         let handle = novacron_api::serve(config, store.clone(), gateway.clone()).await.unwrap();
@@ -232,7 +232,7 @@ impl Answer {
     }
 }
 
-pub const PATIENCE: Duration = Duration::from_mins(1);
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// A stream of server-sent events under way.
 pub struct Sse {
@@ -263,7 +263,7 @@ impl Sse {
                     return Some(event);
                 }
             }
-            match tokio::time::timeout(PATIENCE, self.bytes.next()).await.expect("no event came") {
+            match tokio::time::timeout(TIMEOUT, self.bytes.next()).await.expect("no event came") {
                 None | Some(Err(_)) => return None,
                 Some(Ok(bytes)) => self.buffer.push_str(std::str::from_utf8(&bytes).unwrap()),
             }
@@ -296,7 +296,7 @@ fn parse(block: &str) -> Option<Event> {
 
 /// Polls until `holds` gives a value.
 pub async fn eventually<T>(mut holds: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         if let Some(value) = holds().await {
             return value;
@@ -313,7 +313,7 @@ pub struct Node {
     pub uploaded: Mutex<Vec<u8>>,
     /// By name of the VM or node.
     pub readings: Mutex<HashMap<String, Reading>>,
-    pub hours: Mutex<HashMap<String, Hour>>,
+    pub hours: Mutex<HashMap<String, MetricHistory>>,
 }
 
 impl Default for Node {
@@ -461,7 +461,7 @@ impl Gateway for Node {
         Ok(Catalogue { items: vec![entry] })
     }
 
-    async fn vm_hour(&self, vm: &Object<Vm>, from: Time) -> Result<Hour> {
+    async fn vm_hour(&self, vm: &Object<Vm>, from: Time) -> Result<MetricHistory> {
         Ok(self.hour(&vm.meta.name, from))
     }
 
@@ -469,7 +469,11 @@ impl Gateway for Node {
         vms.iter().map(|vm| self.reading(&vm.meta.name)).collect()
     }
 
-    async fn node_hour(&self, node: &Object<novacron_model::Node>, from: Time) -> Result<Hour> {
+    async fn node_hour(
+        &self,
+        node: &Object<novacron_model::Node>,
+        from: Time,
+    ) -> Result<MetricHistory> {
         Ok(self.hour(&node.meta.name, from))
     }
 
@@ -487,7 +491,7 @@ impl Gateway for Node {
 }
 
 impl Node {
-    fn hour(&self, name: &str, from: Time) -> Hour {
+    fn hour(&self, name: &str, from: Time) -> MetricHistory {
         let mut hour = self.hours.lock().unwrap().get(name).cloned().unwrap_or_default();
         hour.points.retain(|point| point.time >= from);
         hour

@@ -1,6 +1,6 @@
 //! The audit, and histories as pages, exports and proofs.
 
-use novacron_model::chain::{Inspection, Line};
+use novacron_model::chain::{ChainEntry, Verifier};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -94,9 +94,9 @@ async fn the_whole_audit_can_be_taken_away_and_proven() {
     assert_eq!(seen["faults"], json!([]));
     let export = server.request(Method::GET, &format!("{AUDIT}/export")).send().await.unwrap();
     assert_eq!(export.headers()["content-type"], "application/x-ndjson");
-    let mut inspection = Inspection::default();
+    let mut inspection = Verifier::default();
     for line in export.text().await.unwrap().lines() {
-        inspection.look(&serde_json::from_str::<Line>(line).unwrap());
+        inspection.look(&serde_json::from_str::<ChainEntry>(line).unwrap());
     }
     assert_eq!(json!(inspection.end()), seen);
 

@@ -1,6 +1,6 @@
 //! The deprecated `figures` routes and fields are aliases of the `metrics` ones.
 
-use novacron_api::access::needs;
+use novacron_api::authz::requirements;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -19,12 +19,12 @@ fn old_names_are_deprecated_and_need_the_same_permissions() {
     for (current, old) in PATHS {
         assert_eq!(document["paths"][old]["get"]["deprecated"], true, "{old}");
         assert_eq!(document["paths"][current]["get"].get("deprecated"), None, "{current}");
-        let need = needs::of_route(&Method::GET, current).unwrap();
-        assert_eq!(needs::of_route(&Method::GET, old), Some(need), "{old}");
+        let need = requirements::of_route(&Method::GET, current).unwrap();
+        assert_eq!(requirements::of_route(&Method::GET, old), Some(need), "{old}");
     }
     for subject in ["vm", "vms", "node", "nodes"] {
-        let need = needs::of_field(&format!("{subject}Metrics")).unwrap();
-        assert_eq!(needs::of_field(&format!("{subject}Figures")), Some(need), "{subject}");
+        let need = requirements::of_field(&format!("{subject}Metrics")).unwrap();
+        assert_eq!(requirements::of_field(&format!("{subject}Figures")), Some(need), "{subject}");
     }
 }
 

@@ -4,7 +4,7 @@ use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::harness::{Answer, Server, Sse};
-use crate::rights::{operations, path_in};
+use crate::permissions::{operations, path_in};
 
 /// Ana administers the organization acme, Bob zeta. Each has a project with something in it.
 struct World {

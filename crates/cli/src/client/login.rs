@@ -4,7 +4,7 @@ use novacron_model::session::{Session, SessionTokens};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
-use super::{Call, send_plain};
+use super::{ApiRequest, send_plain};
 use crate::context::file::Contexts;
 use crate::failure::{DENIED, Failure, Result};
 use crate::session::now;
@@ -60,7 +60,7 @@ impl Login {
         if is_fresh(&newest) {
             return Ok(newest);
         }
-        let call = Call::post("/v1/session/refresh", &json!({"refresh": newest.refresh}));
+        let call = ApiRequest::post("/v1/session/refresh", &json!({"refresh": newest.refresh}));
         let answer = send_plain(endpoint, call).await;
         let answer =
             answer.map_err(|failure| if failure.exit == DENIED { ended() } else { failure })?;

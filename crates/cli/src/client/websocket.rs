@@ -33,13 +33,13 @@ const UNAUTHENTICATED: u16 = 4401;
 
 /// The reason why the server closed a WebSocket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Farewell {
+pub struct CloseReason {
     /// The close reason prefixed with `: `, or empty if the server gave none.
     pub words: String,
     unauthenticated: bool,
 }
 
-impl Farewell {
+impl CloseReason {
     pub fn of(frame: Option<CloseFrame>) -> Self {
         let Some(frame) = frame else { return Self::silent() };
         let words = Some(&*frame.reason).filter(|reason| !reason.is_empty());

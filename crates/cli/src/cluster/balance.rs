@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::{Value, json};
 
 use crate::args::{WaitArgs, put};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::{Session, now};
 use crate::table::{self, Column, text};
@@ -36,19 +36,19 @@ pub async fn run(session: &Session, args: &BalanceArgs) -> Result<()> {
     if !args.apply {
         let query = args.gain.map_or_else(String::new, |gain| format!("?gain={gain}"));
         let balance = session.client.get(&format!("{PATH}{query}")).await?;
-        return output::value(session.format, &balance, || written(&balance));
+        return output::value(session.format, &balance, || format_proposal(&balance));
     }
     let mut body = json!({});
     put(&mut body, "gain", args.gain);
-    let answer = session.client.call(Call::post(PATH.to_owned(), &body)).await?;
+    let answer = session.client.call(ApiRequest::post(PATH.to_owned(), &body)).await?;
     let Some(id) = answer.task.clone().filter(|_| !args.wait.no_wait) else {
-        return task::conclude(session, answer, &args.wait, "", None).await;
+        return task::wait_and_report(session, answer, &args.wait, "", None).await;
     };
     let done = task::done(session, &id, args.wait.timeout).await?;
     session.report(&text(&done, "/status/balance/summary"), &done)
 }
 
-fn written(balance: &Value) -> String {
+fn format_proposal(balance: &Value) -> String {
     let moves = balance["moves"].as_array().map(Vec::as_slice).unwrap_or_default();
     let summary = text(balance, "/summary");
     if moves.is_empty() {
@@ -88,7 +88,7 @@ mod tests {
             web  team     a     b             5.9 %
 
             add --apply to migrate"]]
-        .assert_eq(&written(&balance));
+        .assert_eq(&format_proposal(&balance));
         assert_eq!([percent("10%"), percent("7")], [Ok(10), Ok(7)]);
         assert!(percent("0").is_err() && percent("much").is_err());
     }

@@ -3,13 +3,13 @@
 use clap::Subcommand;
 use serde_json::json;
 
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::{Session, now};
 use crate::table::{self, Column, seconds, text};
 use crate::{output, prompt};
 
-const FACTS: &[Column] = &[
+const DETAIL_COLUMNS: &[Column] = &[
     Column::new("Key", |key, _| text(key, "/id")),
     Column::new("Since", |key, _| seconds(&text(key, "/since"))),
     Column::new("Secrets", |key, _| text(key, "/secrets")),
@@ -30,12 +30,12 @@ pub enum KeyCommand {
 
 pub async fn run(session: &Session, command: KeyCommand) -> Result<()> {
     let call = match command {
-        KeyCommand::Show => Call::get("/v1/cluster/key"),
+        KeyCommand::Show => ApiRequest::get("/v1/cluster/key"),
         KeyCommand::Rotate { yes } => {
             prompt::confirm_on_terminal("Rotate the data key and sign out all users?", yes)?;
-            Call::post("/v1/cluster/key/rotate", &json!({}))
+            ApiRequest::post("/v1/cluster/key/rotate", &json!({}))
         }
     };
     let key = session.client.call(call).await?.value;
-    output::value(session.format, &key, || table::sheet(FACTS, &key, now()))
+    output::value(session.format, &key, || table::detail_view(DETAIL_COLUMNS, &key, now()))
 }

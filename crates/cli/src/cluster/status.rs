@@ -18,10 +18,10 @@ const MEMBERS: &[Column] = &[
 
 pub async fn show(session: &Session) -> Result<()> {
     let view = session.client.get("/v1/cluster").await?;
-    output::value(session.format, &view, || written(&view))
+    output::value(session.format, &view, || format_status(&view))
 }
 
-fn written(view: &Value) -> String {
+fn format_status(view: &Value) -> String {
     let members = view["members"].as_array().map(Vec::as_slice).unwrap_or_default();
     let mut said = vec![text(view, "/summary")];
     if view["version"]["newest"] != view["version"]["active"] {
@@ -65,6 +65,6 @@ mod tests {
             b     auto     yes    reachable    3  10.0.0.2:7601
             c     witness  yes    lost         -  10.0.0.3:7601
             d     worker   no     -            -  -"]]
-        .assert_eq(&written(&view));
+        .assert_eq(&format_status(&view));
     }
 }

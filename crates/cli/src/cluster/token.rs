@@ -9,14 +9,14 @@ use serde_json::{Value, json};
 
 use crate::args::{LabelArgs, draft, put, typed};
 use crate::failure::Result;
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
 use crate::table::{Column, NONE, age, text};
-use crate::verbs::chosen::Chosen;
+use crate::verbs::selector::Selector;
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
 
-pub const NOUN: Noun = Noun::of::<JoinToken>(&[
+pub const NOUN: ResourceKind = ResourceKind::of::<JoinToken>(&[
     Column::new("Name", |token, _| text(token, "/meta/name")),
     Column::new("Role", |token, _| text(token, "/spec/role")),
     Column::new("Used by", |token, _| text(token, "/status/used/member")),
@@ -68,7 +68,7 @@ pub async fn run(session: &Session, command: TokenCommand) -> Result<()> {
         TokenCommand::Create(args) => create(session, args).await,
         TokenCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
         TokenCommand::Delete { names, yes } => {
-            let chosen = Chosen::named(names);
+            let chosen = Selector::named(names);
             let args = DeleteArgs { chosen, yes, ..DeleteArgs::default() };
             delete::delete(session, &NOUN, &args).await
         }

@@ -3,7 +3,7 @@
 
 use std::io::IsTerminal;
 
-use crate::client::{Call, Client, body};
+use crate::client::{ApiRequest, Client, body};
 use crate::context::address::Address;
 use crate::context::file::Context;
 use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
@@ -57,7 +57,7 @@ fn ask(address: &Address, found: &str) -> Result<()> {
 
 async fn fetch(address: &Address) -> Result<String> {
     let client = Client::new(address.endpoint(tls::unverified)?, None);
-    let mut content = client.stream(Call::get("/ca.pem")).await?;
+    let mut content = client.stream(ApiRequest::get("/ca.pem")).await?;
     let mut pem = Vec::new();
     while let Some(bytes) = body::next(&mut content).await? {
         pem.extend_from_slice(&bytes);

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::args::{LabelArgs, draft, put};
-use crate::client::Answer;
+use crate::client::ApiResponse;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::output;
 use crate::session::{Session, now};
@@ -41,7 +41,7 @@ pub async fn begin(
     image: &str,
     mut spec: Value,
     labels: &LabelArgs,
-) -> Result<Answer> {
+) -> Result<ApiResponse> {
     let entries = entries(session).await?;
     let found = entries.iter().find(|found| text(found, "/name") == entry).ok_or_else(|| {
         Failure::new(NOT_FOUND, format!("the catalogue has no \"{entry}\""))

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use super::{NOUN, catalogue, upload};
 use crate::args::{LabelArgs, WaitArgs, draft, put};
-use crate::client::Answer;
+use crate::client::ApiResponse;
 use crate::failure::{Failure, NOT_FOUND, Result};
 use crate::output;
 use crate::session::Session;
@@ -42,15 +42,15 @@ pub struct ImportArgs {
 pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     let name = args.name.clone().map_or_else(|| name_from(&args.source), Ok)?;
     let answer = begin(session, args, &name).await?;
-    let sentence = format!("{} is ready", NOUN.called(&name));
-    task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, &name))).await
+    let sentence = format!("{} is ready", NOUN.display_name(&name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &name))).await
 }
 
 /// Imports a file or URL unless an image with the derived name exists, and returns that name.
-pub async fn bring(session: &Session, source: &str) -> Result<String> {
+pub async fn ensure_imported(session: &Session, source: &str) -> Result<String> {
     let name = name_from(source)?;
     match session.read(&NOUN, &name).await {
-        Ok(_) => output::note(format!("using the existing {}", NOUN.called(&name))),
+        Ok(_) => output::note(format!("using the existing {}", NOUN.display_name(&name))),
         Err(failure) if failure.exit == NOT_FOUND => {
             let args = ImportArgs { source: source.to_owned(), ..ImportArgs::default() };
             let answer = begin(session, &args, &name).await?;
@@ -63,7 +63,7 @@ pub async fn bring(session: &Session, source: &str) -> Result<String> {
 
 /// Imports an exported VM as an image. Returns the image name and the machine description that the
 /// export contains.
-pub async fn bring_vm(
+pub async fn import_vm_export(
     session: &Session,
     source: &str,
     name: Option<&str>,
@@ -76,14 +76,15 @@ pub async fn bring_vm(
     task::finish(session, answer).await?;
     let image = session.read(&NOUN, &name).await?;
     let Some(machine) = image.pointer("/status/content/machine") else {
-        let message = format!("{source} contains no VM; it was imported as {}", NOUN.called(&name));
+        let message =
+            format!("{source} contains no VM; it was imported as {}", NOUN.display_name(&name));
         let hint = format!("`novacron launch {name} VM` creates a VM from it");
         return Err(Failure::failed(message).hint(hint));
     };
     Ok((name, machine.clone()))
 }
 
-async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<Answer> {
+async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiResponse> {
     let mut spec = json!({});
     put(&mut spec, "sha256", args.sha256.as_ref().map(|hex| hex.trim().to_ascii_lowercase()));
     put(&mut spec, "os", args.os.as_deref());

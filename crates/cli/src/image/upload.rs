@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncSeekExt, ReadBuf};
 use tokio::time::{Duration, Instant};
 
 use super::NOUN;
-use crate::client::{Answer, Call, body};
+use crate::client::{ApiRequest, ApiResponse, body};
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::session::Session;
@@ -28,15 +28,20 @@ const LENGTH: HeaderName = HeaderName::from_static("upload-length");
 /// How long to wait for a new image to be assigned to a node.
 const NODE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The first polling interval. Assignment takes milliseconds unless no node is available.
-const FIRST_LOOK: Duration = Duration::from_millis(2);
+const FIRST_POLL_DELAY: Duration = Duration::from_millis(2);
 /// How long an upload is retried without progress.
-const PATIENCE: Duration = Duration::from_mins(2);
+const RETRY_TIMEOUT: Duration = Duration::from_mins(2);
 const RETRY: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 
 /// Creates the image and uploads its content. The file is opened before the image is created, and a
 /// failed upload deletes the image.
-pub async fn send(session: &Session, name: &str, path: &Path, draft: &Value) -> Result<Answer> {
+pub async fn send(
+    session: &Session,
+    name: &str,
+    path: &Path,
+    draft: &Value,
+) -> Result<ApiResponse> {
     let (_, length) = body::open(path).await?;
     let mut signals = Signals::watch()?;
     let made = session.create(&NOUN, draft).await?;
@@ -47,7 +52,7 @@ pub async fn send(session: &Session, name: &str, path: &Path, draft: &Value) -> 
         number = signals.next() => Err(Failure::signalled(number)),
     };
     if sent.is_err() {
-        give_up(session, name, &made).await;
+        delete_partial_image(session, name, &made).await;
     }
     sent
 }
@@ -64,9 +69,9 @@ struct Upload<'a> {
 impl Upload<'_> {
     /// Waits until the new image is assigned to a node, then uploads the file, resuming after each
     /// interruption.
-    async fn run(&self) -> Result<Answer> {
+    async fn run(&self) -> Result<ApiResponse> {
         let placed_by = Instant::now() + NODE_WAIT_MAX;
-        let mut pause = FIRST_LOOK;
+        let mut pause = FIRST_POLL_DELAY;
         while !self.has_node().await? && Instant::now() < placed_by {
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(RETRY);
@@ -78,7 +83,8 @@ impl Upload<'_> {
         let mut patience = None;
         loop {
             let handed = by_hand && offset == 0;
-            let sent = if handed { self.hand_over().await } else { self.send_from(offset).await };
+            let sent =
+                if handed { self.send_with_fd().await } else { self.send_from(offset).await };
             let broken = match sent {
                 Ok(answer) if answer.task.is_some() => return Ok(answer),
                 // An older daemon treated the request as an empty chunk.
@@ -95,7 +101,8 @@ impl Upload<'_> {
                 Err(failure) => return Err(failure),
             };
             loop {
-                if Instant::now() > *patience.get_or_insert_with(|| Instant::now() + PATIENCE) {
+                if Instant::now() > *patience.get_or_insert_with(|| Instant::now() + RETRY_TIMEOUT)
+                {
                     return Err(broken);
                 }
                 tokio::time::sleep(pause).await;
@@ -118,15 +125,15 @@ impl Upload<'_> {
 
     /// Passes the file descriptor to the daemon. The response arrives only when the import is done,
     /// so progress is read from the task.
-    async fn hand_over(&self) -> Result<Answer> {
+    async fn send_with_fd(&self) -> Result<ApiResponse> {
         let file = self.open().await?.into_std().await;
-        let call = Call::new(Method::PUT, self.path_of_content())
+        let call = ApiRequest::new(Method::PUT, self.path_of_content())
             .header(CONTENT_LENGTH, "0")
             .header(FROM, "descriptor")
             .header(OFFSET, "0")
             .header(LENGTH, self.length.to_string());
         tokio::select! {
-            answer = self.session.client.hand_over(call, file.into()) => answer,
+            answer = self.session.client.send_with_fd(call, file.into()) => answer,
             never = task::show(self.session, self.task.unwrap_or_default()) => match never {},
         }
     }
@@ -140,13 +147,13 @@ impl Upload<'_> {
         Err(Failure::failed(message).hint("import it again"))
     }
 
-    async fn send_from(&self, offset: u64) -> Result<Answer> {
+    async fn send_from(&self, offset: u64) -> Result<ApiResponse> {
         let (mut file, length) = (self.open().await?, self.length);
         file.seek(SeekFrom::Start(offset)).await?;
-        let progress = Progress::new(NOUN.called(self.name));
+        let progress = Progress::new(NOUN.display_name(self.name));
         let inner = file.take(length.saturating_sub(offset));
         let reader = Counted { inner, done: offset, total: length, progress };
-        let call = Call::new(Method::PUT, self.path_of_content())
+        let call = ApiRequest::new(Method::PUT, self.path_of_content())
             .header(CONTENT_TYPE, "application/octet-stream")
             .header(CONTENT_LENGTH, length.saturating_sub(offset).to_string())
             .header(OFFSET, offset.to_string())
@@ -178,15 +185,15 @@ fn can_go_on(failure: &Failure) -> bool {
 
 /// Deletes the image that this upload created. `If-Match` protects another image that has since
 /// taken its name.
-async fn give_up(session: &Session, name: &str, made: &Answer) {
-    let mut call = Call::delete(NOUN.path(&session.project, name) + "?force=true");
+async fn delete_partial_image(session: &Session, name: &str, made: &ApiResponse) {
+    let mut call = ApiRequest::delete(NOUN.path(&session.project, name) + "?force=true");
     if let Some(etag) = &made.etag {
         call = call.header(IF_MATCH, etag.clone());
     }
     if session.client.call(call).await.is_err() {
         output::note(format!(
             "{} was left behind; remove it with `novacron image delete {name}`",
-            NOUN.called(name)
+            NOUN.display_name(name)
         ));
     }
 }

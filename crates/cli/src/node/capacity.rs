@@ -91,7 +91,7 @@ mod tests {
                 "allocated": {"vms": 3, "cpu": 14_000, "memory": gib(8)},
             },
         });
-        let detail = table::sheet(NOUN.columns, &node, Time(0));
+        let detail = table::detail_view(NOUN.columns, &node, Time(0));
         assert!(detail.contains("14 allocated / 64 allocatable / 16 physical"), "{detail}");
         assert!(!detail.contains("CPUs allocated"), "{detail}");
         let list = table::list(NOUN.columns, &[node], Time(0));

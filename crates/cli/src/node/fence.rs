@@ -4,7 +4,7 @@ use clap::Args;
 use serde_json::json;
 
 use super::NOUN;
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::prompt;
 use crate::session::Session;
@@ -27,7 +27,7 @@ pub async fn fence(session: &Session, args: &FenceArgs) -> Result<()> {
     );
     prompt::confirm(&question, args.yes)?;
     let path = NOUN.path(&session.project, name) + "/fence";
-    let node = session.client.call(Call::post(path, &json!({}))).await?.value;
-    let sentence = format!("{} is fenced; its VMs can start elsewhere", NOUN.called(name));
+    let node = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
+    let sentence = format!("{} is fenced; its VMs can start elsewhere", NOUN.display_name(name));
     session.report(&sentence, &node)
 }

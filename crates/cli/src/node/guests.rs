@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 
 use super::NOUN;
 use crate::args::{put, typed};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, Result, TIMEOUT};
 use crate::session::Session;
 use crate::table::text;
@@ -19,7 +19,7 @@ use crate::verbs::list::objects;
 use crate::{project, prompt, vm};
 
 /// Polling interval while waiting for guests to stop.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Extra time allowed for the node, on top of the guest shutdown timeout.
 const GRACE: Duration = Duration::from_mins(1);
 /// The default shutdown timeout; matches the server's default.
@@ -51,8 +51,8 @@ pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
     let mut body = json!({"force": args.force});
     put(&mut body, "timeout", args.timeout.map(|timeout| timeout.0));
     let path = format!("{}/stop-guests", NOUN.path(&session.project, &name));
-    let node = session.client.call(Call::post(path, &body)).await?.value;
-    let called = NOUN.called(&name);
+    let node = session.client.call(ApiRequest::post(path, &body)).await?.value;
+    let called = NOUN.display_name(&name);
     if args.no_wait {
         return session.report(&format!("{called} is stopping its guests"), &node);
     }
@@ -68,8 +68,8 @@ pub async fn stop(session: &Session, args: StopGuests) -> Result<()> {
 pub async fn start(session: &Session, name: Option<String>) -> Result<()> {
     let name = named(session, name).await?;
     let path = format!("{}/start-guests", NOUN.path(&session.project, &name));
-    let node = session.client.call(Call::post(path, &json!({}))).await?.value;
-    session.report(&format!("{} is starting its guests", NOUN.called(&name)), &node)
+    let node = session.client.call(ApiRequest::post(path, &json!({}))).await?.value;
+    session.report(&format!("{} is starting its guests", NOUN.display_name(&name)), &node)
 }
 
 async fn named(session: &Session, name: Option<String>) -> Result<String> {
@@ -98,7 +98,7 @@ async fn until_down(session: &Session, node: &str, hold: u64, patience: Duration
             let message = format!("timed out waiting for VMs to stop: {}", names(&going));
             return Err(Failure::new(TIMEOUT, message).hint("see `novacron node show`"));
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::args::{WaitArgs, put};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::output;
 use crate::session::Session;
@@ -43,25 +43,25 @@ pub async fn drain(session: &Session, args: &DrainArgs) -> Result<()> {
     let (name, path) = (&args.name, NOUN.path(&session.project, &args.name));
     if session.is_table() && !args.stop {
         let rehearsal = session.client.get(&format!("{path}/what-if-drained")).await?;
-        staying(&rehearsal).into_iter().for_each(output::note);
+        drain_blockers(&rehearsal).into_iter().for_each(output::note);
     }
     let mut body = json!({"stop": args.stop, "force": args.force});
     put(&mut body, "at_once", args.at_once);
-    let answer = session.client.call(Call::post(format!("{path}/drain"), &body)).await?;
-    let empty = format!("{} is drained", NOUN.called(name));
+    let answer = session.client.call(ApiRequest::post(format!("{path}/drain"), &body)).await?;
+    let empty = format!("{} is drained", NOUN.display_name(name));
     let sentence = format!("{empty}; `novacron node restore {name}` brings its VMs back");
-    task::conclude(session, answer, &args.wait, &sentence, None).await
+    task::wait_and_report(session, answer, &args.wait, &sentence, None).await
 }
 
 pub async fn restore(session: &Session, args: &RestoreArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/restore";
-    let answer = session.client.call(Call::post(path, &json!({}))).await?;
-    let sentence = format!("{} is in service and its VMs are back", NOUN.called(&args.name));
-    task::conclude(session, answer, &args.wait, &sentence, None).await
+    let answer = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    let sentence = format!("{} is in service and its VMs are back", NOUN.display_name(&args.name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, None).await
 }
 
 /// Lists the VMs that will block the drain, followed by a hint.
-fn staying(rehearsal: &Value) -> Vec<String> {
+fn drain_blockers(rehearsal: &Value) -> Vec<String> {
     let vms = rehearsal["vms"].as_array().into_iter().flatten();
     let stuck = vms.filter(|each| text(each, "/reason") != NONE);
     let say = |each: &Value| {
@@ -75,7 +75,7 @@ fn staying(rehearsal: &Value) -> Vec<String> {
 }
 
 /// Formats the node's maintenance state for `node show`.
-pub fn written(node: &Value) -> String {
+pub fn format_plan(node: &Value) -> String {
     let wanted = &node["status"]["maintenance"];
     let since = text(wanted, "/since");
     match wanted["returning"].as_bool() {
@@ -95,8 +95,8 @@ mod tests {
             {"vm": {"name": "db"}, "reason": "volume \"data\" is on node \"n1\""},
             {"vm": {"name": "web"}, "node": "n2"}]});
         let stays = "VM \"db\" cannot migrate: volume \"data\" is on node \"n1\"";
-        assert_eq!(staying(&rehearsal), [stays, "use --stop to shut down these VMs"]);
+        assert_eq!(drain_blockers(&rehearsal), [stays, "use --stop to shut down these VMs"]);
         rehearsal["vms"].as_array_mut().unwrap().remove(0);
-        assert_eq!(staying(&rehearsal), [""; 0]);
+        assert_eq!(drain_blockers(&rehearsal), [""; 0]);
     }
 }

@@ -5,7 +5,7 @@ use novacron_model::vm::schedule::{Cadence, TimeOfDay};
 use serde_json::{Value, json};
 
 use crate::args::{put, typed};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
 use crate::table::text;
@@ -50,14 +50,14 @@ impl ScheduleArgs {
 
 /// Replaces the retention counts, the time of day, or both. Without options, prints the schedule.
 pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
-    let name = vm::NOUN.called(&args.vm);
+    let name = vm::NOUN.display_name(&args.vm);
     let path = vm::NOUN.path(&session.project, &args.vm);
     let schedule = match (args.none, args.wanted()) {
         (true, _) => Value::Null,
         (false, Some(schedule)) => schedule,
         (false, None) => {
-            let answer = session.client.call(Call::get(&path)).await?;
-            return session.report(&sentence(&name, &answer.value), &answer.value);
+            let answer = session.client.call(ApiRequest::get(&path)).await?;
+            return session.report(&format_schedule(&name, &answer.value), &answer.value);
         }
     };
     // Set omitted cadences to null, because a merge patch would otherwise keep them.
@@ -67,12 +67,13 @@ pub async fn run(session: &Session, args: &ScheduleArgs) -> Result<()> {
             fields.entry(cadence.as_str()).or_insert(Value::Null);
         }
     }
-    let answer = session.client.call(Call::patch(&path, &json!({"spec": {"snapshots": whole}})));
+    let answer =
+        session.client.call(ApiRequest::patch(&path, &json!({"spec": {"snapshots": whole}})));
     let answer = answer.await?;
-    session.report(&sentence(&name, &answer.value), &answer.value)
+    session.report(&format_schedule(&name, &answer.value), &answer.value)
 }
 
-fn sentence(name: &str, vm: &Value) -> String {
+fn format_schedule(name: &str, vm: &Value) -> String {
     match wanted(vm) {
         None => format!("{name} has no snapshot schedule"),
         Some(wanted) => format!("{name} keeps {wanted}"),

@@ -8,7 +8,7 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{NOUN, Progress, described};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::client::path::query;
 use crate::client::sse::EventStream;
 use crate::failure::{Failure, Result, TIMEOUT, reported};
@@ -17,9 +17,9 @@ use crate::session::Session;
 use crate::signals::Signals;
 
 /// How long the daemon may be unreachable (during a restart, for example) before the wait fails.
-const AWAY_MAX: Duration = Duration::from_secs(30);
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the stream may be silent before the task is read again.
-const LOOK_AGAIN: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(500);
 
 /// Waits for a task and returns it if it succeeds. A failed task, a timeout and Ctrl-C are errors.
@@ -34,7 +34,7 @@ pub async fn until_done(session: &Session, id: &str, timeout: Option<Seconds>) -
     };
     let back = format!("the task continues; resume waiting with `novacron task wait {id}`");
     tokio::select! {
-        task = follow(session, id, progress) => judged(task?),
+        task = follow(session, id, progress) => into_result(task?),
         () = patience => {
             Err(Failure::new(TIMEOUT, "timed out waiting for the task").hint(back))
         }
@@ -53,7 +53,7 @@ fn state(task: &Value) -> &str {
     task.pointer("/status/state").and_then(Value::as_str).unwrap_or_default()
 }
 
-fn judged(task: Value) -> Result<Value> {
+fn into_result(task: Value) -> Result<Value> {
     match state(&task) {
         "succeeded" => Ok(task),
         "cancelled" => Err(Failure::failed(format!("{}: cancelled", described(&task)))),
@@ -74,7 +74,7 @@ async fn follow(session: &Session, id: &str, mut progress: Progress) -> Result<V
             Ok(Some(task)) => return Ok(task),
             Ok(None) => away_since = None,
             Err(failure) if failure.is_unreachable() => {
-                if away_since.get_or_insert_with(Instant::now).elapsed() > AWAY_MAX {
+                if away_since.get_or_insert_with(Instant::now).elapsed() > UNREACHABLE_TIMEOUT {
                     return Err(failure.hint(format!(
                         "the task may still be running; resume with `novacron task wait {id}`"
                     )));
@@ -94,7 +94,7 @@ pub async fn show(session: &Session, id: &str) -> Infallible {
         tokio::time::sleep(RETRY).await;
         if let Ok(task) = session.read(&NOUN, id).await {
             let progress = shown.get_or_insert_with(|| Progress::new(described(&task)));
-            tell(progress, task.pointer("/status/live"));
+            update_progress(progress, task.pointer("/status/live"));
         }
     }
 }
@@ -106,18 +106,18 @@ async fn watch(session: &Session, id: &str, progress: &mut Progress) -> Result<O
         return Ok(Some(task));
     }
     progress.rename(described(&task));
-    tell(progress, task.pointer("/status/live"));
+    update_progress(progress, task.pointer("/status/live"));
     // Start at the task's own revision: that skips older tasks but includes this one. The server
     // streams progress only for tasks that it has sent on the stream.
     let revision = task.pointer("/meta/revision").and_then(Value::as_u64).unwrap_or(0);
     let from = revision.saturating_sub(1).to_string();
     let pairs = [("project", session.project.as_str()), ("kinds", "tasks"), ("from", &from)];
-    let body = session.client.stream(Call::get(format!("/v1/watch{}", query(pairs)))).await?;
+    let body = session.client.stream(ApiRequest::get(format!("/v1/watch{}", query(pairs)))).await?;
     let mut events = EventStream::new(body);
     loop {
-        let Ok(event) = tokio::time::timeout(LOOK_AGAIN, events.next()).await else {
+        let Ok(event) = tokio::time::timeout(POLL_INTERVAL, events.next()).await else {
             // An idle task sends no progress, but its status may say what it is waiting for.
-            tell(progress, session.read(&NOUN, id).await?.pointer("/status/live"));
+            update_progress(progress, session.read(&NOUN, id).await?.pointer("/status/live"));
             continue;
         };
         let Some(event) = event? else { return Ok(None) };
@@ -127,14 +127,14 @@ async fn watch(session: &Session, id: &str, progress: &mut Progress) -> Result<O
         };
         match event.name.as_str() {
             "live" if data.get("task").and_then(Value::as_str) == Some(id) => {
-                tell(progress, data.get("live"));
+                update_progress(progress, data.get("live"));
             }
             "object" if names(data.get("object"), id) => {
                 let task = data.get("object").cloned().unwrap_or_default();
                 if ended(&task) {
                     return Ok(Some(task));
                 }
-                tell(progress, task.pointer("/status/live"));
+                update_progress(progress, task.pointer("/status/live"));
             }
             "gone" if data.get("name").and_then(Value::as_str) == Some(id) => {
                 return Err(Failure::failed(format!("task {id} was removed before it ended")));
@@ -149,7 +149,7 @@ fn names(task: Option<&Value>, id: &str) -> bool {
     name == Some(id)
 }
 
-fn tell(progress: &mut Progress, live: Option<&Value>) {
+fn update_progress(progress: &mut Progress, live: Option<&Value>) {
     let Some(live) = live.filter(|live| live.is_object()) else { return };
     let number = |name: &str| live.get(name).and_then(Value::as_u64).unwrap_or(0);
     let step = live.get("step").and_then(Value::as_str).unwrap_or_default();

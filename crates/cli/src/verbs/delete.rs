@@ -7,21 +7,21 @@ use clap::Args;
 use novacron_model::key::display_kind;
 use serde_json::Value;
 
-use super::chosen::Chosen;
-use super::several::Several;
+use super::batch::BatchResult;
+use super::selector::Selector;
 use crate::args::WaitArgs;
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
-use crate::noun::Noun;
 use crate::output;
 use crate::prompt;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 use crate::task;
 
 #[derive(Debug, Clone, Default, Args)]
 pub struct DeleteArgs {
     #[command(flatten)]
-    pub chosen: Chosen,
+    pub chosen: Selector,
 
     /// Skip the confirmation prompt
     #[arg(short, long)]
@@ -40,8 +40,8 @@ pub struct DeleteArgs {
     pub wait: WaitArgs,
 }
 
-pub async fn delete(session: &Session, noun: &Noun, args: &DeleteArgs) -> Result<()> {
-    let mut several = Several::default();
+pub async fn delete(session: &Session, noun: &ResourceKind, args: &DeleteArgs) -> Result<()> {
+    let mut several = BatchResult::default();
     let mut names = Vec::new();
     for name in &args.chosen.names(session, noun).await? {
         if let Some(preview) = several.take(preview(session, noun, name).await)? {
@@ -55,31 +55,31 @@ pub async fn delete(session: &Session, noun: &Noun, args: &DeleteArgs) -> Result
     prompt::confirm("Delete?", args.yes)?;
     let mut going = Vec::new();
     for name in names {
-        let call = Call::delete(path(session, noun, &name, args));
+        let call = ApiRequest::delete(path(session, noun, &name, args));
         if let Some(answer) = several.take(session.client.call(call).await)? {
             going.push((name, answer));
         }
     }
     for (name, answer) in going {
-        let gone = format!("{} deleted", noun.called(&name));
-        several.take(task::conclude(session, answer, &args.wait, &gone, None).await)?;
+        let gone = format!("{} deleted", noun.display_name(&name));
+        several.take(task::wait_and_report(session, answer, &args.wait, &gone, None).await)?;
     }
     several.end()
 }
 
-async fn preview(session: &Session, noun: &Noun, name: &str) -> Result<Value> {
-    let call = Call::delete(noun.path(&session.project, name) + "?dry_run=true");
+async fn preview(session: &Session, noun: &ResourceKind, name: &str) -> Result<Value> {
+    let call = ApiRequest::delete(noun.path(&session.project, name) + "?dry_run=true");
     Ok(session.client.call(call).await?.value)
 }
 
-fn path(session: &Session, noun: &Noun, name: &str, args: &DeleteArgs) -> String {
+fn path(session: &Session, noun: &ResourceKind, name: &str, args: &DeleteArgs) -> String {
     let pairs = [("force", args.force), ("unprotect", args.unprotect)];
     let pairs = pairs.into_iter().filter(|(_, on)| *on).map(|(name, _)| (name, "true"));
     noun.path(&session.project, name) + &crate::client::path::query(pairs)
 }
 
-fn described(noun: &Noun, name: &str, preview: &Value) -> String {
-    let mut text = format!("{} will be deleted", noun.called(name));
+fn described(noun: &ResourceKind, name: &str, preview: &Value) -> String {
+    let mut text = format!("{} will be deleted", noun.display_name(name));
     let others = references(preview, "goes", |kind, other| kind != noun.kind || other != name);
     if !others.is_empty() {
         let _ = write!(text, ", along with {}", others.join(", "));
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn what_goes_and_what_stays_is_said() {
-        let noun = Noun::of::<Vm>(&[]);
+        let noun = ResourceKind::of::<Vm>(&[]);
         let preview = json!({
             "goes": [{"kind": "vm", "name": "web"}, {"kind": "volume", "name": "web-root"}],
             "stays": [{"kind": "volume", "name": "data"}],

@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use http::header::IF_MATCH;
 use serde_json::{Map, Value, json};
 
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
 use crate::globals::variable;
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::verbs::set::tell_pending;
+use crate::verbs::set::print_pending_changes;
 
 /// Opens the editor; what changed is sent as a merge patch, refused if the object changed meanwhile.
-pub async fn edit(session: &Session, noun: &Noun, name: &str) -> Result<()> {
+pub async fn edit(session: &Session, noun: &ResourceKind, name: &str) -> Result<()> {
     let path = noun.path(&session.project, name);
-    let answer = session.client.call(Call::get(&path)).await?;
+    let answer = session.client.call(ApiRequest::get(&path)).await?;
     let before = editable(&answer.value);
     let draft = Draft::new(noun, name, &before)?;
     run_editor(&draft.path).await?;
@@ -28,7 +28,7 @@ pub async fn edit(session: &Session, noun: &Noun, name: &str) -> Result<()> {
         output::note("nothing changed");
         return Ok(());
     }
-    let mut call = Call::patch(&path, &change);
+    let mut call = ApiRequest::patch(&path, &change);
     if let Some(etag) = answer.etag {
         call = call.header(IF_MATCH, etag);
     }
@@ -36,8 +36,8 @@ pub async fn edit(session: &Session, noun: &Noun, name: &str) -> Result<()> {
     match session.client.call(call).await {
         Ok(answer) => {
             draft.remove();
-            session.report(&format!("{} changed", noun.called(name)), &answer.value)?;
-            tell_pending(session, &answer.value);
+            session.report(&format!("{} changed", noun.display_name(name)), &answer.value)?;
+            print_pending_changes(session, &answer.value);
             Ok(())
         }
         Err(failure) => {
@@ -61,14 +61,14 @@ struct Draft {
 }
 
 impl Draft {
-    fn new(noun: &Noun, name: &str, content: &Value) -> Result<Self> {
+    fn new(noun: &ResourceKind, name: &str, content: &Value) -> Result<Self> {
         let file = format!("novacron-{}-{}.yaml", noun.kind, uuid::Uuid::new_v4());
         let path = std::env::temp_dir().join(file);
         let mut file =
             std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(&path)?;
         let head = format!(
             "# {}. Save and exit to apply; exit without changes to cancel.\n",
-            noun.called(name)
+            noun.display_name(name)
         );
         file.write_all(head.as_bytes())?;
         file.write_all(output::yaml(content)?.as_bytes())?;

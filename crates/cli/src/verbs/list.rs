@@ -5,8 +5,8 @@ use serde_json::Value;
 
 use crate::client::path::query;
 use crate::failure::{Failure, Result};
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::session::{Session, now};
 use crate::table::{self, text};
 
@@ -32,7 +32,7 @@ pub struct ListArgs {
 /// Prints the objects for which `keep` returns true.
 pub async fn list(
     session: &Session,
-    noun: &Noun,
+    noun: &ResourceKind,
     args: &ListArgs,
     keep: impl Fn(&Value) -> bool,
 ) -> Result<()> {

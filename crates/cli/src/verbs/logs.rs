@@ -5,7 +5,7 @@ use novacron_model::Bytes;
 
 use crate::args::typed;
 use crate::client::path::query;
-use crate::client::{Call, body};
+use crate::client::{ApiRequest, body};
 use crate::failure::Result;
 use crate::output;
 use crate::session::Session;
@@ -34,7 +34,7 @@ pub async fn print(
         pairs.push(("follow", "true"));
     }
     let path = format!("{object}/logs{}", query(pairs));
-    let mut content = session.client.stream(Call::get(path)).await?;
+    let mut content = session.client.stream(ApiRequest::get(path)).await?;
     while let Some(bytes) = body::next(&mut content).await? {
         output::bytes(&bytes)?;
     }

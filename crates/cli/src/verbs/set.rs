@@ -3,16 +3,16 @@
 use serde_json::{Value, json};
 
 use crate::args::LabelArgs;
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
-use crate::noun::Noun;
 use crate::output;
+use crate::resource_kind::ResourceKind;
 use crate::session::Session;
 
 /// Patches `spec` (an object with only the fields that were given) and labels.
 pub async fn set(
     session: &Session,
-    noun: &Noun,
+    noun: &ResourceKind,
     name: &str,
     labels: &LabelArgs,
     spec: Value,
@@ -29,15 +29,15 @@ pub async fn set(
             Failure::usage("nothing to set").hint("add an option, such as --label KEY=VALUE")
         );
     }
-    let call = Call::patch(noun.path(&session.project, name), &patch);
+    let call = ApiRequest::patch(noun.path(&session.project, name), &patch);
     let answer = session.client.call(call).await?;
-    session.report(&format!("{} changed", noun.called(name)), &answer.value)?;
-    tell_pending(session, &answer.value);
+    session.report(&format!("{} changed", noun.display_name(name)), &answer.value)?;
+    print_pending_changes(session, &answer.value);
     Ok(())
 }
 
 /// Prints the changes that take effect only after the guest restarts.
-pub fn tell_pending(session: &Session, object: &Value) {
+pub fn print_pending_changes(session: &Session, object: &Value) {
     let pending = crate::vm::pending(object);
     if session.is_table() && !pending.is_empty() {
         output::note(pending);

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::args::{WaitArgs, put};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::output;
 use crate::session::Session;
@@ -34,13 +34,13 @@ pub async fn clone(session: &Session, args: &CloneArgs) -> Result<()> {
     put(&mut body, "snapshot", args.snapshot.as_deref());
     put(&mut body, "run", args.start.then_some("running"));
     let path = NOUN.path(&session.project, &args.from) + "/clone";
-    let answer = session.client.call(Call::post(path, &body)).await?;
+    let answer = session.client.call(ApiRequest::post(path, &body)).await?;
     if session.is_table() {
         let lines = answer.value.pointer("/status/log").and_then(Value::as_array);
         let texts = lines.into_iter().flatten().filter_map(|line| line["text"].as_str());
         texts.for_each(output::note);
     }
     let done = if args.start { "is running" } else { "created" };
-    let sentence = format!("{} {done}", NOUN.called(&args.name));
-    task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
+    let sentence = format!("{} {done}", NOUN.display_name(&args.name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &args.name))).await
 }

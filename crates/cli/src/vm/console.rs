@@ -14,10 +14,10 @@ use novacron_model::Bytes;
 use tokio_tungstenite::tungstenite::{Error, Message};
 
 use super::NOUN;
-use super::terminal::{Raw, keyboard};
+use super::terminal::{RawModeGuard, keyboard};
 use crate::args::typed;
 use crate::client::path::query;
-use crate::client::websocket::{Farewell, Socket, failure};
+use crate::client::websocket::{CloseReason, Socket, failure};
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::session::Session;
@@ -41,13 +41,13 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/serial" + &query([("replay", &*replay)]);
     let socket = session.client.websocket(&path).await?;
     let mut signals = Signals::watch()?;
-    let raw = Raw::enter()?;
+    let raw = RawModeGuard::enter()?;
     let leaves = if raw.is_some() { "; Ctrl-] detaches" } else { "" };
-    output::note(format!("serial console of {}{leaves}\r", NOUN.called(&args.name)));
+    output::note(format!("serial console of {}{leaves}\r", NOUN.display_name(&args.name)));
     let end = relay(socket, raw.is_some(), &mut signals).await;
     drop(raw);
     match end? {
-        End::Left => output::note(format!("\ndetached from {}", NOUN.called(&args.name))),
+        End::Left => output::note(format!("\ndetached from {}", NOUN.display_name(&args.name))),
         End::Closed(farewell) => {
             output::note(format!("\n{}", farewell.conclude("the console")?));
         }
@@ -59,7 +59,7 @@ pub async fn console(session: &Session, args: &ConsoleArgs) -> Result<()> {
 enum End {
     Left,
     /// The server closed the connection.
-    Closed(Farewell),
+    Closed(CloseReason),
     Signal(u8),
 }
 
@@ -71,9 +71,9 @@ async fn relay(mut socket: Socket, leave_on_key: bool, signals: &mut Signals) ->
             message = socket.next() => match message {
                 Some(Ok(Message::Binary(bytes))) => output::bytes(&bytes)?,
                 Some(Ok(Message::Text(text))) => output::bytes(text.as_bytes())?,
-                Some(Ok(Message::Close(frame))) => return Ok(End::Closed(Farewell::of(frame))),
+                Some(Ok(Message::Close(frame))) => return Ok(End::Closed(CloseReason::of(frame))),
                 Some(Ok(_)) => {}
-                None | Some(Err(Error::ConnectionClosed)) => return Ok(End::Closed(Farewell::silent())),
+                None | Some(Err(Error::ConnectionClosed)) => return Ok(End::Closed(CloseReason::silent())),
                 Some(Err(error)) => return Err(failure(error)),
             },
             typed = keys.recv(), if typing => match typed {

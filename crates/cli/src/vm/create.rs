@@ -158,8 +158,8 @@ async fn make(
     if args.ha.may_move() && !args.ports.is_empty() {
         output::note("after a failover, forwarded ports listen on the new node's address");
     }
-    let sentence = format!("{} {done}", NOUN.called(name));
-    task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, name))).await
+    let sentence = format!("{} {done}", NOUN.display_name(name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, name))).await
 }
 
 /// Builds a spec with only the fields that were given; the server fills in the defaults.

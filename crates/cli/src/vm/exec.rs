@@ -12,7 +12,7 @@ use serde_json::json;
 
 use super::NOUN;
 use crate::args::typed;
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::session::Session;
@@ -44,7 +44,7 @@ pub async fn exec(session: &Session, args: &ExecArgs) -> Result<()> {
         timeout: args.timeout,
     };
     let path = NOUN.path(&session.project, &args.name) + "/exec";
-    let answer = session.client.call(Call::post(path, &json!(request))).await?;
+    let answer = session.client.call(ApiRequest::post(path, &json!(request))).await?;
     let result: ExecResult = serde_json::from_value(answer.value.clone()).map_err(|error| {
         Failure::failed(format!("invalid exec response from the server: {error}"))
     })?;

@@ -11,11 +11,11 @@ use crate::table::{NONE, one_line, text};
 pub async fn explain(session: &Session, name: &str) -> Result<()> {
     let path = format!("{}/explain", NOUN.path(&session.project, name));
     let explanation = session.client.get(&path).await?;
-    output::value(session.format, &explanation, || written(&explanation))
+    output::value(session.format, &explanation, || format_explanation(&explanation))
 }
 
 /// Formats the summary, then each node with its score or with one line per reason for rejecting it.
-fn written(explanation: &Value) -> String {
+fn format_explanation(explanation: &Value) -> String {
     let nodes = explanation["nodes"].as_array().map(Vec::as_slice).unwrap_or_default();
     let widest = nodes.iter().map(|node| text(node, "/node").len()).max().unwrap_or(0);
     let mut lines = vec![text(explanation, "/summary"), String::new()];
@@ -72,6 +72,6 @@ mod tests {
             n10    950  room 750 of 1000, balance 200 of 250
             n2       -  volume "data" is on node "n10"
                         it is not ready"#]]
-        .assert_eq(&written(&explanation));
+        .assert_eq(&format_explanation(&explanation));
     }
 }

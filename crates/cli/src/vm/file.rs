@@ -11,7 +11,7 @@ use novacron_model::file_mode::FILE_MODE_HEADER;
 use novacron_model::request::is_guest_path;
 
 use super::NOUN;
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::client::body::{self, open};
 use crate::client::path::query;
 use crate::failure::Result;
@@ -78,7 +78,7 @@ async fn push(
     target: &GuestPath,
     mut mode: Option<FileMode>,
 ) -> Result<()> {
-    let mut call = Call::new(Method::PUT, address(session, target))
+    let mut call = ApiRequest::new(Method::PUT, address(session, target))
         .header(CONTENT_TYPE, "application/octet-stream");
     if source == Path::new("-") {
         call = call.body(body::reading(tokio::io::stdin()));
@@ -107,7 +107,7 @@ async fn push(
 async fn pull(session: &Session, source: &GuestPath, target: &Path) -> Result<()> {
     let to_stdout = target == Path::new("-");
     let target = if to_stdout { target.to_owned() } else { destination(source, target) };
-    let response = session.client.send(Call::get(address(session, source))).await?;
+    let response = session.client.send(ApiRequest::get(address(session, source))).await?;
     let mode = reported_mode(response.headers());
     // A guest must not be able to leave a world-writable file on this machine.
     let local = mode.map_or(FileMode::PRIVATE, |mode| FileMode::from_bits(mode.bits() & !0o002));

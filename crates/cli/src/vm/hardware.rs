@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::args::put;
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::image;
 use crate::session::Session;
@@ -64,8 +64,9 @@ pub enum CpuModel {
 
 pub async fn revert(session: &Session, name: &str) -> Result<()> {
     let path = format!("{}/revert", NOUN.path(&session.project, name));
-    let answer = session.client.call(Call::post(path, &json!({}))).await?;
-    session.report(&format!("pending changes of {} discarded", NOUN.called(name)), &answer.value)
+    let answer = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    session
+        .report(&format!("pending changes of {} discarded", NOUN.display_name(name)), &answer.value)
 }
 
 /// Formats the CPU model and, if known, the guest's features: `baseline: x86-64-v3 adx aes`.
@@ -112,7 +113,7 @@ pub async fn images(session: &Session, isos: &[String]) -> Result<Vec<String>> {
     let mut names = Vec::with_capacity(isos.len());
     for iso in isos {
         let is_file = iso.contains('/') || iso.contains('.');
-        names.push(if is_file { image::bring(session, iso).await? } else { iso.clone() });
+        names.push(if is_file { image::ensure_imported(session, iso).await? } else { iso.clone() });
     }
     Ok(names)
 }

@@ -6,18 +6,18 @@ use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::args::{WaitArgs, put, typed};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::prompt;
 use crate::session::Session;
 use crate::task;
-use crate::verbs::Chosen;
-use crate::verbs::several::Several;
+use crate::verbs::Selector;
+use crate::verbs::batch::BatchResult;
 
 #[derive(Debug, Clone, Args)]
 pub struct Names {
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: Selector,
     #[command(flatten)]
     wait: WaitArgs,
 }
@@ -34,7 +34,7 @@ pub struct Reset {
 #[derive(Debug, Clone, Args)]
 pub struct Stop {
     #[command(flatten)]
-    chosen: Chosen,
+    chosen: Selector,
     /// Time allowed for the guest to shut down [default: 60s]
     #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
     timeout: Option<Seconds>,
@@ -76,22 +76,23 @@ async fn perform(
     session: &Session,
     verb: &str,
     done: &str,
-    chosen: &Chosen,
+    chosen: &Selector,
     wait: &WaitArgs,
     body: &Value,
 ) -> Result<()> {
-    let mut several = Several::default();
+    let mut several = BatchResult::default();
     let mut asked = Vec::new();
     for name in chosen.names(session, &NOUN).await? {
         let path = format!("{}/{verb}", NOUN.path(&session.project, &name));
-        let answer = session.client.call(Call::post(path, body)).await;
+        let answer = session.client.call(ApiRequest::post(path, body)).await;
         if let Some(answer) = several.take(answer)? {
             asked.push((name, answer));
         }
     }
     for (name, answer) in asked {
-        let sentence = format!("{} {done}", NOUN.called(&name));
-        let end = task::conclude(session, answer, wait, &sentence, Some((&NOUN, &name))).await;
+        let sentence = format!("{} {done}", NOUN.display_name(&name));
+        let end =
+            task::wait_and_report(session, answer, wait, &sentence, Some((&NOUN, &name))).await;
         several.take(end)?;
     }
     several.end()

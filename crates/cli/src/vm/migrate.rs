@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::NOUN;
 use crate::args::{WaitArgs, put, typed};
-use crate::client::Call;
+use crate::client::ApiRequest;
 use crate::failure::Result;
 use crate::session::Session;
 use crate::task;
@@ -59,9 +59,10 @@ pub async fn migrate(session: &Session, args: &MigrateArgs) -> Result<()> {
     put(&mut body, "mode", args.mode.map(|mode| json!(mode)));
     put(&mut body, "bandwidth", args.bandwidth.map(|bandwidth| bandwidth.0));
     let path = NOUN.path(&session.project, &args.name) + "/migrate";
-    let answer = session.client.call(Call::post(path, &body)).await?;
+    let answer = session.client.call(ApiRequest::post(path, &body)).await?;
     let Some(id) = answer.task.clone().filter(|_| !args.wait.no_wait && session.is_table()) else {
-        return task::conclude(session, answer, &args.wait, "", Some((&NOUN, &args.name))).await;
+        return task::wait_and_report(session, answer, &args.wait, "", Some((&NOUN, &args.name)))
+            .await;
     };
     let done = task::done(session, &id, args.wait.timeout).await?;
     session.report(&arrived(&args.name, &done), &done)
@@ -73,8 +74,10 @@ fn arrived(name: &str, done: &Value) -> String {
     let migrated = &done["status"]["migration"];
     let to = migrated["to"].as_str().unwrap_or_default();
     let how = if migrated["method"]["post_copy"] == true { " by post-copy" } else { "" };
-    let sentence = format!("{} is on node \"{to}\"{how}", NOUN.called(name));
-    let told = |which: &str| migrated.get(which).filter(|it| it.is_object()).map(task::passage);
+    let sentence = format!("{} is on node \"{to}\"{how}", NOUN.display_name(name));
+    let told = |which: &str| {
+        migrated.get(which).filter(|it| it.is_object()).map(task::format_migration_stats)
+    };
     match (told("measured"), told("forecast")) {
         (Some(measured), Some(forecast)) => {
             format!("{sentence}; {measured} (expected: {forecast})")

@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, UnixListener};
 use tokio_tungstenite::tungstenite::Message;
 
 use super::{NOUN, peer};
-use crate::client::websocket::{Farewell, Socket};
+use crate::client::websocket::{CloseReason, Socket};
 use crate::failure::{Failure, Result};
 use crate::output;
 use crate::session::Session;
@@ -38,7 +38,7 @@ pub async fn screen(session: &Session, args: &ScreenArgs) -> Result<()> {
     let path = NOUN.path(&session.project, &args.name) + "/screen";
     // Connect once now, so that an error reaches the user rather than a viewer.
     drop(session.client.websocket(&path).await?);
-    let called = NOUN.called(&args.name);
+    let called = NOUN.display_name(&args.name);
     let mut signals = Signals::watch()?;
     tokio::select! {
         end = async {
@@ -135,7 +135,7 @@ async fn relay(viewer: impl Stream, guest: Socket) {
             let written = match message {
                 Message::Binary(bytes) => viewer_out.write_all(&bytes).await,
                 Message::Close(frame) => {
-                    let words = Farewell::of(frame).words;
+                    let words = CloseReason::of(frame).words;
                     if !words.is_empty() {
                         output::note(format!("the screen was closed{words}"));
                     }

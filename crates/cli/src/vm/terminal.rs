@@ -6,9 +6,9 @@ use rustix::termios::{LocalModes, OptionalActions, Termios, tcgetattr, tcsetattr
 use tokio::sync::mpsc;
 
 /// Keeps the terminal in raw mode until dropped.
-pub struct Raw(Termios);
+pub struct RawModeGuard(Termios);
 
-impl Raw {
+impl RawModeGuard {
     /// Enters raw mode; `None` if stdin is not a terminal.
     pub fn enter() -> io::Result<Option<Self>> {
         if !io::stdin().is_terminal() {
@@ -22,16 +22,16 @@ impl Raw {
     }
 }
 
-impl Drop for Raw {
+impl Drop for RawModeGuard {
     fn drop(&mut self) {
         restore(&self.0);
     }
 }
 
 /// Disables echo until dropped.
-pub struct Quiet(Termios);
+pub struct NoEchoGuard(Termios);
 
-impl Quiet {
+impl NoEchoGuard {
     pub fn enter() -> io::Result<Self> {
         let before = tcgetattr(io::stdin())?;
         let mut quiet = before.clone();
@@ -41,7 +41,7 @@ impl Quiet {
     }
 }
 
-impl Drop for Quiet {
+impl Drop for NoEchoGuard {
     fn drop(&mut self) {
         restore(&self.0);
     }

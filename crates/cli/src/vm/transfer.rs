@@ -48,14 +48,14 @@ pub struct ImportArgs {
 pub async fn export(session: &Session, args: &ExportArgs) -> Result<()> {
     let query = query(args.snapshot.as_deref().map(|snapshot| ("snapshot", snapshot)));
     let path = NOUN.path(&session.project, &args.name) + "/export" + &query;
-    download::save(session, path, &args.file, Some(NOUN.called(&args.name))).await
+    download::save(session, path, &args.file, Some(NOUN.display_name(&args.name))).await
 }
 
 /// Imports a VM. The server fills in the rest of its spec from the image.
 pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
     let image = args.image.as_deref().or(args.name.as_deref());
     let pool = args.pool.as_deref();
-    let (image, machine) = image::bring_vm(session, &args.source, image, pool).await?;
+    let (image, machine) = image::import_vm_export(session, &args.source, image, pool).await?;
     let name = args.name.as_deref().or_else(|| machine.pointer("/name").and_then(Value::as_str));
     let name = name.ok_or_else(|| {
         Failure::failed("the file contains no VM name").hint("add a name after the file")
@@ -68,6 +68,6 @@ pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
             .hint(format!("the image was kept; retry with `novacron vm create VM --image {image}`"))
     })?;
     let done = if args.start { "is running" } else { "created" };
-    let sentence = format!("{} {done}", NOUN.called(name));
-    task::conclude(session, answer, &args.wait, &sentence, Some((&NOUN, name))).await
+    let sentence = format!("{} {done}", NOUN.display_name(name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, name))).await
 }

@@ -20,7 +20,7 @@ pub(super) const CELL_MEMORY: &str = "cell_memory";
 
 /// The capacity and allocation of one NUMA cell.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Room {
+pub(crate) struct CellCapacity {
     pub cell: u32,
     /// Allocatable capacity.
     pub all: Capacity,
@@ -35,7 +35,7 @@ pub(crate) struct Room {
 /// Why a VM does not fit in a node's cells. Contains no free amounts, which would change with every
 /// placement.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lack {
+pub(crate) enum NumaMisfit {
     /// (number of cells, memory needed in each)
     Memory(usize, Bytes),
     Cpus(usize, u32),
@@ -43,7 +43,7 @@ pub(crate) enum Lack {
     Pinned(u32),
 }
 
-impl Lack {
+impl NumaMisfit {
     /// The field of the VM spec that requests too much.
     pub fn field(self) -> &'static str {
         match self {
@@ -54,7 +54,7 @@ impl Lack {
     }
 }
 
-impl fmt::Display for Lack {
+impl fmt::Display for NumaMisfit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Memory(1, each) => write!(f, "no NUMA cell has {each} left"),
@@ -70,14 +70,14 @@ impl fmt::Display for Lack {
 
 /// The resource request of a VM.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Ask {
+pub(crate) struct ResourceRequest {
     pub cpus: u32,
     pub memory: Bytes,
     pub numa: NumaPolicy,
     pub pinned: bool,
 }
 
-impl Ask {
+impl ResourceRequest {
     pub fn of(spec: &VmSpec) -> Self {
         let VmSpec { cpus, memory, numa, pinned, .. } = *spec;
         Self { cpus, memory, numa, pinned }
@@ -95,12 +95,12 @@ impl Ask {
 }
 
 /// The cells of a node that have CPUs; empty if the node has reported none.
-pub(crate) fn rooms(at: &Snapshot, node: &Object<Node>) -> Vec<Room> {
+pub(crate) fn free_capacities(at: &Snapshot, node: &Object<Node>) -> Vec<CellCapacity> {
     let (Some(all), Some(report)) = (super::of(node), &node.status.report) else {
         return Vec::new();
     };
     let price = super::price(node);
-    let room = |(cell, all): (&Cell, Capacity)| Room {
+    let room = |(cell, all): (&Cell, Capacity)| CellCapacity {
         cell: cell.cell,
         all,
         held: Capacity::default(),
@@ -115,7 +115,7 @@ pub(crate) fn rooms(at: &Snapshot, node: &Object<Node>) -> Vec<Room> {
 }
 
 /// Reads the allocation of a node's cells. Returns whether it has changed.
-pub(crate) fn read(at: &Snapshot, node: &str, rooms: &mut [Room]) -> bool {
+pub(crate) fn read(at: &Snapshot, node: &str, rooms: &mut [CellCapacity]) -> bool {
     let prefix = format!("{}/", counter(PINNED, node));
     let pinned =
         at.counters(&prefix).filter_map(|(name, _)| name[prefix.len()..].parse::<u32>().ok());
@@ -169,11 +169,11 @@ pub(crate) fn pinnable(cpus: &CpuSet) -> CpuSet {
 
 /// The usage of a node's cells; empty if it has a single cell and no pinned CPUs.
 pub(crate) fn used(at: &Snapshot, node: &Object<Node>) -> Vec<CellUse> {
-    let rooms = rooms(at, node);
+    let rooms = free_capacities(at, node);
     if rooms.len() < 2 && rooms.iter().all(|room| room.pinned.is_empty()) {
         return Vec::new();
     }
-    let used = |room: Room| CellUse {
+    let used = |room: CellCapacity| CellUse {
         cell: room.cell,
         cpu: room.held.cpu,
         cpu_max: room.all.cpu,
@@ -185,7 +185,7 @@ pub(crate) fn used(at: &Snapshot, node: &Object<Node>) -> Vec<CellUse> {
 }
 
 /// Subtracts a VM's allocation from the cells.
-pub(crate) fn give_back(rooms: &mut [Room], shares: &[CellShare]) {
+pub(crate) fn release_cells(rooms: &mut [CellCapacity], shares: &[CellShare]) {
     for share in shares {
         let Some(room) = rooms.iter_mut().find(|room| room.cell == share.cell) else { continue };
         room.held.cpu.0 = room.held.cpu.0.saturating_sub(share.cpu.0);
@@ -195,7 +195,7 @@ pub(crate) fn give_back(rooms: &mut [Room], shares: &[CellShare]) {
 }
 
 /// Adds a VM's allocation to the cells.
-pub(crate) fn take(rooms: &mut [Room], shares: &[CellShare]) {
+pub(crate) fn take(rooms: &mut [CellCapacity], shares: &[CellShare]) {
     for share in shares {
         let Some(room) = rooms.iter_mut().find(|room| room.cell == share.cell) else { continue };
         room.held.cpu.0 += share.cpu.0;
@@ -205,12 +205,15 @@ pub(crate) fn take(rooms: &mut [Room], shares: &[CellShare]) {
 }
 
 /// Chooses a VM's allocation in each cell.
-pub(crate) fn fit(rooms: &[Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
+pub(crate) fn fit(
+    rooms: &[CellCapacity],
+    ask: &ResourceRequest,
+) -> Result<Vec<CellShare>, NumaMisfit> {
     if rooms.len() < 2 && !ask.pinned {
         return Ok(Vec::new());
     }
     if rooms.is_empty() {
-        return Err(Lack::Pinned(ask.cpus));
+        return Err(NumaMisfit::Pinned(ask.cpus));
     }
     match ask.numa {
         NumaPolicy::Strict => evenly(rooms, ask, least(rooms, ask)),
@@ -218,7 +221,7 @@ pub(crate) fn fit(rooms: &[Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
         NumaPolicy::Preferred => {
             let mut parts = 1..=rooms.len();
             let even = parts.find_map(|parts| evenly(rooms, ask, parts).ok());
-            even.map_or_else(|| scattered(&roomiest(rooms), ask), Ok)
+            even.map_or_else(|| scattered(&most_free(rooms), ask), Ok)
         }
     }
 }
@@ -226,17 +229,17 @@ pub(crate) fn fit(rooms: &[Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
 /// Chooses cells for a VM that already has an allocation. A running guest's memory cannot move to
 /// other cells, but added resources may be placed there.
 pub(crate) fn refit(
-    rooms: &[Room],
-    ask: &Ask,
+    rooms: &[CellCapacity],
+    ask: &ResourceRequest,
     had: &[CellShare],
     live: bool,
-) -> Result<Vec<CellShare>, Lack> {
+) -> Result<Vec<CellShare>, NumaMisfit> {
     if !live || had.is_empty() {
         return fit(rooms, ask);
     }
-    let (own, others): (Vec<&Room>, Vec<&Room>) =
-        roomiest(rooms).into_iter().partition(|room| had.iter().any(|it| it.cell == room.cell));
-    let same: Vec<Room> = own.iter().copied().cloned().collect();
+    let (own, others): (Vec<&CellCapacity>, Vec<&CellCapacity>) =
+        most_free(rooms).into_iter().partition(|room| had.iter().any(|it| it.cell == room.cell));
+    let same: Vec<CellCapacity> = own.iter().copied().cloned().collect();
     let stays = evenly(&same, ask, had.len());
     if stays.is_ok() || ask.numa != NumaPolicy::Preferred {
         return stays;
@@ -245,10 +248,10 @@ pub(crate) fn refit(
 }
 
 /// The minimum number of cells that the VM would need if all were empty.
-fn least(rooms: &[Room], ask: &Ask) -> usize {
+fn least(rooms: &[CellCapacity], ask: &ResourceRequest) -> usize {
     let holds = |parts: usize| {
         let Some((cpus, memory)) = ask.split(parts).next() else { return false };
-        let able = |room: &&Room| {
+        let able = |room: &&CellCapacity| {
             let cpus = cpus <= room.most(ask) && room.each(ask) * u64::from(cpus) <= room.all.cpu.0;
             cpus && memory <= room.all.memory
         };
@@ -259,21 +262,26 @@ fn least(rooms: &[Room], ask: &Ask) -> usize {
 
 /// Splits the VM evenly over `parts` different cells, preferring the cells with the most free
 /// capacity.
-fn evenly(rooms: &[Room], ask: &Ask, parts: usize) -> Result<Vec<CellShare>, Lack> {
+fn evenly(
+    rooms: &[CellCapacity],
+    ask: &ResourceRequest,
+    parts: usize,
+) -> Result<Vec<CellShare>, NumaMisfit> {
     // Allow more vCPUs than physical CPUs per cell only if the VM already spans all cells.
     let narrow = parts < rooms.len();
     let mut shares: Vec<CellShare> = Vec::with_capacity(parts);
     for (cpus, memory) in ask.split(parts) {
         let others = || rooms.iter().filter(|room| shares.iter().all(|it| it.cell != room.cell));
-        let has_cpus =
-            |room: &&Room| cpus <= room.cpus_left(ask) && (!narrow || cpus <= room.most(ask));
+        let has_cpus = |room: &&CellCapacity| {
+            cpus <= room.cpus_left(ask) && (!narrow || cpus <= room.most(ask))
+        };
         let fitting = others().filter(|room| has_cpus(room) && memory <= room.memory_left());
         let Some(found) = fitting.min_by_key(|room| room.rank()) else {
             let lacks_memory = others().all(|room| room.memory_left() < memory);
             return Err(match (lacks_memory, ask.pinned) {
-                (true, _) => Lack::Memory(parts, memory),
-                (false, true) => Lack::Pinned(ask.cpus),
-                (false, false) => Lack::Cpus(parts, cpus),
+                (true, _) => NumaMisfit::Memory(parts, memory),
+                (false, true) => NumaMisfit::Pinned(ask.cpus),
+                (false, false) => NumaMisfit::Cpus(parts, cpus),
             });
         };
         shares.push(found.share(ask, cpus, memory));
@@ -283,7 +291,7 @@ fn evenly(rooms: &[Room], ask: &Ask, parts: usize) -> Result<Vec<CellShare>, Lac
 }
 
 /// Fills the free capacity of the cells in the given order.
-fn scattered(rooms: &[&Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
+fn scattered(rooms: &[&CellCapacity], ask: &ResourceRequest) -> Result<Vec<CellShare>, NumaMisfit> {
     let (mut cpus, mut memory) = (ask.cpus, ask.memory.0);
     let mut shares = Vec::new();
     for room in rooms {
@@ -298,21 +306,21 @@ fn scattered(rooms: &[&Room], ask: &Ask) -> Result<Vec<CellShare>, Lack> {
             shares.sort_by_key(|share| share.cell);
             Ok(shares)
         }
-        (0, _) => Err(Lack::Memory(rooms.len(), ask.memory)),
-        _ if ask.pinned => Err(Lack::Pinned(ask.cpus)),
-        _ => Err(Lack::Cpus(rooms.len(), ask.cpus)),
+        (0, _) => Err(NumaMisfit::Memory(rooms.len(), ask.memory)),
+        _ if ask.pinned => Err(NumaMisfit::Pinned(ask.cpus)),
+        _ => Err(NumaMisfit::Cpus(rooms.len(), ask.cpus)),
     }
 }
 
-fn roomiest(rooms: &[Room]) -> Vec<&Room> {
-    let mut rooms: Vec<&Room> = rooms.iter().collect();
+fn most_free(rooms: &[CellCapacity]) -> Vec<&CellCapacity> {
+    let mut rooms: Vec<&CellCapacity> = rooms.iter().collect();
     rooms.sort_by_key(|room| room.rank());
     rooms
 }
 
-impl Room {
+impl CellCapacity {
     /// Raises the capacity to at least the current allocation.
-    pub fn condone(&mut self) {
+    pub fn allow_current(&mut self) {
         self.all.cpu = self.all.cpu.max(self.held.cpu);
         self.all.memory = self.all.memory.max(self.held.memory);
     }
@@ -328,19 +336,19 @@ impl Room {
     }
 
     /// The number of vCPUs that still fit in the cell.
-    fn cpus_left(&self, ask: &Ask) -> u32 {
+    fn cpus_left(&self, ask: &ResourceRequest) -> u32 {
         let left = self.all.cpu.0.saturating_sub(self.held.cpu.0) / self.each(ask);
         let left = u32::try_from(left).unwrap_or(u32::MAX);
         if ask.pinned { left.min(self.free().count()) } else { left }
     }
 
     /// The cost of one vCPU, in millicores.
-    fn each(&self, ask: &Ask) -> u64 {
+    fn each(&self, ask: &ResourceRequest) -> u64 {
         if ask.pinned { self.price.0.max(1) } else { 1000 }
     }
 
     /// The most vCPUs that one VM can have here with one physical CPU each.
-    fn most(&self, ask: &Ask) -> u32 {
+    fn most(&self, ask: &ResourceRequest) -> u32 {
         if ask.pinned { self.pinnable().count() } else { self.cpus.count() }
     }
 
@@ -352,7 +360,7 @@ impl Room {
         self.pinnable().without(&self.pinned)
     }
 
-    fn share(&self, ask: &Ask, cpus: u32, memory: Bytes) -> CellShare {
+    fn share(&self, ask: &ResourceRequest, cpus: u32, memory: Bytes) -> CellShare {
         let pinned = if ask.pinned {
             self.free().iter().take(cpus as usize).collect()
         } else {

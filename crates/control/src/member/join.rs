@@ -6,8 +6,8 @@ use novacron_model::request::DraftMeta;
 use novacron_model::{Code, Error, JoinToken, Member, Name, Node, Object, Result, key};
 use novacron_store::{Key, Precondition, Snapshot, Txn, object};
 
-use super::roll;
-use crate::admission::{Request, named, unchanged, unchanged_record};
+use super::numbers;
+use crate::admission::{Request, named, require_unchanged, require_unchanged_record};
 use crate::index::{self, row};
 use crate::join_token::{self, REUSED, USED};
 
@@ -52,18 +52,18 @@ pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> R
     check(request.at, joining)?;
     let mut txn = Txn::new();
     free_name(&mut txn, &joining.name);
-    let number = roll::next(request.at)?;
-    roll::enter(&mut txn, request.at, number)?;
+    let number = numbers::next(request.at)?;
+    numbers::enter(&mut txn, request.at, number)?;
     let role = token.spec.role;
-    let replica = gets_copy(request.at, role, joining)?;
+    let replica = gets_replica(request.at, role, joining)?;
     let spec = MemberSpec { number, address: joining.address.clone(), role, replica };
-    enlist(request, &mut txn, joining, spec)?;
+    add_member(request, &mut txn, joining, spec)?;
     use_up(request, &mut txn, &token, joining)?;
     Ok(Joined { txn, number, role, replica })
 }
 
 /// If there are enough replicas, a node gets none until its vote is needed.
-fn gets_copy(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool> {
+fn gets_replica(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool> {
     let enough = || {
         let members = object::list::<Member>(at, None);
         // A replica that may not vote cannot replace a lost voter.
@@ -147,7 +147,7 @@ fn free_name(txn: &mut Txn, name: &Name) {
     txn.preconditions.push(Precondition::NoIndex(index, value));
 }
 
-fn enlist(
+fn add_member(
     request: &mut Request<'_>,
     txn: &mut Txn,
     joining: &Joining,
@@ -168,14 +168,14 @@ fn use_up(
     joining: &Joining,
 ) -> Result<()> {
     let family = key::object::<JoinToken>(None, token.name());
-    unchanged(txn, None, token);
+    require_unchanged(txn, None, token);
     let (member, key) = (joining.name.clone(), joining.key.clone());
     let used = JoinUse { member, key, at: request.now };
     if token.status.used.is_none() {
-        unchanged_record(txn, request.at, &key::section(&family, USED));
+        require_unchanged_record(txn, request.at, &key::section(&family, USED));
         return object::put_section(txn, request.at, &family, USED, &used, Vec::new());
     }
-    unchanged_record(txn, request.at, &key::section(&family, REUSED));
+    require_unchanged_record(txn, request.at, &key::section(&family, REUSED));
     let reused = [token.status.reused.as_slice(), &[used]].concat();
     object::put_section(txn, request.at, &family, REUSED, &reused, Vec::new())
 }

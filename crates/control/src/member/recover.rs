@@ -10,8 +10,8 @@ use novacron_model::vm::{Placement, begin_era};
 use novacron_model::{Kind, Level, Member, Result, Time, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
-use super::roll;
-use crate::journal::{self, Note};
+use super::numbers;
+use crate::events::{self, EventDraft};
 use crate::migration;
 use crate::vm::PLACEMENT;
 
@@ -22,7 +22,7 @@ const AWAITED: &str = "awaited";
 pub fn recover(at: &Snapshot, now: Time, own: &str) -> Result<Txn> {
     let mut txn = Txn::new();
     // The lost members may have admitted new members, so skip member numbers.
-    roll::leap(&mut txn, at)?;
+    numbers::leap(&mut txn, at)?;
     for member in object::list::<Member>(at, None) {
         // A witness runs no VMs.
         if member.name() != own && member.spec.role != MemberRole::Witness {
@@ -33,8 +33,8 @@ pub fn recover(at: &Snapshot, now: Time, own: &str) -> Result<Txn> {
     }
     begin_eras(&mut txn, at, now)?;
     let text = format!("the cluster was recovered from the replica on node \"{own}\"");
-    let (actor, level, kind) = (journal::CONTROL, Level::Warning, "cluster.recovered");
-    journal::note(&mut txn, now, Note { actor, level, kind, object: None, text })?;
+    let (actor, level, kind) = (events::CONTROL, Level::Warning, "cluster.recovered");
+    events::note(&mut txn, now, EventDraft { actor, level, kind, object: None, text })?;
     Ok(txn)
 }
 
@@ -52,7 +52,7 @@ pub(super) fn begin_eras(txn: &mut Txn, at: &Snapshot, now: Time) -> Result<()> 
         if record.key.section() != Some(PLACEMENT) {
             continue;
         }
-        let family = record.key.family();
+        let family = record.key.object_key();
         let Some(vm) = object::by_key::<Vm>(at, family)? else { continue };
         migration::void(txn, at, family, &vm, now);
         let placement = vm.status.placement.unwrap_or_default();

@@ -9,10 +9,10 @@ use novacron_model::{
 };
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use super::{check_others, roll};
+use super::{check_others, numbers};
 use crate::admission::{Admitted, DeleteOptions, Request, named};
+use crate::events::display_ref;
 use crate::index::{self, row};
-use crate::journal::called;
 
 pub(super) fn remove(
     request: &mut Request<'_>,
@@ -25,14 +25,14 @@ pub(super) fn remove(
     if !options.force {
         check_empty(at, &mut txn, name)?;
     }
-    roll::touch(&mut txn, at)?;
+    numbers::touch(&mut txn, at)?;
     object::remove(&mut txn, at, None, member);
     if let Some(node) = object::get::<Node>(at, None, name)? {
         object::remove(&mut txn, at, None, &node);
     }
     forget_reports(&mut txn, at, name);
     let about = member.reference();
-    let text = format!("{} was removed with its node", called(&about));
+    let text = format!("{} was removed with its node", display_ref(&about));
     request.note(&mut txn, "member.removed", &about, text)?;
     Ok(Admitted::done(txn))
 }

@@ -7,9 +7,9 @@ use novacron_model::{Error, Level, Member, Name, Object, Result, key};
 use novacron_store::version::{ACTIVE, FIRST, active};
 use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
 
-use super::roll;
-use crate::admission::{Admitted, Request, unchanged_record};
-use crate::journal::{self, Note};
+use super::numbers;
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::events::{self, EventDraft};
 
 /// Status section of a member.
 const VERSION: &str = "version";
@@ -47,7 +47,7 @@ pub fn require(at: &Snapshot, version: u32, what: &str) -> Result<()> {
 }
 
 /// Records the version that a member supports. The transaction is empty if it is unchanged.
-pub fn tell(at: &Snapshot, node: &Name, knows: u32) -> Result<Txn> {
+pub fn report_version(at: &Snapshot, node: &Name, knows: u32) -> Result<Txn> {
     check(at, node, knows)?;
     if object::expect::<Member>(at, None, node.as_str())?.status.version == Some(knows) {
         return Ok(Txn::new());
@@ -55,7 +55,7 @@ pub fn tell(at: &Snapshot, node: &Name, knows: u32) -> Result<Txn> {
     let family = key::object::<Member>(None, node.as_str());
     // Allow this on a full disk: the node must start before anything can be deleted.
     let mut txn = Txn::new().require(Precondition::Present(Key::new(&family))).freeing();
-    unchanged_record(&mut txn, at, ACTIVE);
+    require_unchanged_record(&mut txn, at, ACTIVE);
     object::put_section(&mut txn, at, &family, VERSION, &knows, Vec::new())?;
     Ok(txn)
 }
@@ -73,13 +73,13 @@ pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
     if newest > active {
         for member in &members {
             let family = key::object::<Member>(None, member.name());
-            unchanged_record(&mut txn, at, &key::section(&family, VERSION));
+            require_unchanged_record(&mut txn, at, &key::section(&family, VERSION));
         }
-        roll::touch(&mut txn, at)?;
+        numbers::touch(&mut txn, at)?;
         raise(&mut txn, newest)?;
         let text = format!("cluster version {newest} was activated");
         let (actor, level, kind) = (request.actor, Level::Info, "cluster.activated");
-        journal::note(&mut txn, request.now, Note { actor, level, kind, object: None, text })?;
+        events::note(&mut txn, request.now, EventDraft { actor, level, kind, object: None, text })?;
     }
     Ok((Admitted::done(txn), ClusterVersion::of(newest, newest, behind)))
 }

@@ -22,7 +22,7 @@ pub(crate) fn channels(cpus: u32) -> u32 {
 }
 
 /// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met.
-pub(super) fn set_out(migration: &Migration, pace: Option<Pace>, now: Time) -> Migration {
+pub(super) fn choose_method(migration: &Migration, pace: Option<Pace>, now: Time) -> Migration {
     let planned = |post_copy| plan(migration, post_copy, pace, now);
     let wished = planned(migration.mode == MigrationMode::PostCopy);
     if wished.failure.is_none() || migration.mode != MigrationMode::Auto {

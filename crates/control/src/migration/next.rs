@@ -6,11 +6,11 @@ use novacron_model::{Code, Error, Name, Node, Object, Result, Task, Time, Vm};
 use novacron_store::{Snapshot, object};
 
 use super::is_gone;
-use crate::admission::Home;
+use crate::admission::ProjectRef;
 use crate::fence;
 
 /// The observed state that determines the next step.
-pub(super) struct Seen<'a> {
+pub(super) struct MigrationState<'a> {
     pub vm: &'a Object<Vm>,
     pub migration: &'a Migration,
     pub source: Option<&'a MigrationSide>,
@@ -39,10 +39,10 @@ pub(super) enum Next {
     Over,
 }
 
-impl<'a> Seen<'a> {
+impl<'a> MigrationState<'a> {
     pub fn of(
         at: &Snapshot,
-        home: &Home,
+        home: &ProjectRef,
         vm: &'a Object<Vm>,
         migration: &'a Migration,
         now: Time,
@@ -75,7 +75,7 @@ impl<'a> Seen<'a> {
 
     /// For a finished migration: whether the VM's node reports that a failed post-copy destroyed
     /// the guest.
-    pub fn is_torn(&self) -> bool {
+    pub fn lost_guest(&self) -> bool {
         let side = match self.migration.step {
             MigrationStep::Resume => self.target,
             _ => self.source.filter(|side| side.state == SideState::Back),
@@ -92,15 +92,15 @@ impl<'a> Seen<'a> {
     }
 }
 
-pub(super) fn next(seen: &Seen<'_>) -> Next {
+pub(super) fn next(seen: &MigrationState<'_>) -> Next {
     let Migration { step, split, .. } = *seen.migration;
     match step {
         MigrationStep::Prepare | MigrationStep::Snapshots | MigrationStep::Copy => {
-            obstacle(seen).map_or_else(|| go_on(seen), Next::Undo)
+            obstacle(seen).map_or_else(|| advance(seen), Next::Undo)
         }
-        MigrationStep::PostCopy => breach(seen).map_or_else(|| go_on(seen), Next::Undo),
+        MigrationStep::PostCopy => breach(seen).map_or_else(|| advance(seen), Next::Undo),
         MigrationStep::Resume if split && (needs_source(seen) || cleans_up(seen)) => Next::Wait,
-        MigrationStep::Resume if seen.target_lost || seen.is_torn() || has_arrived(seen.vm) => {
+        MigrationStep::Resume if seen.target_lost || seen.lost_guest() || has_arrived(seen.vm) => {
             Next::Over
         }
         // The source may resume only when the target's process is confirmed gone or can never run.
@@ -116,7 +116,7 @@ pub(super) fn next(seen: &Seen<'_>) -> Next {
     }
 }
 
-fn go_on(seen: &Seen<'_>) -> Next {
+fn advance(seen: &MigrationState<'_>) -> Next {
     let Migration { step, still, method, .. } = *seen.migration;
     match step {
         MigrationStep::Prepare if seen.both(SideState::Ready) => Next::SetOut,
@@ -131,7 +131,7 @@ fn go_on(seen: &Seen<'_>) -> Next {
 }
 
 /// A reason to abort while the guest can still safely stay on the source.
-fn obstacle(seen: &Seen<'_>) -> Option<Error> {
+fn obstacle(seen: &MigrationState<'_>) -> Option<Error> {
     let Migration { from, to, deadline, .. } = seen.migration;
     if seen.cancelled {
         return Some(Error::conflict("the migration was cancelled"));
@@ -151,7 +151,7 @@ fn obstacle(seen: &Seen<'_>) -> Option<Error> {
 
 /// A reason to abort a post-copy, even though that may destroy the guest. Once the source has
 /// halted permanently, only the target's errors count, because it may already have all memory.
-fn breach(seen: &Seen<'_>) -> Option<Error> {
+fn breach(seen: &MigrationState<'_>) -> Option<Error> {
     let of_target =
         error(seen.target).or_else(|| seen.target_lost.then(|| lost(&seen.migration.to)));
     let of_source =
@@ -161,7 +161,7 @@ fn breach(seen: &Seen<'_>) -> Option<Error> {
 
 /// Whether the target may still need memory from the source. On a lost target, a guest that no
 /// lease expiry kills may keep running, so wait for as long as the source serves pages.
-fn needs_source(seen: &Seen<'_>) -> bool {
+fn needs_source(seen: &MigrationState<'_>) -> bool {
     if is(seen.target, SideState::Whole) || error(seen.target).is_some() {
         return false;
     }
@@ -172,7 +172,7 @@ fn needs_source(seen: &Seen<'_>) -> bool {
 
 /// Whether the source is still cleaning up. The task waits for that, so that a client can migrate
 /// the VM back as soon as the task ends.
-fn cleans_up(seen: &Seen<'_>) -> bool {
+fn cleans_up(seen: &MigrationState<'_>) -> bool {
     let is_left = seen.vm.status.left.iter().any(|left| left.node == seen.migration.from);
     is_left
         && is(seen.target, SideState::Whole)

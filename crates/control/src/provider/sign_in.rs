@@ -11,9 +11,9 @@ use novacron_model::{Code, Error, Level, Meta, Name, Object, Provider, Result, U
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
 use super::{check_line, note_sign_in, roles};
-use crate::admission::{Admitted, Request, unchanged, unchanged_record};
+use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
+use crate::events::{self, EventDraft};
 use crate::index::{self, row};
-use crate::journal::{self, Note};
 use crate::{organization, session, user};
 
 /// Status section of a user.
@@ -41,13 +41,13 @@ pub fn name(at: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> St
 }
 
 /// Whether any of the profile's groups maps to a role.
-pub fn is_welcome(provider: &Object<Provider>, profile: &Profile) -> bool {
+pub fn is_allowed(provider: &Object<Provider>, profile: &Profile) -> bool {
     roles::of(provider, &profile.groups).next().is_some()
 }
 
 /// Creates the user if needed, syncs their roles with their groups, and opens a session. Returns
 /// the session's name.
-pub fn let_in(
+pub fn complete_sign_in(
     request: &mut Request<'_>,
     provider: &Object<Provider>,
     profile: &Profile,
@@ -69,7 +69,7 @@ pub fn let_in(
 }
 
 /// Records a denied sign-in. An existing user loses the roles that the provider granted.
-pub fn turn_away(
+pub fn deny_sign_in(
     request: &mut Request<'_>,
     provider: &Object<Provider>,
     profile: &Profile,
@@ -86,7 +86,11 @@ pub fn turn_away(
     let text = text.chars().take(TOLD_CHARS_MAX).collect();
     let (object, level, kind) =
         (user.as_ref().map(Object::reference), Level::Warning, "user.refused");
-    journal::note(&mut txn, request.now, Note { actor: request.actor, level, kind, object, text })?;
+    events::note(
+        &mut txn,
+        request.now,
+        EventDraft { actor: request.actor, level, kind, object, text },
+    )?;
     Ok(Admitted::done(txn))
 }
 
@@ -110,8 +114,8 @@ fn follow(
     if object::expect::<Provider>(request.at, None, provider.name())?.meta != provider.meta {
         return Err(Error::conflict("the provider was changed meanwhile").hint("sign in again"));
     }
-    unchanged(txn, None, provider);
-    unchanged_record(txn, request.at, &key::section(&family, IDENTITY));
+    require_unchanged(txn, None, provider);
+    require_unchanged_record(txn, request.at, &key::section(&family, IDENTITY));
     note_sign_in(request, txn, provider)?;
     let mut groups: Vec<_> =
         roles::of(provider, &profile.groups).map(|it| it.group.clone()).collect();

@@ -6,23 +6,24 @@ use novacron_model::placement::{Explanation, NodeFit, Score};
 use novacron_model::{Name, Object, Result, Vm};
 use novacron_store::Snapshot;
 
-use super::fleet::Fleet;
+use super::candidate::CandidateNode;
+use super::constraints::placement_constraints;
+use super::node_cache::NodeCache;
+use super::request::PlacementRequest;
 use super::score::SCORES;
-use super::site::Site;
-use super::ties::ties;
-use super::wish::Wish;
 use super::{awaited, filter};
-use crate::admission::Home;
+use crate::admission::ProjectRef;
 
 /// Returns the filter results and scores of every node, even if the VM is already placed.
 pub fn explain(at: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
-    let home = Home::of(at, vm)?;
-    let ties = ties(at, &home, vm)?;
-    let mut fleet = Fleet::of(at);
-    let wish = Wish::of(&fleet, vm, &ties);
+    let home = ProjectRef::of(at, vm)?;
+    let ties = placement_constraints(at, &home, vm)?;
+    let mut fleet = NodeCache::of(at);
+    let wish = PlacementRequest::of(&fleet, vm, &ties);
     let choice = fleet.best(&wish).map(|site| site.name.clone());
     let node = wish.own.as_ref().map(|(name, _)| (*name).clone());
-    let mut nodes: Vec<NodeFit> = fleet.sites().iter().map(|site| fit(site, &wish)).collect();
+    let mut nodes: Vec<NodeFit> =
+        fleet.candidate_nodes().iter().map(|site| fit(site, &wish)).collect();
     nodes.sort_by_key(|fit| Reverse(fit.score));
     let summary = match &node {
         None => match awaited(at, &home, vm)? {
@@ -48,7 +49,7 @@ fn placed(node: &Name, choice: Option<&Name>) -> String {
     }
 }
 
-fn fit(site: &Site, wish: &Wish<'_>) -> NodeFit {
+fn fit(site: &CandidateNode, wish: &PlacementRequest<'_>) -> NodeFit {
     let reasons: Vec<String> = filter::all(site, wish).map(|why| why.to_string()).collect();
     let node = site.name.clone();
     if !reasons.is_empty() {

@@ -6,47 +6,47 @@ use novacron_model::vm::Placement;
 use novacron_model::{Kind, Level, Name, Node, Object, Result, Time, Vm, Volume, key};
 use novacron_store::{Snapshot, Txn, object};
 
-use super::ties::{Local, Ties};
-use crate::admission::{Home, rewrite, unchanged, unchanged_record};
-use crate::capacity::Share;
+use super::constraints::{Local, PlacementConstraints};
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
+use crate::capacity::VmAllocation;
+use crate::events::{self, EventDraft, SCHEDULER, display_ref};
 use crate::index::{self, OPEN, Row, row};
-use crate::journal::{self, Note, SCHEDULER, called};
 use crate::vm::PLACEMENT;
-use crate::{capacity, group, placing};
+use crate::{capacity, group, storage_placement};
 
 /// Maximum number of nodes listed in the reason.
 const REASONS_SHOWN: usize = 8;
 
 /// A chosen node and the VM's allocation on it.
-pub(crate) struct Berth {
+pub(crate) struct Assignment {
     pub node: Object<Node>,
-    pub share: Share,
+    pub share: VmAllocation,
 }
 
 /// Places a VM on a node, or moves it there, together with its allocation and volumes.
 pub(crate) fn place(
     at: &Snapshot,
     family: &str,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
-    berth: &Berth,
-    ties: &Ties,
+    berth: &Assignment,
+    ties: &PlacementConstraints,
     now: Time,
 ) -> Result<Txn> {
-    let Berth { node, share } = berth;
+    let Assignment { node, share } = berth;
     let name = Name::new(node.name())?;
     if capacity::of(node).is_none() {
         return Ok(Txn::new());
     }
     let mut txn = Txn::new();
-    unchanged(&mut txn, Some(home.uid), vm);
-    unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
-    unchanged(&mut txn, None, node);
+    require_unchanged(&mut txn, Some(home.uid), vm);
+    require_unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
+    require_unchanged(&mut txn, None, node);
     let node_key = key::object::<Node>(None, node.name());
-    unchanged_record(&mut txn, at, &key::section(&node_key, "report"));
+    require_unchanged_record(&mut txn, at, &key::section(&node_key, "report"));
     let before = vm.status.placement.clone().unwrap_or_default();
     txn.counters.extend(capacity::release(&before));
-    txn.counters.extend(capacity::hold(node, share));
+    txn.counters.extend(capacity::allocate(node, share));
     let (node_name, epoch) = (Some(name.clone()), before.epoch + 1);
     let mut placement = Placement { node: node_name, epoch, ..Placement::default() };
     share.clone().write(&mut placement);
@@ -57,28 +57,34 @@ pub(crate) fn place(
         group::keep_rule(&mut txn, at, home, group, family, node)?;
     }
     for (family, volume) in &ties.free {
-        placing::locate(&mut txn, at, volume, family, &name)?;
+        storage_placement::locate(&mut txn, at, volume, family, &name)?;
     }
     for family in &ties.follow {
-        placing::relocate(&mut txn, at, family, &name)?;
+        storage_placement::relocate(&mut txn, at, family, &name)?;
     }
     for local in &ties.local {
         bring(&mut txn, at, home, local, &name)?;
     }
     if !is_only(at, &node_key) {
         let about = vm.reference();
-        let text = format!("{} was placed on node \"{name}\"", called(&about));
+        let text = format!("{} was placed on node \"{name}\"", display_ref(&about));
         let (actor, kind, object) = (SCHEDULER, "vm.placed", Some(about));
-        journal::note(&mut txn, now, Note { actor, level: Level::Info, kind, object, text })?;
+        events::note(&mut txn, now, EventDraft { actor, level: Level::Info, kind, object, text })?;
     }
     Ok(txn)
 }
 
 /// Assigns a volume copied by storage migration to its new node and pool.
-fn bring(txn: &mut Txn, at: &Snapshot, home: &Home, local: &Local, node: &Name) -> Result<()> {
+fn bring(
+    txn: &mut Txn,
+    at: &Snapshot,
+    home: &ProjectRef,
+    local: &Local,
+    node: &Name,
+) -> Result<()> {
     let (Some(pool), volume) = (&local.into, &local.volume) else { return Ok(()) };
     let family = key::object::<Volume>(Some(home.uid), volume.name());
-    placing::relocate(txn, at, &family, node)?;
+    storage_placement::relocate(txn, at, &family, node)?;
     if volume.spec.pool.as_str() == pool.name() {
         return Ok(());
     }
@@ -97,7 +103,7 @@ fn is_label(row: &str) -> bool {
 /// Whether this is the only node, in which case placement events would be noise.
 fn is_only(at: &Snapshot, node: &str) -> bool {
     let prefix = format!("{}/", Node::KIND);
-    at.scan(&prefix, &prefix).all(|record| record.key.family() == node)
+    at.scan(&prefix, &prefix).all(|record| record.key.object_key() == node)
 }
 
 /// The index rows of a VM's placement, for callers that rewrite the section.
@@ -115,25 +121,25 @@ pub(crate) fn settle(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Opt
     };
     let name = placement.node.as_ref().map(Name::as_str).unwrap_or_default();
     let Some(node) = object::get::<Node>(at, None, name)? else { return Ok(None) };
-    let home = Home::of(at, vm)?;
-    let groups = group::companies(at, &home, vm)?;
+    let home = ProjectRef::of(at, vm)?;
+    let groups = group::members_by_group(at, &home, vm)?;
     let rows = group::rows(groups.iter().map(|company| &company.group), &node);
     if had == rows {
         return Ok(None);
     }
     let mut txn = Txn::new();
-    unchanged(&mut txn, Some(home.uid), vm);
-    unchanged(&mut txn, None, &node);
-    unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
+    require_unchanged(&mut txn, Some(home.uid), vm);
+    require_unchanged(&mut txn, None, &node);
+    require_unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
     object::put_section(&mut txn, at, family, PLACEMENT, placement, rows)?;
     Ok(Some(txn))
 }
 
 /// Records why a VM is pending.
-pub(super) fn pend(
+pub(super) fn mark_pending(
     at: &Snapshot,
     family: &str,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
     reason: String,
 ) -> Result<Txn> {
@@ -143,8 +149,8 @@ pub(super) fn pend(
     if before.as_ref() == Some(&placement) {
         return Ok(txn);
     }
-    unchanged(&mut txn, Some(home.uid), vm);
-    unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
+    require_unchanged(&mut txn, Some(home.uid), vm);
+    require_unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
     let rows = vec![row(index::PENDING, OPEN)];
     object::put_section(&mut txn, at, family, PLACEMENT, &placement, rows)?;
     Ok(txn)

@@ -7,12 +7,12 @@
 //! The filters handle all other constraints: the caller walks down the ranking until a node passes
 //! them.
 
-use super::site::Site;
-use super::ties::Ties;
+use super::candidate::CandidateNode;
+use super::constraints::PlacementConstraints;
+use super::request::PlacementRequest;
 use super::tournament::Tournament;
-use super::wish::Wish;
 use super::{filter, score};
-use crate::capacity::cells::Ask;
+use crate::capacity::cells::ResourceRequest;
 
 /// Maximum number of cached shapes. The least recently used one is evicted.
 const KINDS: usize = 64;
@@ -26,10 +26,10 @@ pub(super) struct Rankings {
 
 #[derive(Debug)]
 struct Ranking {
-    size: Ask,
+    size: ResourceRequest,
     parts: Vec<&'static str>,
     /// Only the constraints that scores depend on.
-    ties: Ties,
+    ties: PlacementConstraints,
     cells: bool,
     /// How many entries of `changes` have been applied.
     seen: usize,
@@ -44,7 +44,11 @@ impl Rankings {
     }
 
     /// Node indexes from best to worst, excluding nodes that cannot run a VM of this shape.
-    pub fn of(&mut self, sites: &[Site], wish: &Wish<'_>) -> Option<impl Iterator<Item = usize>> {
+    pub fn of(
+        &mut self,
+        sites: &[CandidateNode],
+        wish: &PlacementRequest<'_>,
+    ) -> Option<impl Iterator<Item = usize>> {
         if wish.own.is_some() || wish.groups.iter().any(|beside| beside.group.spec.preferred) {
             return None;
         }
@@ -59,7 +63,7 @@ impl Rankings {
     }
 
     /// Adds a ranking, evicting the least recently used one if the cache is full.
-    fn add(&mut self, sites: &[Site], wish: &Wish<'_>) -> usize {
+    fn add(&mut self, sites: &[CandidateNode], wish: &PlacementRequest<'_>) -> usize {
         if self.rankings.len() >= KINDS {
             let oldest = self.rankings.iter().enumerate().min_by_key(|(_, ranking)| ranking.seen);
             let oldest = oldest.map_or(0, |(number, _)| number);
@@ -71,9 +75,14 @@ impl Rankings {
 }
 
 impl Ranking {
-    fn new(sites: &[Site], wish: &Wish<'_>, seen: usize) -> Self {
+    fn new(sites: &[CandidateNode], wish: &PlacementRequest<'_>, seen: usize) -> Self {
         let (on, holders) = (wish.ties.on.clone(), wish.ties.holders.clone());
-        let ties = Ties { on, holders, policy: wish.ties.policy, ..Ties::default() };
+        let ties = PlacementConstraints {
+            on,
+            holders,
+            policy: wish.ties.policy,
+            ..PlacementConstraints::default()
+        };
         let (size, parts) = (wish.size, wish.parts.clone());
         let (cells, points) = (wish.cells, Tournament::default());
         let mut ranking = Self { size, parts, ties, cells, seen, points };
@@ -81,7 +90,7 @@ impl Ranking {
         ranking
     }
 
-    fn is_for(&self, wish: &Wish<'_>) -> bool {
+    fn is_for(&self, wish: &PlacementRequest<'_>) -> bool {
         self.size == wish.size
             && self.cells == wish.cells
             && self.ties.policy == wish.ties.policy
@@ -90,7 +99,7 @@ impl Ranking {
             && self.ties.holders == wish.ties.holders
     }
 
-    fn follow(&mut self, sites: &[Site], changes: &[usize]) {
+    fn follow(&mut self, sites: &[CandidateNode], changes: &[usize]) {
         // Consecutive changes often affect the same node; score it once.
         for same in changes[self.seen..].chunk_by(|one, next| one == next) {
             let points = self.judge(&sites[same[0]]);
@@ -99,8 +108,8 @@ impl Ranking {
         self.seen = changes.len();
     }
 
-    fn judge(&self, site: &Site) -> Option<u32> {
-        let wish = Wish {
+    fn judge(&self, site: &CandidateNode) -> Option<u32> {
+        let wish = PlacementRequest {
             size: self.size,
             ties: &self.ties,
             parts: self.parts.clone(),

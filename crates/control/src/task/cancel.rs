@@ -7,9 +7,9 @@ use novacron_store::{Key, Precondition, Txn, object};
 
 use super::goal;
 use crate::admission::{Admitted, Request};
+use crate::events::display_ref;
 use crate::index::OPEN;
-use crate::journal::called;
-use crate::{image, maintenance, migration, placing, vm, volume};
+use crate::{image, maintenance, migration, storage_placement, vm, volume};
 
 /// Requests cancellation. The task ends once its work is rolled back.
 pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted> {
@@ -29,7 +29,7 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     txn.preconditions.push(Precondition::Present(Key::from(key::section(&family, OPEN))));
     crate::admission::rewrite(&mut txn, request.at, Some(home.uid), task, &new, None)?;
     let target = &task.spec.target;
-    let text = format!("{} of {} was cancelled", goal::noun(task.spec.action), called(target));
+    let text = format!("{} of {} was cancelled", goal::noun(task.spec.action), display_ref(target));
     request.note(&mut txn, "task.cancelled", target, text)?;
     Ok(Admitted::task(txn, task.meta.uid))
 }
@@ -71,7 +71,7 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
 fn withdraw<K: Kind>(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let Some(target) = target::<K>(request, task)? else { return Ok(()) };
     if target.meta.deleting.is_none() {
-        placing::mark(request, txn, &target)?;
+        storage_placement::mark(request, txn, &target)?;
     }
     Ok(())
 }

@@ -24,10 +24,10 @@ use novacron_model::{
 };
 use novacron_store::{Snapshot as At, object};
 
-use crate::admission::Home;
-use crate::coming::{self, Coming};
-use crate::journal::called;
+use crate::admission::ProjectRef;
+use crate::events::display_ref;
 use crate::maintenance;
+use crate::pending_image::{self, SourceState};
 
 mod attachment;
 
@@ -40,16 +40,21 @@ pub(crate) enum Verdict {
     Cancelled(Option<Error>),
 }
 
-pub(super) fn judge(at: &At, home: &Home, task: &Object<Task>, now: Time) -> Result<Verdict> {
+pub(super) fn evaluate(
+    at: &At,
+    home: &ProjectRef,
+    task: &Object<Task>,
+    now: Time,
+) -> Result<Verdict> {
     Ok(match task.spec.target.kind.as_str() {
-        Node::KIND => maintenance::judge(at, task, now)?,
+        Node::KIND => maintenance::evaluate(at, task, now)?,
         Vm::KIND => with::<Vm>(at, home, task, |task, of| vm(at, home, task, of))?,
         Volume::KIND => with::<Volume>(at, home, task, |task, volume| {
             if task.spec.action == Action::Detach {
                 return attachment::judge(at, home, task, volume);
             }
             if volume.status.location.is_none()
-                && let Ok(Coming::Failed(error)) = coming::of_volume(at, home, volume)
+                && let Ok(SourceState::Failed(error)) = pending_image::of_volume(at, home, volume)
             {
                 return Verdict::Failed(error);
             }
@@ -99,7 +104,7 @@ pub(super) fn noun(action: Action) -> &'static str {
 /// Handles the cases common to all target kinds, and calls `goal` for the rest.
 fn with<K: Kind>(
     at: &At,
-    home: &Home,
+    home: &ProjectRef,
     task: &Object<Task>,
     goal: impl Fn(&Object<Task>, &Object<K>) -> Verdict,
 ) -> Result<Verdict> {
@@ -109,7 +114,10 @@ fn with<K: Kind>(
         return Ok(match spec.action {
             Action::Delete => Verdict::Done,
             _ if spec.cancel => Verdict::Cancelled(None),
-            _ => Verdict::Failed(Error::conflict(format!("{} was deleted", called(&spec.target)))),
+            _ => Verdict::Failed(Error::conflict(format!(
+                "{} was deleted",
+                display_ref(&spec.target)
+            ))),
         });
     };
     let being_made = matches!(spec.action, Action::Create | Action::Import | Action::Snapshot);
@@ -120,7 +128,7 @@ fn with<K: Kind>(
         None if spec.action == Action::Migrate => goal(task, &target),
         _ if spec.cancel => Verdict::Cancelled(None),
         Some(_) => {
-            let message = format!("{} is being deleted", called(&spec.target));
+            let message = format!("{} is being deleted", display_ref(&spec.target));
             Verdict::Cancelled(Some(Error::conflict(message)))
         }
         None => goal(task, &target),
@@ -150,7 +158,7 @@ fn grown(task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
     Verdict::Failed(Error { message, ..error.clone() }.hint(hint))
 }
 
-fn vm(at: &At, home: &Home, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+fn vm(at: &At, home: &ProjectRef, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     if task.spec.action == Action::Migrate {
         let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
         return done_if(vm.status.migration.is_none() && epoch >= task.spec.order);
@@ -183,11 +191,11 @@ fn vm(at: &At, home: &Home, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
 }
 
 /// Evaluates a task whose VM has no runtime report yet.
-fn unreported(at: &At, home: &Home, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
+fn unreported(at: &At, home: &ProjectRef, task: &Object<Task>, vm: &Object<Vm>) -> Verdict {
     let placed = vm.status.placement.as_ref().is_some_and(|placement| placement.node.is_some());
     if !placed
         && matches!(task.spec.action, Action::Create | Action::Start)
-        && let Ok(Coming::Failed(error)) = coming::of_vm(at, home, vm)
+        && let Ok(SourceState::Failed(error)) = pending_image::of_vm(at, home, vm)
     {
         return Verdict::Failed(error);
     }

@@ -18,7 +18,7 @@ const BATCH: usize = 32;
 pub(crate) fn oldest(at: &Snapshot, family: &str) -> Option<Key> {
     let (prefix, _) = family.rsplit_once('/')?;
     let prefix = format!("{prefix}/");
-    at.scan(&prefix, &prefix).next().map(|record| Key::new(record.key.family()))
+    at.scan(&prefix, &prefix).next().map(|record| Key::new(record.key.object_key()))
 }
 
 /// Deletes expired and excess tasks, oldest first (names are UUIDv7, so key order is age). Returns
@@ -43,7 +43,7 @@ pub(super) fn plan(at: &Snapshot, family: &str, now: Time) -> Option<Txn> {
             break;
         }
         txn.preconditions.push(Precondition::At(record.key.clone(), record.revision));
-        txn.deletes.extend(at.family(family).into_iter().map(|record| record.key.clone()));
+        txn.deletes.extend(at.object_records(family).into_iter().map(|record| record.key.clone()));
         txn.counters.push(count(project, -1));
         ended -= 1;
         gone += 1;

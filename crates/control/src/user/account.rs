@@ -9,8 +9,8 @@ use novacron_model::user::UserKind;
 use novacron_model::{Code, Error, Object, Result, Seconds, Time, Token, User, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 
-use super::credentials::{Credentials, SecondFactor, Shown};
-use super::sign_in::{Account, forgive, used_up};
+use super::credentials::{Credentials, PresentedFactor, SecondFactor};
+use super::sign_in::{Account, clear_failures, used_up};
 use crate::admission::{Admitted, Request};
 use crate::{session, token};
 
@@ -41,7 +41,7 @@ pub fn invite(
         txn.deletes.push(section(name, SECOND_FACTOR));
     }
     credentials.put(&mut txn, request.at, &user)?;
-    forgive(&mut txn, request.at, &user);
+    clear_failures(&mut txn, request.at, &user);
     // Revoke tokens too: anyone who was signed in as this user could have created them.
     session::end_all(&mut txn, request.at, &user, |_| true);
     let meta = DraftMeta {
@@ -91,7 +91,7 @@ pub fn accept(
     request: &mut Request<'_>,
     code_hash: &str,
     account: &Account,
-    (password, shown): (&str, &Shown),
+    (password, shown): (&str, &PresentedFactor),
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
@@ -141,7 +141,7 @@ fn choose(
 pub fn set_second_factor(
     request: &mut Request<'_>,
     account: &Account,
-    shown: &Shown,
+    shown: &PresentedFactor,
     second_factor: Option<SecondFactor>,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
@@ -177,7 +177,7 @@ pub fn unlock(request: &mut Request<'_>, user: &Object<User>) -> Result<Admitted
     if user.status.lock.is_none() {
         return Ok(Admitted::done(txn));
     }
-    forgive(&mut txn, request.at, user);
+    clear_failures(&mut txn, request.at, user);
     let text = format!("user \"{}\" was unlocked", user.name());
     request.note(&mut txn, "user.unlocked", &user.reference(), text)?;
     Ok(Admitted::done(txn))

@@ -5,7 +5,7 @@ use novacron_store::{Key, Put, Snapshot, Txn};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::admission::unchanged_record;
+use crate::admission::require_unchanged_record;
 
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credentials {
@@ -31,7 +31,7 @@ pub struct SecondFactor {
 
 /// The second factor presented with the password. The sign-in consumes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Shown {
+pub enum PresentedFactor {
     /// There is no second factor.
     Nothing,
     /// The TOTP code of this time step.
@@ -46,14 +46,14 @@ impl Credentials {
     }
 
     /// Consumes the presented factor. Returns whether it was valid.
-    pub(crate) fn spend(&mut self, shown: &Shown) -> bool {
+    pub(crate) fn spend(&mut self, shown: &PresentedFactor) -> bool {
         match (&mut self.second_factor, shown) {
-            (None, Shown::Nothing) => true,
-            (Some(factor), Shown::Step(step)) if *step > factor.step => {
+            (None, PresentedFactor::Nothing) => true,
+            (Some(factor), PresentedFactor::Step(step)) if *step > factor.step => {
                 factor.step = *step;
                 true
             }
-            (Some(factor), Shown::Recovery(hash)) => {
+            (Some(factor), PresentedFactor::Recovery(hash)) => {
                 let before = factor.recovery.len();
                 factor.recovery.retain(|left| left != hash);
                 factor.recovery.len() < before
@@ -65,7 +65,7 @@ impl Credentials {
     /// Writes the credentials, unless they have changed concurrently.
     pub(crate) fn put(&self, txn: &mut Txn, at: &Snapshot, user: &Object<User>) -> Result<()> {
         let key = key(user.meta.uid);
-        unchanged_record(txn, at, &key);
+        require_unchanged_record(txn, at, &key);
         txn.puts.push(Put::json(Key::new(&key), self)?);
         Ok(())
     }
@@ -84,14 +84,14 @@ mod tests {
         let secret = Secret::Sealed { sealed: String::new() };
         let factor = SecondFactor { secret, step: 7, recovery: vec!["aa".into(), "bb".into()] };
         let mut it = Credentials { password: None, second_factor: Some(factor) };
-        assert!(!it.spend(&Shown::Nothing));
-        assert!(!it.spend(&Shown::Step(7)));
-        assert!(it.spend(&Shown::Step(8)));
-        assert!(!it.spend(&Shown::Step(8)));
-        assert!(it.spend(&Shown::Recovery("aa".into())));
-        assert!(!it.spend(&Shown::Recovery("aa".into())));
+        assert!(!it.spend(&PresentedFactor::Nothing));
+        assert!(!it.spend(&PresentedFactor::Step(7)));
+        assert!(it.spend(&PresentedFactor::Step(8)));
+        assert!(!it.spend(&PresentedFactor::Step(8)));
+        assert!(it.spend(&PresentedFactor::Recovery("aa".into())));
+        assert!(!it.spend(&PresentedFactor::Recovery("aa".into())));
         let mut plain = Credentials::default();
-        assert!(plain.spend(&Shown::Nothing));
-        assert!(!plain.spend(&Shown::Step(9)));
+        assert!(plain.spend(&PresentedFactor::Nothing));
+        assert!(!plain.spend(&PresentedFactor::Step(9)));
     }
 }

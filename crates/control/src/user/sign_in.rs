@@ -15,9 +15,9 @@ use novacron_model::{Code, Error, Level, Object, Result, Time, User, key};
 use novacron_store::{Key, Snapshot, Txn, object};
 
 use super::backoff;
-use super::credentials::{self, Credentials, Shown};
-use crate::admission::{Admitted, Request, unchanged_record};
-use crate::journal::{self, Note};
+use super::credentials::{self, Credentials, PresentedFactor};
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::events::{self, EventDraft};
 use crate::session;
 
 /// Status section with the recent failed sign-ins.
@@ -63,7 +63,7 @@ impl Account {
         if let Some(until) = same.locked(request.now) {
             return Err(backoff::too_early(until, request.now));
         }
-        unchanged_record(txn, request.at, &credentials::key(same.user.meta.uid));
+        require_unchanged_record(txn, request.at, &credentials::key(same.user.meta.uid));
         Ok(same)
     }
 }
@@ -90,7 +90,7 @@ pub fn refuse(
     }
     let lock = backoff::next(user.status.lock.as_ref(), backoff::FREE_FOR_USER, request.now);
     let family = key::object::<User>(None, name);
-    unchanged_record(&mut txn, request.at, &key::section(&family, LOCK));
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, LOCK));
     object::put_section(&mut txn, request.at, &family, LOCK, &lock, Vec::new())?;
     let (kind, text) = if lock.until > request.now {
         let wait = lock.until.since(request.now) / 1000;
@@ -104,10 +104,10 @@ pub fn refuse(
 
 /// Opens a session after a correct password and consumes the second factor. Returns the session's
 /// name.
-pub fn let_in(
+pub fn complete_sign_in(
     request: &mut Request<'_>,
     account: &Account,
-    shown: &Shown,
+    shown: &PresentedFactor,
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
@@ -115,10 +115,10 @@ pub fn let_in(
     if !credentials.spend(shown) {
         return Err(used_up());
     }
-    if *shown != Shown::Nothing {
+    if *shown != PresentedFactor::Nothing {
         credentials.put(&mut txn, request.at, &user)?;
     }
-    forgive(&mut txn, request.at, &user);
+    clear_failures(&mut txn, request.at, &user);
     let session = session::open(request, &mut txn, Some(&user), "", address)?;
     Ok((Admitted::done(txn), session))
 }
@@ -131,10 +131,10 @@ pub(super) fn used_up() -> Error {
 }
 
 /// Clears the failed sign-in count. The commit fails if another failure is recorded first.
-pub(super) fn forgive(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
+pub(super) fn clear_failures(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
     if user.status.lock.is_some() {
         let lock = key::section(&key::object::<User>(None, user.name()), LOCK);
-        unchanged_record(txn, at, &lock);
+        require_unchanged_record(txn, at, &lock);
         txn.deletes.push(Key::from(lock));
     }
 }
@@ -152,5 +152,5 @@ fn warn(
     text: String,
 ) -> Result<()> {
     let (object, level) = (user.map(Object::reference), Level::Warning);
-    journal::note(txn, request.now, Note { actor: request.actor, level, kind, object, text })
+    events::note(txn, request.now, EventDraft { actor: request.actor, level, kind, object, text })
 }

@@ -15,14 +15,17 @@ use novacron_model::volume::Attachment;
 use novacron_model::{Code, Error, Level, Name, Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Key, Snapshot as At, Txn, object};
 
-use super::{PLACEMENT, check_stays, disks, ha, hardware, is_live, is_stopped, node, put_spec};
-use crate::admission::{Admitted, Home, Request, unchanged_record};
-use crate::copying;
+use super::{
+    PLACEMENT, check_not_deleting_or_migrating, disks, ha, hardware, is_live, is_stopped, node,
+    put_spec,
+};
+use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
+use crate::events::{self, CONTROL, EventDraft, display_ref};
 use crate::index::{self, row};
-use crate::journal::{self, CONTROL, Note, called};
-use crate::placing::LOCATION;
+use crate::storage_placement::LOCATION;
 use crate::task::{self, Watched};
 use crate::volume::{self, ATTACHMENT};
+use crate::volume_copy;
 
 /// Status section that the VM's node writes.
 const RUNTIME: &str = "runtime";
@@ -33,16 +36,16 @@ pub fn attach(
     vm: &Object<Vm>,
     body: &AttachRequest,
 ) -> Result<Admitted> {
-    check_stays(vm)?;
+    check_not_deleting_or_migrating(vm)?;
     let home = request.home()?;
     if let Some(kept) = kept_by_guest(request.at, &home, vm, &body.volume)? {
-        return take_back(request, vm, body, kept);
+        return cancel_detach(request, vm, body, kept);
     }
     let mut txn = Txn::new();
     let found = disks::take(request.at, &mut txn, &home, &body.volume, "volume")?;
     check_together(vm, &found)?;
     // The guest would write to the volume while a copy is reading it.
-    copying::none_from(request.at, &mut txn, &found)?;
+    volume_copy::none_from(request.at, &mut txn, &found)?;
     let mut new = vm.clone();
     new.spec.disks.push(Disk {
         name: body.disk.clone().unwrap_or_else(|| body.volume.clone()),
@@ -61,9 +64,10 @@ pub fn attach(
     // Neither may be placed concurrently, or they could end up on different nodes.
     let own = key::object::<Vm>(Some(home.uid), vm.name());
     for place in [key::section(&family, LOCATION), key::section(&own, PLACEMENT)] {
-        unchanged_record(&mut txn, request.at, &place);
+        require_unchanged_record(&mut txn, request.at, &place);
     }
-    let text = format!("volume \"{}\" was attached to {}", body.volume, called(&vm.reference()));
+    let text =
+        format!("volume \"{}\" was attached to {}", body.volume, display_ref(&vm.reference()));
     request.note(&mut txn, "volume.attached", &vm.reference(), text)?;
     watch(request, txn, Action::Attach, &found, &new)
 }
@@ -71,7 +75,7 @@ pub fn attach(
 /// Finds a volume that is being detached from this VM but stays in the guest until its next start.
 fn kept_by_guest(
     at: &At,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
     name: &Name,
 ) -> Result<Option<(Object<Volume>, Disk)>> {
@@ -96,7 +100,7 @@ fn kept_by_guest(
 }
 
 /// Reverts a pending detach: restores the disk's position and its place in the boot order.
-fn take_back(
+fn cancel_detach(
     request: &mut Request<'_>,
     vm: &Object<Vm>,
     body: &AttachRequest,
@@ -129,13 +133,13 @@ fn take_back(
     let mut txn = Txn::new();
     let new = put_spec(&mut txn, request.at, vm, new, None)?;
     let family = key::object::<Volume>(Some(home.uid), volume.name());
-    unchanged_record(&mut txn, request.at, &key::section(&family, ATTACHMENT));
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, ATTACHMENT));
     let own = key::object::<Vm>(Some(home.uid), vm.name());
-    unchanged_record(&mut txn, request.at, &key::section(&own, RUNTIME));
+    require_unchanged_record(&mut txn, request.at, &key::section(&own, RUNTIME));
     let attachment = volume.status.attachment.clone();
     let stays = attachment.map(|attachment| Attachment { leaving: false, ..attachment });
     object::put_section(&mut txn, request.at, &family, ATTACHMENT, &stays, Vec::new())?;
-    let text = format!("volume \"{}\" stays with {}", volume.name(), called(&vm.reference()));
+    let text = format!("volume \"{}\" stays with {}", volume.name(), display_ref(&vm.reference()));
     request.note(&mut txn, "volume.attached", &vm.reference(), text)?;
     watch(request, txn, Action::Attach, &volume, &new)
 }
@@ -146,7 +150,7 @@ pub fn detach(
     vm: &Object<Vm>,
     body: &DetachRequest,
 ) -> Result<Admitted> {
-    check_stays(vm)?;
+    check_not_deleting_or_migrating(vm)?;
     let home = request.home()?;
     let family = key::object::<Volume>(Some(home.uid), body.volume.as_str());
     let Some(found) = attached(request.at, &family, vm)? else {
@@ -169,18 +173,19 @@ pub fn detach(
     let mut txn = Txn::new();
     let new = put_spec(&mut txn, request.at, vm, new, None)?;
     let section = key::section(&family, ATTACHMENT);
-    unchanged_record(&mut txn, request.at, &section);
+    require_unchanged_record(&mut txn, request.at, &section);
     let about = vm.reference();
     if is_stopped(vm) {
         txn.deletes.push(Key::from(section));
-        let text = format!("volume \"{}\" was detached from {}", body.volume, called(&about));
+        let text = format!("volume \"{}\" was detached from {}", body.volume, display_ref(&about));
         request.note(&mut txn, "volume.detached", &about, text)?;
     } else {
         let attachment = found.status.attachment.clone();
         let leaving = attachment.map(|attachment| Attachment { leaving: true, ..attachment });
         let rows = vec![row(index::LEAVING, &vm.meta.uid)];
         object::put_section(&mut txn, request.at, &family, ATTACHMENT, &leaving, rows)?;
-        let text = format!("volume \"{}\" is being detached from {}", body.volume, called(&about));
+        let text =
+            format!("volume \"{}\" is being detached from {}", body.volume, display_ref(&about));
         request.note(&mut txn, "volume.leaving", &about, text)?;
     }
     watch(request, txn, Action::Detach, &found, &new)
@@ -211,8 +216,8 @@ fn attached(at: &At, family: &str, vm: &Object<Vm>) -> Result<Option<Object<Volu
 
 /// Frees the detaching volumes that no guest can still have open. Frees them all at once, because
 /// freeing a volume does not requeue the VM.
-pub(super) fn let_go(at: &At, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
-    let home = Home::of(at, vm)?;
+pub(super) fn release_detached(at: &At, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
+    let home = ProjectRef::of(at, vm)?;
     let mut free = leaving(at, vm);
     free.retain(|volume| !may_be_open(vm, volume));
     if free.is_empty() {
@@ -221,17 +226,17 @@ pub(super) fn let_go(at: &At, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>>
     let mut txn = Txn { frees: true, ..Txn::new() };
     // A guest that starts concurrently could open one again.
     let family = key::object::<Vm>(Some(home.uid), vm.name());
-    unchanged_record(&mut txn, at, &family);
-    unchanged_record(&mut txn, at, &key::section(&family, RUNTIME));
+    require_unchanged_record(&mut txn, at, &family);
+    require_unchanged_record(&mut txn, at, &key::section(&family, RUNTIME));
     for volume in free {
         let section =
             key::section(&key::object::<Volume>(Some(home.uid), volume.name()), ATTACHMENT);
-        unchanged_record(&mut txn, at, &section);
+        require_unchanged_record(&mut txn, at, &section);
         txn.deletes.push(Key::from(section));
         let object = Some(vm.reference());
         let text = format!("volume \"{}\" was detached from VM \"{}\"", volume.name(), vm.name());
         let (level, kind) = (Level::Info, "volume.detached");
-        journal::note(&mut txn, now, Note { actor: CONTROL, level, kind, object, text })?;
+        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
     }
     Ok(Some(txn))
 }

@@ -12,8 +12,8 @@ use novacron_store::{Txn, object};
 
 use super::create::attach_all;
 use super::{disks, hardware, is_stopped};
-use crate::admission::{Admitted, Home, Request, check_alive, unchanged};
-use crate::{copying, task, volume};
+use crate::admission::{Admitted, ProjectRef, Request, check_alive, require_unchanged};
+use crate::{task, volume, volume_copy};
 
 /// Creates a clone of this VM under a new name.
 pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) -> Result<Admitted> {
@@ -23,7 +23,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     }
     let home = request.home()?;
     let mut txn = Txn::new();
-    unchanged(&mut txn, Some(home.uid), vm);
+    require_unchanged(&mut txn, Some(home.uid), vm);
     let draft = DraftMeta {
         name: body.name.to_string(),
         labels: vm.meta.labels.clone(),
@@ -32,7 +32,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
     let taken = match &body.snapshot {
         None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
-            Some(copying::take(request, &mut txn, vm, &meta)?)
+            Some(volume_copy::take(request, &mut txn, vm, &meta)?)
         }
         _ => None,
     };
@@ -51,7 +51,7 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     request.put_new(&mut txn, &new, rows)?;
     attach_all(request, &mut txn, &home, &new, made)?;
     if let Some(taken) = &taken {
-        copying::taken_for(&mut txn, request.at, &home, taken, &new)?;
+        volume_copy::taken_for(&mut txn, request.at, &home, taken, &new)?;
     }
     let task = task::begin(request, &mut txn, Action::Create, &new, 0)?;
     if !log.is_empty() {
@@ -86,7 +86,7 @@ fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
 fn copy(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     body: &CloneRequest,
     taken: Option<&Object<Snapshot>>,
     disk: &mut Disk,
@@ -99,9 +99,9 @@ fn copy(
     let source = Some(VolumeSource { volume, snapshot });
     let mut spec = VolumeSpec { source, ..of.spec.clone() };
     let field = body.snapshot.as_ref().map(|_| "snapshot".to_owned());
-    let copying = copying::settle(request, txn, home, &mut spec, "", taken)
+    let copying = volume_copy::resolve_source(request, txn, home, &mut spec, "", taken)
         .map_err(|error| Error { field, ..error })?;
-    let rows = volume::settle(request, txn, home, &mut spec, "spec")?;
+    let rows = volume::resolve_spec(request, txn, home, &mut spec, "spec")?;
     let name = format!("{}-{}", body.name, disk.name);
     let draft = DraftMeta { name, labels: of.meta.labels, annotations: of.meta.annotations };
     let meta = request.new_meta::<Volume>(txn, draft).map_err(|error| error.at("name"))?;

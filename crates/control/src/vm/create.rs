@@ -7,10 +7,10 @@ use novacron_model::{Error, Image, Object, Result, Vm, Volume, key};
 use novacron_store::{Txn, object};
 
 use super::{check, disks, ha, hardware, schedule};
-use crate::admission::{Admitted, Home, Request};
+use crate::admission::{Admitted, ProjectRef, Request};
+use crate::events::display_ref;
 use crate::index::{self, row};
-use crate::journal::called;
-use crate::{copying, published, reference, task, volume};
+use crate::{catalogue, reference, task, volume, volume_copy};
 
 pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
     let home = request.home()?;
@@ -37,7 +37,8 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     let own = image.iter().map(|image| row(index::IMAGE, &image.meta.uid));
     let own: Vec<_> = own.filter(|row| !rows.contains(row)).collect();
     rows.extend(own);
-    let disks = disks::settle(request, &mut txn, &home, &meta.name, &mut spec, image.as_ref())?;
+    let disks =
+        disks::resolve_disks(request, &mut txn, &home, &meta.name, &mut spec, image.as_ref())?;
     hardware::check(&spec)?;
     schedule::check(&spec)?;
     ha::check(request.at, &home, &spec, &disks.made)?;
@@ -50,7 +51,7 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
         let about = vm.reference();
         let text = format!(
             "{} may fail over to another node; its forwarded ports then move to that node",
-            called(&about)
+            display_ref(&about)
         );
         request.note(&mut txn, "vm.ports_stay", &about, text)?;
     }
@@ -62,12 +63,12 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
 fn image(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     spec: &mut VmSpec,
 ) -> Result<Option<Object<Image>>> {
-    published::settle(request, txn, &mut spec.image, "spec.image")?;
+    catalogue::settle(request, txn, &mut spec.image, "spec.image")?;
     for (n, disk) in spec.disks.iter_mut().enumerate() {
-        published::settle(request, txn, &mut disk.image, &format!("spec.disks[{n}].image"))?;
+        catalogue::settle(request, txn, &mut disk.image, &format!("spec.disks[{n}].image"))?;
     }
     let Some(name) = &spec.image else { return Ok(None) };
     reference::image_to_come(request, txn, home, name, "spec.image").map(Some)
@@ -76,7 +77,7 @@ fn image(
 pub(super) fn attach_all(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
     disks: disks::Disks,
 ) -> Result<()> {
@@ -85,7 +86,7 @@ pub(super) fn attach_all(
         let family = key::object::<Volume>(Some(home.uid), made.name());
         volume::attach(txn, request.at, &family, vm)?;
         if let Some(copying) = &made.status.copying {
-            copying::begin(txn, request.at, home, &made, copying)?;
+            volume_copy::begin(txn, request.at, home, &made, copying)?;
         }
     }
     for family in disks.taken {

@@ -6,9 +6,9 @@ use novacron_model::{Error, Object, Result, Snapshot, Vm, Volume};
 use novacron_store::{Snapshot as At, Txn, object};
 
 use super::is_live;
-use crate::admission::{Admitted, DeleteOptions, Home, Request};
+use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request};
 use crate::index;
-use crate::{copying, migration, placing, task};
+use crate::{migration, storage_placement, task, volume_copy};
 
 pub(super) fn delete(
     request: &mut Request<'_>,
@@ -29,15 +29,15 @@ pub(super) fn delete(
             .hint("stop it first, or delete it with --force"));
     }
     let mut txn = Txn::new();
-    copying::none_of_disks(request.at, &mut txn, &request.home()?, old)?;
-    let task = placing::begin_deletion(request, &mut txn, old)?;
+    volume_copy::none_of_disks(request.at, &mut txn, &request.home()?, old)?;
+    let task = storage_placement::begin_deletion(request, &mut txn, old)?;
     Ok(Admitted::task(txn, task))
 }
 
 /// Volumes created with the VM and its snapshots are deleted; other volumes are kept.
 pub(super) fn preview(at: &At, vm: &Object<Vm>) -> DeletePreview {
     let mut preview = DeletePreview::default();
-    let Ok(home) = Home::of(at, vm) else { return preview };
+    let Ok(home) = ProjectRef::of(at, vm) else { return preview };
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
         let volume = object::get::<Volume>(at, Some(home.uid), name.as_str());

@@ -7,9 +7,9 @@ use novacron_model::volume::{DiskFormat, VolumeSpec, VolumeState, VolumeStatus};
 use novacron_model::{Bytes, Error, Image, Name, Object, Result, Volume, key, pool};
 use novacron_store::{Snapshot, Txn, object};
 
-use crate::admission::{Home, Request, unchanged};
-use crate::coming::is_awaited;
+use crate::admission::{ProjectRef, Request, require_unchanged};
 use crate::index::Row;
+use crate::pending_image::is_awaited;
 use crate::volume;
 
 pub(super) const DISKS_MAX: usize = 16;
@@ -28,10 +28,10 @@ pub(super) struct Disks {
 }
 
 /// Brings `spec.disks` into the stored form, in which each names its volume.
-pub(super) fn settle(
+pub(super) fn resolve_disks(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     vm: &str,
     spec: &mut VmSpec,
     image: Option<&Object<Image>>,
@@ -124,7 +124,7 @@ fn check_taken(disk: &Disk, path: &str) -> Result<()> {
 pub(super) fn take(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Volume>> {
@@ -137,14 +137,14 @@ pub(super) fn take(
         let message = format!("volume \"{name}\" failed to be created and cannot be used");
         return Err(Error::conflict(message).at(field));
     }
-    unchanged(txn, Some(home.uid), &found);
+    require_unchanged(txn, Some(home.uid), &found);
     Ok(found)
 }
 
 fn make(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     vm: &str,
     disk: &mut Disk,
     path: &str,
@@ -155,7 +155,7 @@ fn make(
         let message = format!("disk \"{}\" needs a size", disk.name);
         return Err(Error::invalid(format!("{path}.size"), message));
     }
-    let rows = volume::settle(request, txn, home, &mut spec, path)?;
+    let rows = volume::resolve_spec(request, txn, home, &mut spec, path)?;
     let name = format!("{vm}-{}", disk.name);
     let draft = DraftMeta { name, ..DraftMeta::default() };
     let meta =

@@ -13,10 +13,10 @@ use novacron_model::{Object, Result, Snapshot, Time, Vm, Volume, key};
 use novacron_store::{Key, Snapshot as At, Txn, object};
 
 use super::{PLACEMENT, attach, node};
-use crate::admission::{Home, rewrite, unchanged, unchanged_record};
+use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
 use crate::index::{self, row};
 use crate::volume::ATTACHMENT;
-use crate::{capacity, fence, journal, migration, placing};
+use crate::{capacity, events, fence, migration, storage_placement};
 
 /// Status section whose index rows wake the VM when one of its volumes is gone.
 const RELEASING: &str = "releasing";
@@ -26,7 +26,7 @@ pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<
         return Ok(Some(txn));
     }
     let off = node(vm).filter(|node| fence::is_off(at, node));
-    let cleaned = node(vm).is_none_or(|node| placing::is_cleaned(at, family, node));
+    let cleaned = node(vm).is_none_or(|node| storage_placement::is_cleaned(at, family, node));
     if !(cleaned || off.is_some()) || !vm.status.left.is_empty() {
         return Ok(None);
     }
@@ -39,7 +39,7 @@ pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<
 
 /// The next step once nothing of the guest is left.
 fn step(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
-    let home = Home::of(at, vm)?;
+    let home = ProjectRef::of(at, vm)?;
     let held = held_volumes(at, &home, vm)?;
     let own: Vec<_> = held.iter().filter(|(_, owned)| *owned).map(|(volume, _)| volume).collect();
     if own.iter().any(|volume| volume.meta.deleting.is_none()) {
@@ -53,7 +53,11 @@ fn step(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>
 }
 
 /// The volumes that are attached to this VM, and whether they were made with it.
-fn held_volumes(at: &At, home: &Home, vm: &Object<Vm>) -> Result<Vec<(Object<Volume>, bool)>> {
+fn held_volumes(
+    at: &At,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<Vec<(Object<Volume>, bool)>> {
     let mut held = Vec::new();
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
@@ -72,20 +76,20 @@ fn held_volumes(at: &At, home: &Home, vm: &Object<Vm>) -> Result<Vec<(Object<Vol
 /// Whether the volume is in a local pool of a fenced node.
 fn is_out_of_reach(at: &At, volume: &Object<Volume>) -> bool {
     let location = volume.status.location.as_ref();
-    let shared = placing::shared(at, &volume.spec.pool).is_ok_and(|pool| pool.is_some());
+    let shared = storage_placement::shared(at, &volume.spec.pool).is_ok_and(|pool| pool.is_some());
     !shared && location.is_some_and(|location| fence::is_off(at, &location.node))
 }
 
 fn release(
     at: &At,
     family: &str,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
     own: &[&Object<Volume>],
     now: Time,
 ) -> Result<Txn> {
     let mut txn = Txn { frees: true, ..Txn::new() };
-    unchanged(&mut txn, Some(home.uid), vm);
+    require_unchanged(&mut txn, Some(home.uid), vm);
     let mut rows = Vec::new();
     for volume in own {
         let marked = object::mark_deleting(volume, now);
@@ -99,18 +103,18 @@ fn release(
 fn remove(
     at: &At,
     family: &str,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
     others: &[&Object<Volume>],
     now: Time,
 ) -> Result<Txn> {
     let mut txn = Txn { frees: true, ..Txn::new() };
     object::remove(&mut txn, at, Some(home.uid), vm);
-    unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
+    require_unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
     for volume in others {
         let volume = key::object::<Volume>(Some(home.uid), volume.name());
         let attachment = key::section(&volume, ATTACHMENT);
-        unchanged_record(&mut txn, at, &attachment);
+        require_unchanged_record(&mut txn, at, &attachment);
         txn.deletes.push(Key::from(attachment));
     }
     for snapshot in object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string()) {
@@ -120,13 +124,13 @@ fn remove(
         txn.counters.extend(capacity::release(placement));
     }
     let about = vm.reference();
-    let note = journal::Note {
-        actor: journal::CONTROL,
+    let note = events::EventDraft {
+        actor: events::CONTROL,
         level: novacron_model::Level::Info,
         kind: "vm.deleted",
-        text: format!("{} is gone", journal::called(&about)),
+        text: format!("{} is gone", events::display_ref(&about)),
         object: Some(about),
     };
-    journal::note(&mut txn, now, note)?;
+    events::note(&mut txn, now, note)?;
     Ok(txn)
 }

@@ -5,12 +5,12 @@ use novacron_model::{Error, Name, Pool, Result, Volume};
 use novacron_store::{Snapshot, object};
 
 use super::disks::Made;
-use crate::admission::Home;
+use crate::admission::ProjectRef;
 
 const ORDERS: std::ops::RangeInclusive<i32> = -1000..=1000;
 
 /// `made` are the volumes that are created together with the VM.
-pub(super) fn check(at: &Snapshot, home: &Home, spec: &VmSpec, made: &[Made]) -> Result<()> {
+pub(super) fn check(at: &Snapshot, home: &ProjectRef, spec: &VmSpec, made: &[Made]) -> Result<()> {
     if !ORDERS.contains(&spec.restart_order) {
         let (min, max) = (ORDERS.start(), ORDERS.end());
         let message = format!("the restart order must be between {min} and {max}");
@@ -38,7 +38,7 @@ pub(super) fn check(at: &Snapshot, home: &Home, spec: &VmSpec, made: &[Made]) ->
     Ok(())
 }
 
-fn pool_of(at: &Snapshot, home: &Home, name: &Name, made: &[Made]) -> Result<Option<Name>> {
+fn pool_of(at: &Snapshot, home: &ProjectRef, name: &Name, made: &[Made]) -> Result<Option<Name>> {
     let new = made.iter().find(|(volume, _)| volume.name() == name.as_str());
     if let Some((volume, _)) = new {
         return Ok(Some(volume.spec.pool.clone()));

@@ -9,8 +9,8 @@ use novacron_model::{Bytes, Error, Image, Node, Object, Result, Vm, key};
 use novacron_store::{Snapshot, Txn, object};
 
 use super::{PLACEMENT, disks, is_live, is_stopped, ports};
-use crate::admission::{Home, Request, kept_by_project, unchanged_record};
-use crate::capacity::cells::Ask;
+use crate::admission::{ProjectRef, Request, kept_by_project, require_unchanged_record};
+use crate::capacity::cells::ResourceRequest;
 use crate::index::{self, Row, row};
 use crate::{capacity, reference, scheduler};
 
@@ -60,7 +60,7 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
 pub(super) fn rows(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     spec: &mut VmSpec,
     own: Option<&str>,
 ) -> Result<Vec<Row>> {
@@ -86,7 +86,7 @@ pub(super) fn rows(
         add(&mut rows, row(index::GROUP, &group.meta.uid));
     }
     let nics = spec.nics.get_or_insert_default();
-    for row in ports::settle(at, txn, home, nics, own)? {
+    for row in ports::resolve_ports(at, txn, home, nics, own)? {
         add(&mut rows, row);
     }
     Ok(rows)
@@ -97,7 +97,7 @@ pub(super) fn rows(
 pub(super) fn changed_rows(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     old: &Object<Vm>,
     new: &mut Object<Vm>,
 ) -> Result<Option<Vec<Row>>> {
@@ -117,7 +117,7 @@ pub(super) fn changed_rows(
 }
 
 /// Requires that each CD-ROM image is on the VM's node.
-fn check_together(at: &Snapshot, home: &Home, old: &Object<Vm>, spec: &VmSpec) -> Result<()> {
+fn check_together(at: &Snapshot, home: &ProjectRef, old: &Object<Vm>, spec: &VmSpec) -> Result<()> {
     let Some(node) = super::node(old) else { return Ok(()) };
     for (n, cdrom) in spec.cdroms.iter().enumerate() {
         let Some(name) = &cdrom.image else { continue };
@@ -137,11 +137,15 @@ fn check_together(at: &Snapshot, home: &Home, old: &Object<Vm>, spec: &VmSpec) -
 
 /// Releases the ports, networks and node capacity that only the guest's previous configuration
 /// used.
-pub(super) fn settle(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Option<Txn>> {
+pub(super) fn resolve_hardware(
+    at: &Snapshot,
+    family: &str,
+    vm: &Object<Vm>,
+) -> Result<Option<Txn>> {
     if !follows(vm, |has, wanted| has.nics == wanted.nics) {
         return Ok(None);
     }
-    let home = Home::of(at, vm)?;
+    let home = ProjectRef::of(at, vm)?;
     let mut txn = Txn::new();
     let mut spec = vm.spec.clone();
     let wanted: BTreeSet<Row> =
@@ -168,16 +172,16 @@ fn reshare(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Option<Txn>> 
     let Some(name) = &placement.node else { return Ok(None) };
     let Some(node) = object::get::<Node>(at, None, name.as_str())? else { return Ok(None) };
     let Some((share, counters)) =
-        capacity::settle(at, &node, &Ask::of(&vm.spec), placement, is_live(vm))
+        capacity::settle(at, &node, &ResourceRequest::of(&vm.spec), placement, is_live(vm))
     else {
         return Ok(None);
     };
     let mut txn = Txn { frees: true, counters, ..Txn::new() };
-    let home = Home::of(at, vm)?;
-    crate::admission::unchanged(&mut txn, Some(home.uid), vm);
-    crate::admission::unchanged(&mut txn, None, &node);
-    unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
-    unchanged_record(&mut txn, at, &key::section(family, "runtime"));
+    let home = ProjectRef::of(at, vm)?;
+    crate::admission::require_unchanged(&mut txn, Some(home.uid), vm);
+    crate::admission::require_unchanged(&mut txn, None, &node);
+    require_unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
+    require_unchanged_record(&mut txn, at, &key::section(family, "runtime"));
     let mut placement = placement.clone();
     share.write(&mut placement);
     let rows = scheduler::rows_of(at, family);
@@ -192,10 +196,10 @@ pub(super) fn still_held(vm: &Object<Vm>) -> Option<Hardware> {
 }
 
 /// The resources needed for this spec while the current guest is still running.
-pub(super) fn needs(vm: &Object<Vm>, spec: &VmSpec) -> Ask {
-    let (held, asked) = (still_held(vm), Ask::of(spec));
+pub(super) fn needs(vm: &Object<Vm>, spec: &VmSpec) -> ResourceRequest {
+    let (held, asked) = (still_held(vm), ResourceRequest::of(spec));
     let (cpus, memory) = held.map_or((0, Bytes(0)), |held| (held.cpus, held.memory));
-    Ask { cpus: asked.cpus.max(cpus), memory: asked.memory.max(memory), ..asked }
+    ResourceRequest { cpus: asked.cpus.max(cpus), memory: asked.memory.max(memory), ..asked }
 }
 
 fn held(at: &Snapshot, family: &str) -> Vec<Row> {

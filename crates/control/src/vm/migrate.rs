@@ -14,11 +14,13 @@ use novacron_model::vm::{CellShare, Cpu, Firmware, NumaPolicy, Placement, Run, V
 use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Vm, key};
 use novacron_store::{Snapshot as At, Txn, object};
 
-use super::{PLACEMENT, along, hardware, node, put_spec};
-use crate::admission::{Admitted, Home, Request, unchanged, unchanged_record};
+use super::{PLACEMENT, hardware, node, put_spec, storage_migration};
+use crate::admission::{
+    Admitted, ProjectRef, Request, require_unchanged, require_unchanged_record,
+};
+use crate::events::display_ref;
 use crate::index;
-use crate::journal::called;
-use crate::scheduler::{self, Berth, Ties};
+use crate::scheduler::{self, Assignment, PlacementConstraints};
 use crate::{capacity, migration, task};
 
 /// The allowed downtime limits. No network could meet a shorter one.
@@ -36,23 +38,23 @@ pub fn migrate(
     vm: &Object<Vm>,
     body: &MigrateRequest,
 ) -> Result<Admitted> {
-    super::check_stays(vm)?;
+    super::check_not_deleting_or_migrating(vm)?;
     check_goal(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
     let home = request.home()?;
     let live = is_moved_live(request.at, vm)?;
     let mut ties = scheduler::moving(request.at, &home, vm, body.pool.as_ref())?;
-    along::check_pool(request.at, vm, &ties, body.pool.as_ref())?;
-    along::check(vm, &ties, live)?;
+    storage_migration::check_pool(request.at, vm, &ties, body.pool.as_ref())?;
+    storage_migration::check(vm, &ties, live)?;
     ties.barred.extend(barred(request.at, vm, from, live, body.mode)?);
     let needs = hardware::needs(vm, &vm.spec);
     let mut held = vm.clone();
     (held.spec.cpus, held.spec.memory) = (needs.cpus, needs.memory);
     let to = choose(request.at, &held, &ties, body)?;
     if !live && ties.local.is_empty() {
-        return carry(request, &home, vm, &to, &ties);
+        return move_stopped(request, &home, vm, &to, &ties);
     }
-    send(request, &home, vm, &to, &Terms { body, ties: &ties, live })
+    start_migration(request, &home, vm, &to, &MigrationLimits { body, ties: &ties, live })
 }
 
 fn check_goal(body: &MigrateRequest) -> Result<()> {
@@ -182,7 +184,12 @@ fn lacking(cpu: &Cpu, there: Option<&Cpu>) -> Option<String> {
 }
 
 /// The requested target node, or else the best one.
-fn choose(at: &At, vm: &Object<Vm>, ties: &Ties, body: &MigrateRequest) -> Result<Berth> {
+fn choose(
+    at: &At,
+    vm: &Object<Vm>,
+    ties: &PlacementConstraints,
+    body: &MigrateRequest,
+) -> Result<Assignment> {
     let Some(name) = &body.to else {
         let why = |why| refused(vm, &format!("cannot migrate: {why}"));
         return scheduler::choose(at, vm, ties, None).map_err(why);
@@ -201,7 +208,7 @@ fn choose(at: &At, vm: &Object<Vm>, ties: &Ties, body: &MigrateRequest) -> Resul
 }
 
 /// Requires that a running guest keeps its NUMA topology on the target.
-fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Berth) -> Result<()> {
+fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Assignment) -> Result<()> {
     let seen = |cells: &[CellShare]| match vm.spec.numa {
         NumaPolicy::Strict => cells.len().max(1),
         NumaPolicy::Preferred | NumaPolicy::Interleave => 1,
@@ -216,14 +223,14 @@ fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Berth) -> Result<()> {
 }
 
 /// The parameters of a migration.
-struct Terms<'a> {
+struct MigrationLimits<'a> {
     body: &'a MigrateRequest,
-    ties: &'a Ties,
+    ties: &'a PlacementConstraints,
     /// Whether the guest is running or paused.
     live: bool,
 }
 
-impl Terms<'_> {
+impl MigrationLimits<'_> {
     fn mode(&self, to: &Object<Node>) -> MigrationMode {
         let has_choice = self.live && takes_post_copy(to);
         if has_choice { self.body.mode.unwrap_or_default() } else { MigrationMode::PreCopy }
@@ -231,20 +238,20 @@ impl Terms<'_> {
 
     /// The requested deadline, or a default that grows with the amount of disk data.
     fn deadline(&self) -> Seconds {
-        let longer = along::held(self.ties).0 / DISKS_PER_SECOND.0;
+        let longer = storage_migration::held(self.ties).0 / DISKS_PER_SECOND.0;
         self.body.deadline.unwrap_or(Seconds(DEADLINE.0 + longer))
     }
 }
 
 /// Starts a migration and reserves the VM's resources on the target.
-fn send(
+fn start_migration(
     request: &mut Request<'_>,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
-    to: &Berth,
-    terms: &Terms<'_>,
+    to: &Assignment,
+    terms: &MigrationLimits<'_>,
 ) -> Result<Admitted> {
-    let (at, Terms { body, ties, live }) = (request.at, terms);
+    let (at, MigrationLimits { body, ties, live }) = (request.at, terms);
     let missing = || Error::internal(format!("VM \"{}\" has lost its node", vm.name()));
     let placement = vm.status.placement.clone().ok_or_else(missing)?;
     let from = placement.node.clone().ok_or_else(missing)?;
@@ -254,15 +261,15 @@ fn send(
         check_cells(vm, &placement, to)?;
     } else {
         // The guest may be about to restart.
-        unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
+        require_unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
     }
-    let Berth { node: to, share } = to;
+    let Assignment { node: to, share } = to;
     // Rewrite the spec, so that concurrent requests for this VM are retried and then rejected.
     let new = put_spec(&mut txn, at, vm, vm.clone(), None)?;
-    unchanged_record(&mut txn, at, &key::section(&family, PLACEMENT));
-    unchanged(&mut txn, None, to);
-    txn.counters.extend(capacity::hold(to, share));
-    let disks = along::take(at, &mut txn, home, vm, ties, *live)?;
+    require_unchanged_record(&mut txn, at, &key::section(&family, PLACEMENT));
+    require_unchanged(&mut txn, None, to);
+    txn.counters.extend(capacity::allocate(to, share));
+    let disks = storage_migration::take(at, &mut txn, home, vm, ties, *live)?;
     migration::clear(&mut txn, at, &family);
     let task = task::begin(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
     let begun = Migration {
@@ -290,7 +297,8 @@ fn send(
     };
     txn.merge(migration::enter(at, &family, home, &begun)?);
     let about = vm.reference();
-    let text = format!("migration of {} to node \"{}\" was requested", called(&about), to.name());
+    let text =
+        format!("migration of {} to node \"{}\" was requested", display_ref(&about), to.name());
     request.note(&mut txn, "vm.migrate", &about, text)?;
     Ok(Admitted::task(txn, task))
 }
@@ -304,12 +312,12 @@ fn method(at: &At, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
 }
 
 /// Moves a stopped VM without local disks in a single transaction.
-fn carry(
+fn move_stopped(
     request: &mut Request<'_>,
-    home: &Home,
+    home: &ProjectRef,
     vm: &Object<Vm>,
-    berth: &Berth,
-    ties: &Ties,
+    berth: &Assignment,
+    ties: &PlacementConstraints,
 ) -> Result<Admitted> {
     let (at, now) = (request.at, request.now);
     let family = key::object::<Vm>(Some(home.uid), vm.name());
@@ -319,7 +327,7 @@ fn carry(
     txn.appends.clear();
     let new = put_spec(&mut txn, at, vm, vm.clone(), None)?;
     // The guest may be about to restart.
-    unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
+    require_unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
     migration::leave(&mut txn, at, &family, &from, Vec::new())?;
     let to = Name::new(berth.node.name())?;
     let migrated = Migrated { from, to, forecast: None, measured: None, method: None };

@@ -5,7 +5,7 @@ use novacron_model::vm::{Nic, PortForward, Protocol};
 use novacron_model::{Error, Name, Result, network};
 use novacron_store::{Precondition, Snapshot, Txn};
 
-use crate::admission::{Home, named};
+use crate::admission::{ProjectRef, named};
 use crate::index::{self, Row, row};
 use crate::reference;
 
@@ -14,10 +14,10 @@ const PORTS_MAX: usize = 64;
 
 /// Fills in default networks, checks ports for conflicts within this VM and with all other VMs, and
 /// returns the NICs' index rows. `own` is the VM's key, if it already exists.
-pub(super) fn settle(
+pub(super) fn resolve_ports(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     nics: &mut [Nic],
     own: Option<&str>,
 ) -> Result<Vec<Row>> {
@@ -56,7 +56,7 @@ pub(super) fn settle(
 fn claim(
     at: &Snapshot,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     port: &PortForward,
     rows: &mut Vec<Row>,
     own: Option<&str>,
@@ -66,7 +66,7 @@ fn claim(
         return Err(Error::invalid(field, "a port must be between 1 and 65535"));
     }
     let (host, address) = (port.host, port.address);
-    for rival in rivals(port) {
+    for rival in port_conflicts(port) {
         if rows.contains(&rival) {
             let message = format!("port {host} on {address} is forwarded twice");
             return Err(Error::invalid("", message));
@@ -101,7 +101,7 @@ fn carried(port: &PortForward) -> [Row; 2] {
 
 /// The index rows that conflict with this port. A wildcard conflicts with every address; an address
 /// conflicts with itself and the wildcard.
-fn rivals(port: &PortForward) -> Vec<Row> {
+fn port_conflicts(port: &PortForward) -> Vec<Row> {
     if port.address.is_unspecified() {
         return vec![port_row("any", port)];
     }

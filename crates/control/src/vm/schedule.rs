@@ -23,11 +23,13 @@ use novacron_store::{Key, Snapshot as At, Txn, object};
 use uuid::Uuid;
 
 use super::node;
-use crate::admission::{Home, Request, Resource, unchanged, unchanged_record};
+use crate::admission::{
+    ProjectRef, Request, Resource, require_unchanged, require_unchanged_record,
+};
+use crate::events::{self, EventDraft, SCHEDULE, display_ref};
 use crate::index;
-use crate::journal::{self, Note, SCHEDULE, called};
 use crate::plan::Plan;
-use crate::{copying, placing};
+use crate::{storage_placement, volume_copy};
 
 /// Status section with the state of the schedule's runs.
 const SECTION: &str = "schedule";
@@ -41,11 +43,11 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
     spec.snapshots.as_ref().map_or(Ok(()), SnapshotSchedule::check)
 }
 
-struct Scene<'a> {
+struct ScheduleContext<'a> {
     at: &'a At,
     family: &'a str,
     vm: &'a Object<Vm>,
-    home: Home,
+    home: ProjectRef,
     now: Time,
     schedule: SnapshotSchedule,
     /// All snapshots of the VM.
@@ -53,7 +55,7 @@ struct Scene<'a> {
 }
 
 /// The action to take in addition to storing the state of a run.
-enum Deed {
+enum RunAction {
     Nothing,
     /// Take a snapshot with this name (without the VM prefix).
     Take(String),
@@ -72,8 +74,8 @@ pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<
         return Ok(Plan::default());
     }
     let snapshots = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
-    let home = Home::of(at, vm)?;
-    let scene = Scene { at, family, vm, home, now, schedule, snapshots };
+    let home = ProjectRef::of(at, vm)?;
+    let scene = ScheduleContext { at, family, vm, home, now, schedule, snapshots };
     if let Some(txn) = scene.follow()? {
         return Ok(Plan::commit(txn));
     }
@@ -86,7 +88,7 @@ pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<
     Ok(wake.map(Plan::wake).unwrap_or_default())
 }
 
-impl Scene<'_> {
+impl ScheduleContext<'_> {
     /// Updates all runs, with at most one action per transaction.
     fn follow(&self) -> Result<Option<Txn>> {
         let before = self.vm.status.schedule.clone().unwrap_or_default();
@@ -100,9 +102,9 @@ impl Scene<'_> {
             }
             let mut run = old.unwrap_or_else(|| self.first(cadence));
             match self.step(&mut run) {
-                Deed::Nothing => {}
-                Deed::Take(name) => txn = Some(self.take(&mut run, &name)?),
-                Deed::Remove(snapshot) => txn = Some(self.remove(&snapshot)?),
+                RunAction::Nothing => {}
+                RunAction::Take(name) => txn = Some(self.take(&mut run, &name)?),
+                RunAction::Remove(snapshot) => txn = Some(self.remove(&snapshot)?),
             }
             runs.push(run);
         }
@@ -111,8 +113,8 @@ impl Scene<'_> {
             return Ok(None);
         }
         let mut txn = txn.unwrap_or_default();
-        unchanged(&mut txn, Some(self.home.uid), self.vm);
-        unchanged_record(&mut txn, self.at, &key::section(self.family, SECTION));
+        require_unchanged(&mut txn, Some(self.home.uid), self.vm);
+        require_unchanged_record(&mut txn, self.at, &key::section(self.family, SECTION));
         self.tell(&mut txn, &before, &status)?;
         object::put_section(&mut txn, self.at, self.family, SECTION, &status, Vec::new())?;
         Ok(Some(txn))
@@ -136,7 +138,7 @@ impl Scene<'_> {
     }
 
     /// Advances one run and returns the action to take, without taking it.
-    fn step(&self, run: &mut ScheduledRun) -> Deed {
+    fn step(&self, run: &mut ScheduledRun) -> RunAction {
         let (cadence, at) = (run.cadence, self.schedule.at);
         let newest = cadence.due(at, self.now);
         if cadence.due(at, run.due) > cadence.after(at, newest) {
@@ -155,36 +157,36 @@ impl Scene<'_> {
         }
         run.next = cadence.after(at, run.due);
         if !run.open {
-            return Deed::Nothing;
+            return RunAction::Nothing;
         }
         let Some(name) = run.taking.clone() else { return self.begin(run) };
         let found = self.find(&name);
         match found.map(|snapshot| (snapshot, snapshot.status.state)) {
-            Some((_, SnapshotState::Creating | SnapshotState::Deleting)) => Deed::Nothing,
+            Some((_, SnapshotState::Creating | SnapshotState::Deleting)) => RunAction::Nothing,
             Some((snapshot, SnapshotState::Ready)) => {
                 self.taken(run, snapshot);
                 Self::close(run);
-                Deed::Nothing
+                RunAction::Nothing
             }
             Some((snapshot, SnapshotState::Failed)) => {
                 let error = snapshot.status.data.as_ref().and_then(|data| data.error.clone());
                 let error = error.unwrap_or_else(|| Error::unavailable("it failed"));
                 self.fail(run, error);
-                Deed::Remove(Box::new(snapshot.clone()))
+                RunAction::Remove(Box::new(snapshot.clone()))
             }
             // A user deleted the snapshot.
             None => {
                 Self::close(run);
-                Deed::Nothing
+                RunAction::Nothing
             }
         }
     }
 
-    fn begin(&self, run: &mut ScheduledRun) -> Deed {
+    fn begin(&self, run: &mut ScheduledRun) -> RunAction {
         // Ignore a retry time beyond the longest delay; it was set while the clock was ahead.
         let latest = self.now.plus(PAUSES[PAUSES.len() - 1]);
         if run.retry_at.is_some_and(|retry| self.now < retry && retry <= latest) {
-            return Deed::Nothing;
+            return RunAction::Nothing;
         }
         let under_way = |snapshot: &&Object<Snapshot>| {
             carries(snapshot, run.cadence) && snapshot.status.state == SnapshotState::Creating
@@ -192,15 +194,15 @@ impl Scene<'_> {
         if let Some(snapshot) = self.snapshots.iter().find(under_way) {
             // Adopt a snapshot that was started before the schedule changed.
             run.taking = Some(snapshot.meta.name.clone());
-            return Deed::Nothing;
+            return RunAction::Nothing;
         }
         let name = run.cadence.snapshot_name(run.due);
         match self.find(&format!("{}.{name}", self.vm.name())) {
-            None => Deed::Take(name),
-            Some(left) if left.meta.deleting.is_some() => Deed::Nothing,
+            None => RunAction::Take(name),
+            Some(left) if left.meta.deleting.is_some() => RunAction::Nothing,
             // It failed unobserved while the schedule was different.
             Some(left) if carries(left, run.cadence) && failed(left) => {
-                Deed::Remove(Box::new(left.clone()))
+                RunAction::Remove(Box::new(left.clone()))
             }
             // This period already has a snapshot.
             Some(left) => {
@@ -208,7 +210,7 @@ impl Scene<'_> {
                     self.taken(run, left);
                 }
                 Self::close(run);
-                Deed::Nothing
+                RunAction::Nothing
             }
         }
     }
@@ -287,7 +289,7 @@ impl Scene<'_> {
         let mut none = Uuid::nil;
         let request = Request::by(SCHEDULE, self.at, self.now, &project, &mut none);
         let mut txn = Txn::new();
-        placing::mark(&request, &mut txn, snapshot)?;
+        storage_placement::mark(&request, &mut txn, snapshot)?;
         Ok(txn)
     }
 
@@ -312,13 +314,13 @@ impl Scene<'_> {
             let gone = own.into_iter().take(beyond).find(|snapshot| !self.is_in_use(snapshot));
             let Some(gone) = gone else { continue };
             let mut txn = self.remove(gone)?;
-            copying::none_from(self.at, &mut txn, gone)?;
-            unchanged(&mut txn, Some(self.home.uid), self.vm);
+            volume_copy::none_from(self.at, &mut txn, gone)?;
+            require_unchanged(&mut txn, Some(self.home.uid), self.vm);
             // A concurrent restore request must keep the snapshot.
-            unchanged_record(&mut txn, self.at, &key::section(self.family, super::ORDERS));
+            require_unchanged_record(&mut txn, self.at, &key::section(self.family, super::ORDERS));
             let text = format!(
                 "{} expired: VM \"{}\" keeps {keep} {cadence} snapshots",
-                called(&gone.reference()),
+                display_ref(&gone.reference()),
                 self.vm.name()
             );
             self.note(&mut txn, Level::Info, "snapshot.expired", &gone.reference(), text)?;
@@ -328,7 +330,7 @@ impl Scene<'_> {
     }
 
     fn is_in_use(&self, snapshot: &Object<Snapshot>) -> bool {
-        let copied = copying::none_from(self.at, &mut Txn::new(), snapshot).is_err();
+        let copied = volume_copy::none_from(self.at, &mut Txn::new(), snapshot).is_err();
         copied || self.is_restored(snapshot)
     }
 
@@ -349,7 +351,8 @@ impl Scene<'_> {
                 None => "the next one is tried when it is due",
             };
             let vm = self.vm.reference();
-            let text = format!("no {} snapshot of {}: {error}; {again}", run.cadence, called(&vm));
+            let text =
+                format!("no {} snapshot of {}: {error}; {again}", run.cadence, display_ref(&vm));
             self.note(txn, Level::Warning, "schedule.failed", &vm, text)?;
         }
         Ok(())
@@ -364,7 +367,7 @@ impl Scene<'_> {
         text: String,
     ) -> Result<()> {
         let object = Some(about.clone());
-        journal::note(txn, self.now, Note { actor: SCHEDULE, level, kind, object, text })
+        events::note(txn, self.now, EventDraft { actor: SCHEDULE, level, kind, object, text })
     }
 }
 

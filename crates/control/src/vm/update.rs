@@ -1,13 +1,18 @@
 //! Updates to a VM's spec. Changes are applied to a running guest where possible; the rest stay
 //! pending until its next start.
 
-use novacron_model::quota::Counted;
+use novacron_model::quota::QuotaResource;
 use novacron_model::vm::{Run, StopOrder, VmSpec};
 use novacron_model::{Error, Node, Object, Result, Vm, key};
 use novacron_store::{Txn, object};
 
-use super::{ORDERS, PLACEMENT, check, check_stays, ha, hardware, is_live, is_stopped, schedule};
-use crate::admission::{Admitted, Home, Request, fixed, unchanged, unchanged_record};
+use super::{
+    ORDERS, PLACEMENT, check, check_not_deleting_or_migrating, ha, hardware, is_live, is_stopped,
+    schedule,
+};
+use crate::admission::{
+    Admitted, ProjectRef, Request, immutable_field, require_unchanged, require_unchanged_record,
+};
 use crate::{capacity, quota, scheduler};
 
 pub(super) fn update(
@@ -15,7 +20,7 @@ pub(super) fn update(
     old: &Object<Vm>,
     mut new: Object<Vm>,
 ) -> Result<Admitted> {
-    check_stays(old)?;
+    check_not_deleting_or_migrating(old)?;
     check_fixed(old, &new)?;
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
@@ -45,10 +50,10 @@ pub(super) fn update(
 
 fn check_fixed(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     if old.spec.image != new.spec.image {
-        return Err(fixed("spec.image").hint("create another VM"));
+        return Err(immutable_field("spec.image").hint("create another VM"));
     }
     if old.spec.disks != new.spec.disks {
-        return Err(fixed("spec.disks").hint("use `novacron volume attach` and `detach`"));
+        return Err(immutable_field("spec.disks").hint("use `novacron volume attach` and `detach`"));
     }
     Ok(())
 }
@@ -57,8 +62,10 @@ fn check_fixed(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
 /// in use.
 fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     let held = hardware::still_held(old).unwrap_or_else(|| old.spec.hardware());
-    let shrinks =
-        [(Counted::Cpus, new.cpus < held.cpus), (Counted::Memory, new.memory < held.memory)];
+    let shrinks = [
+        (QuotaResource::Cpus, new.cpus < held.cpus),
+        (QuotaResource::Memory, new.memory < held.memory),
+    ];
     for (what, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
         if quota::limits(request.at, old, what) {
             let message =
@@ -75,7 +82,7 @@ fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Resul
 fn resize(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     old: &Object<Vm>,
     new: &Object<Vm>,
 ) -> Result<()> {
@@ -85,7 +92,7 @@ fn resize(
     let Some(all) = capacity::of(&node) else {
         return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
     };
-    check_seats(old, &new.spec)?;
+    check_affinity(old, &new.spec)?;
     // A running guest keeps its resources until it stops.
     let ask = hardware::needs(old, &new.spec);
     let size = capacity::size(&node, &ask);
@@ -100,17 +107,17 @@ fn resize(
     {
         return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
     }
-    let share = capacity::reshare(request.at, &node, &ask, placement, is_live(old));
+    let share = capacity::reallocate(request.at, &node, &ask, placement, is_live(old));
     let share = share.map_err(|lack| {
         let error = capacity::unfit(name.as_str(), lack);
         let hint = "a running VM can grow only within its NUMA cells; stop it first";
         if is_live(old) { error.hint(hint) } else { error }
     })?;
-    unchanged(txn, None, &node);
+    require_unchanged(txn, None, &node);
     let family = key::object::<Vm>(Some(home.uid), old.name());
-    unchanged_record(txn, request.at, &key::section(&family, PLACEMENT));
+    require_unchanged_record(txn, request.at, &key::section(&family, PLACEMENT));
     // A guest that starts concurrently may use more.
-    unchanged_record(txn, request.at, &key::section(&family, "runtime"));
+    require_unchanged_record(txn, request.at, &key::section(&family, "runtime"));
     txn.counters.extend(capacity::resize(&node, placement, &share));
     let mut placement = placement.clone();
     share.write(&mut placement);
@@ -119,7 +126,7 @@ fn resize(
 }
 
 /// Rejects changes to NUMA policy and CPU pinning while the guest runs; both are fixed at start.
-fn check_seats(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
+fn check_affinity(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
     let field = match &old.spec {
         spec if spec.numa != new.numa => "spec.numa",
         spec if spec.pinned != new.pinned => "spec.pinned",
@@ -136,7 +143,7 @@ fn check_seats(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
 fn turn_by_hand(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &Home,
+    home: &ProjectRef,
     old: &Object<Vm>,
     new: &Object<Vm>,
 ) -> Result<()> {
@@ -154,7 +161,7 @@ fn turn_by_hand(
 
 /// Discards pending changes: resets the spec to the running guest's hardware.
 pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
-    check_stays(vm)?;
+    check_not_deleting_or_migrating(vm)?;
     let mut new = vm.clone();
     if let Some(has) = hardware::still_held(vm) {
         new.spec.revert_to(&has);

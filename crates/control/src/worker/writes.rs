@@ -27,16 +27,16 @@ use novacron_store::txn::Append;
 use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
 
 use super::kind;
-use crate::admission::unchanged_record;
+use crate::admission::require_unchanged_record;
 use crate::index::{self, row};
-use crate::placing::LOCATION;
+use crate::storage_placement::LOCATION;
 use crate::vm::PLACEMENT;
 
 /// Returns the preconditions that the node's permission depends on, or the reason for denial.
 pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
     let mut still = Txn::new();
     if let Some(prepared) = prepared(at, node, txn) {
-        unchanged_record(&mut still, at, &prepared);
+        require_unchanged_record(&mut still, at, &prepared);
         return Ok(still.preconditions);
     }
     if let Some(counter) = txn.counters.first() {
@@ -53,12 +53,12 @@ pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondi
             )
         })?;
         if let Right::As(record) = right {
-            unchanged_record(&mut still, at, &record);
+            require_unchanged_record(&mut still, at, &record);
         }
         if put.is_some() {
-            still.preconditions.push(Precondition::Present(Key::new(key.family())));
+            still.preconditions.push(Precondition::Present(Key::new(key.object_key())));
         }
-        touched.insert(key.family().to_owned());
+        touched.insert(key.object_key().to_owned());
     }
     txn.appends.iter().try_for_each(|append| writer.check_event(append, &touched))?;
     match txn.preconditions.iter().find(|it| !asks_about(it, &touched)) {
@@ -73,7 +73,7 @@ pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondi
 /// migration's target.
 fn prepared(at: &Snapshot, node: &str, txn: &Txn) -> Option<String> {
     let placing = |put: &&Put| put.key.section() == Some(PLACEMENT);
-    let family = txn.puts.iter().find(placing)?.key.family().to_owned();
+    let family = txn.puts.iter().find(placing)?.key.object_key().to_owned();
     let switch = key::section(&family, SWITCH);
     let prepared: serde_json::Value = serde_json::from_str(at.get(&switch)?.value.get()).ok()?;
     let is_same = serde_json::to_value(txn).is_ok_and(|asked| asked == prepared);
@@ -102,7 +102,7 @@ struct Writer<'a> {
 impl Writer<'_> {
     /// `put` is the write, or `None` for a deletion.
     fn right(&self, key: &Key, put: Option<&Put>) -> Option<Right> {
-        let (family, section) = (key.family(), key.section()?);
+        let (family, section) = (key.object_key(), key.section()?);
         let kind = kind(family);
         let rows = put.map_or(&[][..], |put| &put.index);
         if let Some((list, node)) = section.split_once('/') {
@@ -124,7 +124,7 @@ impl Writer<'_> {
             }
             (Pool::KIND, "founder") => {
                 let founder: Founder = serde_json::from_str(put?.value.get()).ok()?;
-                let may = founder.node.as_str() == self.node && self.may_found(key);
+                let may = founder.node.as_str() == self.node && self.may_initialize(key);
                 may.then(|| Right::As(key.to_string()))
             }
             (Vm::KIND, DEPARTURE | ARRIVAL) => {
@@ -142,7 +142,7 @@ impl Writer<'_> {
     }
 
     /// Whether the pool has no founder yet, or its founder is this node or has been removed.
-    fn may_found(&self, founder: &Key) -> bool {
+    fn may_initialize(&self, founder: &Key) -> bool {
         let Some(record) = self.at.get(founder.as_str()) else { return true };
         let known = serde_json::from_str::<Founder>(record.value.get());
         known.is_ok_and(|Founder { node, .. }| {
@@ -198,14 +198,14 @@ impl Writer<'_> {
             key::prefix_of(&about.kind, scope, project.map(|it| it.meta.uid)) + &about.name;
         let here = row(index::NODE, self.node);
         touched.contains(&family)
-            || self.at.family(&family).iter().any(|it| it.index.contains(&here))
+            || self.at.object_records(&family).iter().any(|it| it.index.contains(&here))
     }
 }
 
 fn asks_about(precondition: &Precondition, touched: &BTreeSet<String>) -> bool {
     match precondition {
         Precondition::Absent(key) | Precondition::At(key, _) | Precondition::Present(key) => {
-            touched.contains(key.family())
+            touched.contains(key.object_key())
         }
         Precondition::NoIndex(..) | Precondition::NoIndexBeside(..) => false,
     }

@@ -6,7 +6,7 @@ use novacron_model::request::{AttachRequest, DetachRequest, DraftMeta};
 use novacron_model::{Bytes, Image, Name, Network, Node, Pool, Project, Task, Token, Vm, Volume};
 use serde_json::{Value, json};
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 fn check<T: std::fmt::Debug>(result: novacron_model::Result<T>, expect: &Expect) {
     expect.assert_eq(&says(result));

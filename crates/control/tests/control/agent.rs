@@ -9,7 +9,7 @@ use novacron_model::{Image, Kind, Object, Snapshot, Vm, Volume, key};
 use novacron_store::{Key, Txn, object};
 use serde_json::json;
 
-use super::world::World;
+use super::fixture::World;
 
 /// Whether there was anything to do.
 pub fn work(world: &mut World) -> bool {

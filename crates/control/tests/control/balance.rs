@@ -7,7 +7,7 @@ use novacron_model::{Bytes, Project, Result, Vm};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::world::World;
+use super::fixture::World;
 
 /// Eight VMs of 4 GiB on n1, which has 32 GiB for them, and two empty nodes like it.
 fn world() -> World {

@@ -9,7 +9,7 @@ use novacron_model::{Bytes, Image, Task, Vm, Volume};
 use novacron_store::CommitError;
 use serde_json::{Value, json};
 
-use crate::world::{World, says};
+use crate::fixture::{World, says};
 
 fn report(world: &mut World, content: &Value) {
     world.report(&world.key::<Image>("debian-12"), "content", content);
@@ -46,7 +46,7 @@ fn a_vm_waits_for_the_image_that_it_brings() {
     assert_eq!(state(&world, "web"), waiting);
     assert_eq!(world.outcome(task), "running");
     let target = world.task(task).spec;
-    assert_eq!(control::coming::awaited_by(&world.at(), &target), Some(image.meta.uid));
+    assert_eq!(control::pending_image::awaited_by(&world.at(), &target), Some(image.meta.uid));
 
     arrives(&mut world, "disk", Bytes::gib(12));
     assert_eq!(state(&world, "web").0, VmState::Running);

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::agent;
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 /// A stopped VM `web` with root disk and a volume `data`, and a volume `spare`.
 fn world() -> World {
@@ -178,7 +178,7 @@ fn a_snapshot_of_a_running_vm_is_cloned() {
     let task = clone(&mut world, "web2", Some("before")).unwrap();
     let copy = world.get::<Volume>("web2-root").meta.uid;
     let spec = world.task(task).spec;
-    let awaited = novacron_control::coming::awaited_by(&world.at(), &spec);
+    let awaited = novacron_control::pending_image::awaited_by(&world.at(), &spec);
     assert_eq!(awaited, Some(copy), "its progress is the task's");
     let kept = expect![[
         r#"conflict snapshot "web.before" is being copied into volume "web2-data", volume "web2-root"; wait until the copy is ready, or delete it"#

@@ -8,7 +8,7 @@ use novacron_model::{Image, Snapshot, Vm, Volume};
 use serde_json::json;
 
 use super::agent;
-use super::world::World;
+use super::fixture::World;
 
 fn world() -> World {
     let mut world = World::single();
@@ -104,7 +104,7 @@ fn sections_of_objects_that_are_gone_are_swept() {
     let family = world.key::<Vm>("ghost");
     world.report(&family, "runtime", &json!({"state": "running"}));
     world.settle();
-    assert!(world.at().family(&family).is_empty());
+    assert!(world.at().object_records(&family).is_empty());
 }
 
 #[test]

@@ -9,7 +9,7 @@ use novacron_model::{Bytes, Group, Name, Node, Object, Pool, Result, Vm, Volume}
 use novacron_store::{Key, Txn, object};
 use serde_json::{Value, json};
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 /// What the leader says of a node.
 pub fn call(world: &mut World, node: &str, state: NodeState) {

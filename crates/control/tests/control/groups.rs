@@ -7,7 +7,7 @@ use novacron_model::{Bytes, Group, Node, Object, Vm};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 fn create(world: &mut World, name: &str, groups: &[&str]) {
     let spec = json!({"memory": Bytes::gib(1), "nics": [], "groups": groups});
@@ -214,7 +214,7 @@ proptest! {
                     }
                 }
                 Deed::Plan(n) => {
-                    let families = novacron_control::families(&world.at());
+                    let families = novacron_control::object_keys(&world.at());
                     world.plan(&families[n % families.len()]);
                 }
                 Deed::Together => world.plan_together(),

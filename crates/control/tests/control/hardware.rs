@@ -7,7 +7,7 @@ use novacron_model::Vm;
 use novacron_model::request::{AttachRequest, DetachRequest, StopRequest};
 use serde_json::{Value, json};
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 const GIB: i64 = 1 << 30;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use novacron_control::health::{Roster, begin, is_current};
+use novacron_control::health::{LeaseTable, begin, is_current};
 use novacron_model::member::{MemberRole, MemberSpec, MemberStatus};
 use novacron_model::node::Absence;
 use novacron_model::node::NodeState::{self, Lost, Ready, Suspect, Unknown};
@@ -10,7 +10,7 @@ use novacron_model::{Member, Node, Object, Seconds};
 use novacron_store::{CommitError, Revision, Txn, object};
 use serde_json::json;
 
-use super::world::World;
+use super::fixture::World;
 
 /// Nodes `a`, `b` and `c`, all of them members.
 fn three() -> World {
@@ -35,15 +35,15 @@ fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn elect(world: &mut World, leader: &str, now: Duration) -> Roster {
+fn elect(world: &mut World, leader: &str, now: Duration) -> LeaseTable {
     world.commit(&begin(leader, world.now).unwrap()).unwrap();
     let tenure: Revision = world.at().get("leader/tenure").unwrap().revision;
     assert!(is_current(&world.at(), tenure));
-    Roster::new(tenure, now)
+    LeaseTable::new(tenure, now)
 }
 
 /// Carries out what `a`, the leader, finds.
-fn judge(world: &mut World, roster: &mut Roster, now: Duration) -> Result<(), CommitError> {
+fn judge(world: &mut World, roster: &mut LeaseTable, now: Duration) -> Result<(), CommitError> {
     for verdict in roster.judge(&world.at(), "a", now, world.now) {
         world.commit(&verdict.txn)?;
         roster.stored(&verdict);

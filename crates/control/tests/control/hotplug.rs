@@ -8,7 +8,7 @@ use novacron_model::{Code, Error, Image, Name, Result, Snapshot, Vm, Volume};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 const GIB: i64 = 1 << 30;
 

@@ -10,7 +10,7 @@ use novacron_model::{Bytes, Error, Name, Node, Object, Result, Task, Vm};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 /// Four VMs on n1, then two further nodes.
 fn world() -> World {
@@ -209,7 +209,7 @@ fn a_rehearsal_says_what_a_drain_then_does() {
     world.run();
     let before = world.show();
     let rehearsal =
-        maintenance::rehearse(&world.at(), &world.get::<Node>("n1"), world.now).unwrap();
+        maintenance::dry_run_drain(&world.at(), &world.get::<Node>("n1"), world.now).unwrap();
     assert_eq!(world.show(), before, "nothing is changed");
     assert_eq!(rehearsal.summary, "all VMs of node \"n1\" can leave it");
     let all = DrainRequest { at_once: Some(64), ..DrainRequest::default() };

@@ -16,7 +16,7 @@ use novacron_store::version::KNOWN;
 use serde_json::json;
 
 use super::failover::call;
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 /// Node `n1` with its member.
 fn alone() -> World {
@@ -39,7 +39,7 @@ fn three() -> World {
 fn register(world: &mut World, name: &str, number: u64, address: &str) -> Result<()> {
     let (uid, name) = (world.fresh_uid(), Name::new(name)?);
     let txn = member::register(&world.at(), world.now, uid, &name, number, address)?;
-    world.commit(&txn).map_err(|error| novacron_control::refusal(&error))
+    world.commit(&txn).map_err(|error| novacron_control::commit_error(&error))
 }
 
 fn invite(world: &mut World, secret: &str, spec: JoinTokenSpec) -> Result<()> {
@@ -210,7 +210,7 @@ fn there_are_seven_copies_with_members_that_may_vote() {
 fn recruits(world: &mut World) -> Vec<String> {
     let mut lacking = world.list::<Member>();
     loop {
-        let txn = member::recruit(&world.at(), world.now, &world.list()).unwrap();
+        let txn = member::add_learner(&world.at(), world.now, &world.list()).unwrap();
         if txn.is_empty() {
             lacking.retain(|it| !it.spec.replica && world.get::<Member>(it.name()).spec.replica);
             return lacking.iter().map(|it| it.name().to_owned()).collect();
@@ -489,7 +489,7 @@ fn after_a_recovery_the_others_are_awaited_and_what_they_have_decided_since_is_o
 
 fn tell(world: &mut World, names: &[&str], knows: u32) -> Result<()> {
     for name in names {
-        let txn = version::tell(&world.at(), &Name::new(*name)?, knows)?;
+        let txn = version::report_version(&world.at(), &Name::new(*name)?, knows)?;
         world.commit(&txn).unwrap();
     }
     Ok(())
@@ -517,7 +517,7 @@ fn no_member_falls_behind_in_the_moment_of_an_activation() {
     let mut world = three();
     tell(&mut world, &["n1", "n2", "n3"], KNOWN + 1).unwrap();
     let up = activation(&mut world).unwrap().txn;
-    let back = version::tell(&world.at(), &Name::new("n3").unwrap(), KNOWN).unwrap();
+    let back = version::report_version(&world.at(), &Name::new("n3").unwrap(), KNOWN).unwrap();
     for [first, second] in [[&up, &back], [&back, &up]] {
         assert!(world.at().after(first).unwrap().after(second).is_err());
     }

@@ -5,7 +5,7 @@ use novacron_model::usage::{MeterEntry, STREAM};
 use novacron_model::{Vm, Volume};
 use serde_json::json;
 
-use super::world::World;
+use super::fixture::World;
 
 /// At a full hour, with a guest of 2 vCPUs and 4 GiB, and 10 GiB of volumes.
 fn busy() -> World {

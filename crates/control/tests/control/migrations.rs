@@ -10,7 +10,7 @@ use novacron_store::{Key, Txn};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 /// A VM on n1, and two nodes with room.
 fn running() -> World {

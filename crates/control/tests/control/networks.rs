@@ -5,7 +5,7 @@ use novacron_model::network::NetworkNode;
 use novacron_model::{Error, Name, Network, Vm};
 use serde_json::json;
 
-use super::world::World;
+use super::fixture::World;
 
 fn refused<T>(result: Result<T, Error>, expect: &Expect) {
     let error = result.err().expect("refused");

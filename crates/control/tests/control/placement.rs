@@ -1,14 +1,14 @@
 //! Where VMs, volumes and images go, and why some wait.
 
 use expect_test::{Expect, expect};
-use novacron_control::{coming, related};
+use novacron_control::{pending_image, related};
 use novacron_model::pool::{PoolNode, PoolUsage};
 use novacron_model::volume::Location;
 use novacron_model::{Bytes, Image, Kind, Name, Node, Object, Pool, Vm, Volume};
 use novacron_store::{Key, Txn, object};
 use serde_json::json;
 
-use super::world::World;
+use super::fixture::World;
 
 fn check(world: &World, expect: &Expect) {
     expect.assert_eq(&world.show());
@@ -46,7 +46,7 @@ fn a_vm_that_fits_nowhere_says_why_and_moves_in_when_there_is_room() {
     world.create::<Vm>("b", json!({"memory": Bytes::gib(1), "cpus": 8, "nics": []})).unwrap();
     let c = world.create::<Vm>("c", json!({"memory": Bytes::gib(2), "nics": []})).unwrap();
     world.run();
-    let why = || coming::why_pending(&world.at(), &world.task(c).spec);
+    let why = || pending_image::why_pending(&world.at(), &world.task(c).spec);
     assert!(why().unwrap().starts_with("no node fits: n1: "), "whoever waits is told");
     check(
         &world,

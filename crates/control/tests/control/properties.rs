@@ -12,7 +12,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::agent::{self, pick};
-use super::world::World;
+use super::fixture::World;
 
 /// Numbers pick objects among those that there are.
 #[derive(Debug, Clone)]
@@ -195,7 +195,7 @@ fn perform(world: &mut World, deed: Deed) {
             agent::shut_down_guest(world, &vm);
         }
         Deed::Plan(n) => {
-            let families = novacron_control::families(&world.at());
+            let families = novacron_control::object_keys(&world.at());
             world.plan(&families[n % families.len()]);
         }
         Deed::PlanTogether => world.plan_together(),
@@ -340,7 +340,7 @@ fn check_what_is_open(world: &World) {
 /// Once the world is at rest, no planner wants anything, and every task has ended unless its VM
 /// waits for room.
 fn check_rest(world: &World) {
-    for family in novacron_control::families(&world.at()) {
+    for family in novacron_control::object_keys(&world.at()) {
         assert!(plan_all(&world.at(), &family, world.now).txn.is_none(), "{family} is not at rest");
     }
     for volume in world.list::<Volume>() {
@@ -360,7 +360,7 @@ fn check_rest(world: &World) {
 /// What the driver loop was told to look at was all that there was to do. VMs that wait for room
 /// look again by their timer.
 fn check_nobody_was_forgotten(world: &World) {
-    for family in novacron_control::families(&world.at()) {
+    for family in novacron_control::object_keys(&world.at()) {
         let plan = plan_all(&world.at(), &family, world.now);
         let pending = world.at().indexed("pending", "open", "").contains(&family);
         assert!(plan.txn.is_none() || pending, "{family} was forgotten");
@@ -405,7 +405,7 @@ proptest! {
         }
         world.run_driven();
         check_rest(&world);
-        let left: Vec<Key> = novacron_control::families(&world.at());
+        let left: Vec<Key> = novacron_control::object_keys(&world.at());
         let objects = left.iter().filter(|key| {
             ["vm/", "volume/", "snapshot/"].iter().any(|kind| key.as_str().starts_with(kind))
         });

@@ -1,12 +1,12 @@
 //! Sign-ins by a provider, beside whatever else happens at that moment or long after.
 
-use novacron_control::provider::sign_in::{Profile, let_in};
+use novacron_control::provider::sign_in::{Profile, complete_sign_in};
 use novacron_control::{Resource, token};
 use novacron_model::{Grant, Project, Provider, Quota, Token, User};
 use novacron_store::Txn;
 use serde_json::json;
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 fn with_provider() -> World {
     let mut world = World::single();
@@ -25,7 +25,7 @@ fn sign_in(world: &mut World, login: &str) -> Txn {
         groups: vec!["ops".into()],
         ..Profile::default()
     };
-    world.admit(|request| Ok(let_in(request, &provider, &profile, None)?.0)).unwrap().txn
+    world.admit(|request| Ok(complete_sign_in(request, &provider, &profile, None)?.0)).unwrap().txn
 }
 
 #[test]
@@ -73,6 +73,6 @@ fn tokens_rest_once_the_provider_has_not_vouched_for_a_month() {
     endless.spec.expires = None;
     for (days, lets_in) in [(29, true), (1, false)] {
         world.pass(days * 24 * 3600);
-        assert_eq!(token::lets_in(&world.at(), world.now, &endless), lets_in);
+        assert_eq!(token::is_valid(&world.at(), world.now, &endless), lets_in);
     }
 }

@@ -2,19 +2,19 @@
 
 use expect_test::expect;
 use novacron_control::audit;
-use novacron_model::quota::{Counted, Holder};
+use novacron_model::quota::{QuotaResource, QuotaSubject};
 use novacron_model::{Group, Project, Quota, Seconds, User, Vm, Volume};
 use novacron_store::{CounterAdd, Precondition, Put, Txn};
 use serde_json::json;
 
-use super::world::{ACTOR, World, says};
+use super::fixture::{ACTOR, World, says};
 
-fn used(world: &World, holder: &Holder, what: Counted) -> i64 {
+fn used(world: &World, holder: &QuotaSubject, what: QuotaResource) -> i64 {
     world.at().counter(&format!("quota/{holder}/{}", what.as_str()))
 }
 
-fn holders() -> [Holder; 4] {
-    let of = |text: &str| text.parse::<Holder>().unwrap();
+fn holders() -> [QuotaSubject; 4] {
+    let of = |text: &str| text.parse::<QuotaSubject>().unwrap();
     ["system", "organization.default", "project.default", &format!("user.{ACTOR}")].map(of)
 }
 
@@ -25,18 +25,20 @@ fn what_is_made_counts_for_all_whose_it_is_until_it_is_gone() {
     world.create::<Vm>("web", json!({"cpus": 2, "nics": []})).unwrap();
     world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
     for holder in holders() {
-        assert_eq!(used(&world, &holder, Counted::Vms), 1, "{holder}");
-        assert_eq!(used(&world, &holder, Counted::Cpus), 2, "{holder}");
-        assert_eq!(used(&world, &holder, Counted::Storage), 1 << 30, "{holder}");
+        assert_eq!(used(&world, &holder, QuotaResource::Vms), 1, "{holder}");
+        assert_eq!(used(&world, &holder, QuotaResource::Cpus), 2, "{holder}");
+        assert_eq!(used(&world, &holder, QuotaResource::Storage), 1 << 30, "{holder}");
     }
     world.set::<Vm>("web", &json!({"cpus": 3})).unwrap();
     world.run();
-    assert_eq!(used(&world, &Holder::System, Counted::Cpus), 3);
+    assert_eq!(used(&world, &QuotaSubject::System, QuotaResource::Cpus), 3);
     world.delete::<Vm>("web", true).unwrap();
     world.delete::<Volume>("data", true).unwrap();
     world.run();
     for holder in holders() {
-        for what in [Counted::Vms, Counted::Cpus, Counted::Memory, Counted::Storage] {
+        for what in
+            [QuotaResource::Vms, QuotaResource::Cpus, QuotaResource::Memory, QuotaResource::Storage]
+        {
             assert_eq!(used(&world, &holder, what), 0, "{holder} {what:?}");
         }
     }
@@ -52,7 +54,7 @@ fn nobody_gets_more_than_a_hard_limit() {
     world.commit(&one.txn).unwrap();
     let refused = world.commit(&two.txn).unwrap_err();
     expect![[r#"exhausted project "default" may have no more than 1 group; delete unused resources, or ask for a larger quota"#]]
-        .assert_eq(&says::<()>(Err(novacron_control::refusal(&refused))));
+        .assert_eq(&says::<()>(Err(novacron_control::commit_error(&refused))));
     expect![[r#"exhausted project "default" may have no more than 1 group; delete unused resources, or ask for a larger quota"#]]
         .assert_eq(&says(world.create::<Group>("b", spec())));
     world.set::<Quota>("project.default", &json!({"hard": {"groups": 2}})).unwrap();

@@ -13,7 +13,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::agent;
-use super::world::{World, says, word};
+use super::fixture::{World, says, word};
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;

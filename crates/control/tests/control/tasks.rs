@@ -1,7 +1,7 @@
 //! How tasks end, are cancelled and are forgotten.
 
 use expect_test::expect;
-use novacron_control::{Resource, families, plan_all, task, vm};
+use novacron_control::{Resource, object_keys, plan_all, task, vm};
 use novacron_model::request::StopRequest;
 use novacron_model::vm::{Run, VmState};
 use novacron_model::{Bytes, Image, Snapshot, Task, Vm, Volume};
@@ -9,7 +9,7 @@ use novacron_store::{Key, Put, Txn};
 use serde_json::value::to_raw_value;
 use serde_json::{Value, json};
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 #[test]
 fn a_creation_ends_when_the_vm_does_what_its_spec_says() {
@@ -230,7 +230,7 @@ fn the_newest_five_hundred_tasks_are_kept() {
     assert_eq!(world.list::<Task>().len(), 562, "none is a day old");
     world.pass(24 * 3600);
     let at = world.at();
-    let plans = families(&at).into_iter().map(|family| plan_all(&at, &family, world.now));
+    let plans = object_keys(&at).into_iter().map(|family| plan_all(&at, &family, world.now));
     let pruning = plans.filter(|plan| plan.txn.as_ref().is_some_and(|txn| !txn.deletes.is_empty()));
     assert_eq!(pruning.count(), 1, "one task prunes for all");
     world.settle();

@@ -9,7 +9,7 @@ use novacron_model::{Seconds, Token, Vm};
 use novacron_store::{CounterAdd, Txn};
 use serde_json::json;
 
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 fn draft(name: &str, purpose: TokenPurpose, expires: Option<novacron_model::Time>) -> Draft<Token> {
     let meta = DraftMeta { name: name.into(), ..DraftMeta::default() };
@@ -24,7 +24,7 @@ fn a_sign_in_code_is_traded_once() {
     world.ask(|request| token::issue(request, code, "c0de")).unwrap();
     let mut names = Vec::new();
     let mut trade = |request: &mut Request<'_>| {
-        let (admitted, name) = session::trade(request, "c0de", None)?;
+        let (admitted, name) = session::exchange_code(request, "c0de", None)?;
         names.push(name);
         Ok(admitted)
     };
@@ -44,7 +44,7 @@ fn a_sign_in_code_is_traded_once() {
 fn an_api_token_is_no_sign_in_code() {
     let mut world = World::single();
     world.ask(|request| token::issue(request, draft("ci", TokenPurpose::Api, None), "aa")).unwrap();
-    assert!(world.ask(|request| Ok(session::trade(request, "aa", None)?.0)).is_err());
+    assert!(world.ask(|request| Ok(session::exchange_code(request, "aa", None)?.0)).is_err());
     assert!(token::find(&world.at(), world.now, "aa").is_some());
 }
 
@@ -75,7 +75,7 @@ fn a_number_is_taken_again_only_for_a_moment() {
     world.ask(|request| token::issue(request, code, "c0de")).unwrap();
     let mut name = String::new();
     let trade = |request: &mut Request<'_>| {
-        let (admitted, session) = session::trade(request, "c0de", None)?;
+        let (admitted, session) = session::exchange_code(request, "c0de", None)?;
         name = session;
         Ok(admitted)
     };

@@ -9,7 +9,7 @@ use novacron_model::{Code, Error, Name, Seconds, Snapshot, Vm};
 use serde_json::json;
 
 use super::agent;
-use super::world::{World, says};
+use super::fixture::{World, says};
 
 fn running() -> World {
     let mut world = World::single();

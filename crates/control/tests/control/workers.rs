@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use novacron_control::worker::Rights;
+use novacron_control::worker::WorkerPolicy;
 use novacron_model::request::MigrateRequest;
 use novacron_model::vm::migration::{ARRIVAL, DEPARTURE, SWITCH};
 use novacron_model::{Bytes, Name, Node, Pool, Project, Snapshot, Task, Vm, Volume, key};
-use novacron_store::share::Rules;
+use novacron_store::view::ViewPolicy;
 use novacron_store::{CounterAdd, Key, Precondition, Put, Txn};
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use super::world::World;
+use super::fixture::World;
 
 /// `web` with a disk on n1, `db` on n2.
 fn two() -> World {
@@ -40,7 +40,7 @@ fn put(key: &str, rows: &[(&str, &str)]) -> Txn {
 
 /// Whether n1 may, and n2.
 fn may(world: &World, txn: &Txn) -> [bool; 2] {
-    ["n1", "n2"].map(|node| Rights::default().check(&world.at(), node, txn).is_ok())
+    ["n1", "n2"].map(|node| WorkerPolicy::default().check(&world.at(), node, txn).is_ok())
 }
 
 #[test]
@@ -101,7 +101,7 @@ fn a_right_ends_with_what_it_rests_on() {
     let mut world = two();
     let vm = world.key::<Vm>("web");
     let txn = put(&key::section(&vm, "runtime"), &[]);
-    let still = Rights::default().check(&world.at(), "n1", &txn).unwrap();
+    let still = WorkerPolicy::default().check(&world.at(), "n1", &txn).unwrap();
     let placement = world.at().get(&key::section(&vm, "placement")).unwrap().revision;
     let rests = Precondition::At(Key::from(key::section(&vm, "placement")), placement);
     assert!(still.contains(&rests), "{still:?}");
@@ -141,7 +141,8 @@ fn the_target_of_a_migration_commits_the_switch_that_was_laid_ready_and_no_other
     }
     let prepared = world.at().get(&key::section(&family, SWITCH)).unwrap().clone();
     let switch: Txn = serde_json::from_str(prepared.value.get()).unwrap();
-    let check = |node: &str, txn: &Txn| Rights::default().check(&world.at(), node, txn).is_ok();
+    let check =
+        |node: &str, txn: &Txn| WorkerPolicy::default().check(&world.at(), node, txn).is_ok();
     assert!(check(to, &switch));
     assert!(!check(from.as_str(), &switch));
     let mut more = switch.clone();
@@ -151,9 +152,9 @@ fn the_target_of_a_migration_commits_the_switch_that_was_laid_ready_and_no_other
 
 /// Families that a node sees.
 fn seen(world: &World, node: &str) -> BTreeSet<String> {
-    let rights = Rights::default();
+    let rights = WorkerPolicy::default();
     rights.begin(&world.at());
-    let sight = rights.outlook(node, Vec::new()).look(&world.at());
+    let sight = rights.view_builder(node, Vec::new()).look(&world.at());
     sight.records().map(|record| record.key.to_string()).collect()
 }
 
@@ -186,9 +187,9 @@ fn a_worker_sees_tasks_about_snapshots_of_its_vms() {
 #[test]
 fn a_stranger_whose_guest_runs_here_is_seen_by_its_uid() {
     let world = two();
-    let rights = Rights::default();
+    let rights = WorkerPolicy::default();
     rights.begin(&world.at());
     let guests = ["web", "db"].map(|name| world.get::<Vm>(name).meta.uid.to_string());
-    let sight = rights.outlook("n1", guests.into()).look(&world.at());
+    let sight = rights.view_builder("n1", guests.into()).look(&world.at());
     assert!(sight.records().any(|record| record.key.as_str() == world.key::<Vm>("db")));
 }

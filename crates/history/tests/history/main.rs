@@ -2,8 +2,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on panics")]
 
-mod migrating;
+mod migrations;
 mod postgres;
+mod replication;
 mod rows;
 mod state;
-mod travelling;

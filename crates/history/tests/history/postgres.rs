@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use novacron_history::{Database, Keeper, Standing, mirror};
+use novacron_history::{Database, HistorySync, MirrorStatus, mirror};
 use novacron_lab::Postgres;
 use novacron_model::{Seconds, Time};
 use tokio::sync::mpsc;
@@ -13,7 +13,7 @@ use crate::state::{actors, embedded, live, lived, verify};
 async fn a_mirror_catches_up_with_whatever_happens_to_its_server() {
     let (folder, store, server) =
         (tempfile::tempdir().unwrap(), lived("ana", 40).await, Postgres::start().unwrap());
-    let keeper = Keeper::new(embedded(&folder).await, store.clone(), || Time(7), Seconds(0));
+    let keeper = HistorySync::new(embedded(&folder).await, store.clone(), || Time(7), Seconds(0));
     let (keeping, mirroring, url) = (keeper.clone(), keeper.clone(), server.url());
     let (told, mut standing) = mpsc::unbounded_channel();
     let keeping = tokio::spawn(async move { keeping.run().await });
@@ -25,9 +25,9 @@ async fn a_mirror_catches_up_with_whatever_happens_to_its_server() {
 
     server.kill().unwrap();
     live(&store, "ana", 30, 10_000).await;
-    assert!(matches!(standing.recv().await, Some(Standing::Fails(_))));
+    assert!(matches!(standing.recv().await, Some(MirrorStatus::Fails(_))));
     server.run().unwrap();
-    assert_eq!(standing.recv().await, Some(Standing::Recovered));
+    assert_eq!(standing.recv().await, Some(MirrorStatus::Recovered));
     reaches(&server, 70).await;
 
     server.restore().unwrap();

@@ -20,7 +20,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use uuid::Uuid;
 
 use super::{
-    Control, Drive, Duplex, Figures, GuestEvent, Handle, Hypervisor, Machine, Observed, Phase,
+    Control, Drive, Duplex, GuestEvent, Handle, Hypervisor, Machine, Metrics, Observed, Phase,
     Serial, Snapshots, Stop,
 };
 
@@ -42,7 +42,7 @@ pub use post_copy::{
 };
 
 /// The timeout for each wait; long enough for slow machines.
-const PATIENCE: Duration = Duration::from_mins(5);
+const TIMEOUT: Duration = Duration::from_mins(5);
 const POLL: Duration = Duration::from_millis(20);
 
 /// A driver under test, with ways to restart the daemon and to kill a guest.
@@ -131,10 +131,10 @@ pub async fn capabilities_agree_with_the_powers(fixture: &dyn Fixture) {
         ("screen", driver.screen().is_some()),
         ("guest_agent", driver.guest_agent().is_some()),
         ("snapshots", driver.snapshots().is_some()),
-        ("growth", driver.growth().is_some()),
+        ("growth", driver.online_resize().is_some()),
         ("hotplug", driver.hotplug().is_some()),
         ("freeze", driver.freeze().is_some()),
-        ("figures", driver.figures().is_some()),
+        ("figures", driver.metrics().is_some()),
         ("migration", driver.migration().is_some()),
         ("post_copy", driver.post_copy().is_some()),
         ("bridges", driver.bridges().is_some()),
@@ -434,19 +434,20 @@ pub async fn a_disk_grows_under_a_live_guest(fixture: &dyn Fixture) {
     // A snapshot taken at the old size does not prevent the resize.
     let tag = Uuid::now_v7();
     snapshots(&*driver).take(Some(&handle), &machine.drives, tag).await.expect("a snapshot");
-    let growth = driver.growth().expect("power growth");
+    let growth = driver.online_resize().expect("power growth");
     for _ in 0..2 {
         assert_eq!(growth.grow(&handle, path, Bytes::gib(3)).await, Ok(Some(Bytes::gib(3))));
     }
     // The disk never shrinks, and a restarted daemon sees the new size.
     drop(driver);
     let driver = fixture.driver().await;
-    let growth = driver.growth().expect("power growth");
+    let growth = driver.online_resize().expect("power growth");
     assert_eq!(growth.grow(&handle, path, Bytes::gib(1)).await, Ok(Some(Bytes::gib(3))));
     let stranger = growth.grow(&handle, Path::new("/no/drive"), Bytes::gib(3)).await;
     assert_eq!(stranger, Ok(None), "it is no drive of this guest");
     end(&*driver, &handle).await;
-    let gone = driver.growth().expect("power growth").grow(&handle, path, Bytes::gib(4)).await;
+    let gone =
+        driver.online_resize().expect("power growth").grow(&handle, path, Bytes::gib(4)).await;
     assert_eq!(gone.expect_err("no guest").code, Code::Conflict);
     snapshots(&*driver).restore(&machine.drives, tag).await.expect("restored at its old size");
 }
@@ -548,7 +549,7 @@ pub async fn read_until(stream: &mut Box<dyn Duplex>, text: &str) {
             seen.extend_from_slice(&buffer[..read]);
         }
     };
-    tokio::time::timeout(PATIENCE, read).await.unwrap_or_else(|_| panic!("{text:?} never came"));
+    tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("{text:?} never came"));
 }
 
 /// Waits for an event of this guest.
@@ -561,7 +562,7 @@ pub async fn event(events: &mut BoxStream<'static, GuestEvent>, uid: Uuid, name:
         }
         panic!("the stream of events ended before {name}");
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("no event {name}"));
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no event {name}"));
 }
 
 /// Polls until `ask` returns a value.
@@ -577,7 +578,7 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
             tokio::time::sleep(POLL).await;
         }
     };
-    tokio::time::timeout(PATIENCE, wait).await.unwrap_or_else(|_| panic!("no {what}"))
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no {what}"))
 }
 
 /// Destroys the guest and removes its files.
@@ -598,8 +599,8 @@ fn serial(driver: &dyn Hypervisor) -> &dyn Serial {
     driver.serial().expect("power serial")
 }
 
-fn figures(driver: &dyn Hypervisor) -> &dyn Figures {
-    driver.figures().expect("power figures")
+fn figures(driver: &dyn Hypervisor) -> &dyn Metrics {
+    driver.metrics().expect("power figures")
 }
 
 fn snapshots(driver: &dyn Hypervisor) -> &dyn Snapshots {

@@ -17,7 +17,7 @@ use novacron_model::{Error, Result};
 use super::{Handle, Hypervisor};
 
 /// How long a guest may take to flush and freeze its file systems.
-pub(super) const FREEZE_PATIENCE: Duration = Duration::from_secs(8);
+pub(super) const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The maximum time a guest stays frozen.
 pub(super) const HOLD_MAX: Duration = Duration::from_secs(8);
 
@@ -67,7 +67,7 @@ pub(super) fn no_agent() -> Error {
 pub(super) fn too_slow() -> Error {
     Error::unavailable(format!(
         "the guest did not freeze its file systems within {} s",
-        FREEZE_PATIENCE.as_secs()
+        FREEZE_TIMEOUT.as_secs()
     ))
 }
 

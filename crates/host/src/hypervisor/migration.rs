@@ -23,17 +23,17 @@ pub trait Migration: Send + Sync {
 
     /// Mirrors the disk backed by `path` to the target: first the existing data, then the guest's
     /// writes. The target exports an empty disk with the same backing image. `id` identifies the
-    /// [`Sending`] that follows once all disks are [in sync](TransferState::Disks).
+    /// [`MigrationParams`] that follows once all disks are [in sync](TransferState::Disks).
     async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror>;
 
     /// Exports a disk of the target process and returns the connection that receives the data of
     /// [`Migration::mirror`].
-    async fn lend(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>>;
+    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>>;
 
     /// Starts an outgoing migration. The guest runs until little memory remains, then pauses. Once
     /// the target has everything, the guest is [sent](super::Phase::Sent) and mirrored disks are
     /// identical on both sides. If a stream breaks earlier, the guest is left unchanged.
-    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Streams>;
+    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams>;
 
     /// Makes a process started as a [migration target](super::Machine::incoming) listen. The
     /// process stays paused once it is able to run, and exits if its streams break before then.
@@ -41,7 +41,7 @@ pub trait Migration: Send + Sync {
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()>;
 
     /// Opens a connection to the listening target process for the source's next stream.
-    async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
+    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
 
     /// Switches to post-copy: pauses the source guest [permanently](super::Phase::Serving), so that
     /// the target can run without the remaining memory. Does nothing if the transfer is no longer
@@ -49,20 +49,20 @@ pub trait Migration: Send + Sync {
     async fn split(&self, handle: &Handle) -> Result<()>;
 
     /// Opens new streams to replace the broken streams of a post-copy migration.
-    async fn send_again(&self, handle: &Handle) -> Result<Streams>;
+    async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams>;
 
     /// Cancels a running or completed migration and returns the guest and its disks to this host.
     /// Call it only once no other host can resume the guest. With `paused`, the guest stays paused.
-    async fn take_back(&self, handle: &Handle, paused: bool) -> Result<()>;
+    async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()>;
 }
 
 /// The `post_copy` capability: a guest runs on the target before all its memory has arrived, and
 /// blocks on each missing page.
 #[async_trait]
 pub trait PostCopy: Send + Sync {
-    /// Makes the target listen for [`Migration::send_again`]. Fails until the process has detected
+    /// Makes the target listen for [`Migration::resume_post_copy`]. Fails until the process has detected
     /// that its stream broke.
-    async fn receive_again(&self, handle: &Handle) -> Result<()>;
+    async fn recover_post_copy(&self, handle: &Handle) -> Result<()>;
 }
 
 /// The memory streams that a hypervisor opens, at any time during a migration. The target
@@ -79,7 +79,7 @@ pub struct Mirror {
 
 /// Parameters of an outgoing migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Sending {
+pub struct MigrationParams {
     /// Identifies this migration attempt.
     pub id: Uuid,
     /// The target downtime for transferring the last of the memory.
@@ -96,8 +96,8 @@ pub struct Sending {
 
 /// The progress of an outgoing migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Transfer {
-    /// The id of the [`Sending`].
+pub struct MigrationProgress {
+    /// The id of the [`MigrationParams`].
     pub id: Uuid,
     pub state: TransferState,
     pub passage: Passage,

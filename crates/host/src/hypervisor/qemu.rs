@@ -25,33 +25,33 @@ mod agent;
 mod bridges;
 mod cgroup;
 mod command;
+mod control;
 mod cpu;
 mod failure;
-mod figures;
-mod files;
+mod fdset;
 mod freeze;
-mod growth;
 mod guest;
 mod hotplug;
-pub(crate) mod keep;
-mod line;
 mod log;
+mod metrics;
 mod migration;
 mod mirror;
+mod oob_monitor;
 mod post_copy;
-mod power;
 pub(crate) mod process;
 mod qga;
 mod qmp;
-mod rescue;
+mod resize;
 mod run_dir;
-mod screen;
+mod serial;
 mod snapshots;
 mod spawn;
 mod start;
 mod status;
 mod tpm;
 mod user;
+pub(crate) mod vm_state;
+mod vnc;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -67,18 +67,18 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use super::{
-    Affinity, Agent, BRIDGES_NEED, Bridges, Capabilities, Control, Figures, Freeze, Growth,
-    GuestEvent, Handle, Hotplug, Hypervisor, Machine, Migration, Observed, PostCopy, Screen,
+    Affinity, Agent, BRIDGES_NEED, Bridges, Capabilities, Control, Freeze, GuestEvent, Handle,
+    Hotplug, Hypervisor, Machine, Metrics, Migration, Observed, OnlineResize, PostCopy, Screen,
     Serial, Snapshots, Stop, not_running, still_runs,
 };
 use crate::hardware::{self, Accelerator};
 use crate::network::{self, Links};
 use cgroup::Cgroups;
 use guest::Guest;
-use keep::Keep;
 use log::Log;
 use process::Process;
-use run_dir::{Mark, RunDir, io_failed};
+use run_dir::{Marker, RunDir, io_failed};
+use vm_state::VmStateDir;
 
 pub const DRIVER: &str = "qemu";
 const POWERS: [&str; 11] = [
@@ -107,9 +107,9 @@ const LOG_MARK: &str = "novacron: ";
 /// How often logs are trimmed. In between, the kernel bounds their size.
 const TRIM_EVERY: Duration = Duration::from_secs(2);
 /// How long QEMU may take to flush its disks and exit.
-const QUIT_PATIENCE: Duration = Duration::from_secs(10);
+const QUIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the kernel may take to tear down a killed process, including guest memory.
-const KILL_PATIENCE: Duration = Duration::from_mins(1);
+const KILL_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Configuration of the QEMU driver.
 #[derive(Debug, Clone)]
@@ -222,7 +222,7 @@ impl QemuHypervisor {
             reason,
             max_cpus: CPUS_MAX,
             powers: POWERS.into_iter().chain(bridges).chain(post_copy).collect(),
-            lacks: keep::missing().chain((!tpm::is_installed()).then_some("tpm")).collect(),
+            lacks: vm_state::missing().chain((!tpm::is_installed()).then_some("tpm")).collect(),
             cpu: cpu.as_ref().ok().cloned(),
         };
         Ok(Self { shared, capabilities, cpu_unknown: cpu.err(), as_root, _stop: stop.drop_guard() })
@@ -331,7 +331,7 @@ impl Hypervisor for QemuHypervisor {
     async fn inherit(&self, from: Uuid, to: Uuid) -> Result<()> {
         let gate = self.shared.gate(to);
         let _turn = gate.lock().await;
-        let keep = |uid| Keep::new(&self.shared.config.data_dir, uid);
+        let keep = |uid| VmStateDir::new(&self.shared.config.data_dir, uid);
         keep(to).inherit(&keep(from))
     }
 
@@ -342,7 +342,7 @@ impl Hypervisor for QemuHypervisor {
             return Err(still_runs(uid));
         }
         self.run_dir(uid).remove()?;
-        let keep = Keep::new(&self.shared.config.data_dir, uid);
+        let keep = VmStateDir::new(&self.shared.config.data_dir, uid);
         if keep.tpm_path().exists() {
             tpm::end(&keep.tpm_path()).await?;
         }
@@ -382,7 +382,7 @@ impl Hypervisor for QemuHypervisor {
         Some(self)
     }
 
-    fn growth(&self) -> Option<&dyn Growth> {
+    fn online_resize(&self) -> Option<&dyn OnlineResize> {
         Some(self)
     }
 
@@ -394,7 +394,7 @@ impl Hypervisor for QemuHypervisor {
         Some(self)
     }
 
-    fn figures(&self) -> Option<&dyn Figures> {
+    fn metrics(&self) -> Option<&dyn Metrics> {
         Some(self)
     }
 
@@ -477,7 +477,7 @@ impl Shared {
     fn admit(&self, guest: Arc<Guest>) {
         let cgroups = self.cgroups.clone();
         let (uid, pid) = (guest.handle.uid, guest.process.pid);
-        let tpm = Keep::new(&self.config.data_dir, uid).tpm_path();
+        let tpm = VmStateDir::new(&self.config.data_dir, uid).tpm_path();
         tokio::task::spawn_blocking(move || {
             let lives = || !guest.gone.is_cancelled();
             cgroups.admit(uid, pid, lives);
@@ -508,7 +508,7 @@ impl Shared {
             handle,
             run,
             process,
-            line: line::Line::default(),
+            line: serial::SerialHub::default(),
             qga: tokio::sync::Mutex::default(),
             gone: CancellationToken::new(),
             events: self.events.clone(),
@@ -518,7 +518,7 @@ impl Shared {
         });
         guests.insert(uid, Arc::clone(&guest));
         guest.keep_linked(self.stop.clone());
-        let bury = bury(Arc::clone(self), Arc::clone(&guest));
+        let bury = reap(Arc::clone(self), Arc::clone(&guest));
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(bury));
         guest
     }
@@ -539,7 +539,7 @@ impl Shared {
 }
 
 /// Waits for a guest to exit, removes it from the registry and emits an event.
-async fn bury(shared: Arc<Shared>, guest: Arc<Guest>) {
+async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
     let uid = guest.handle.uid;
     let ended = guest.process.ended().await;
     let output = qemu_output(&guest.run, shared.largest_file, 4096);
@@ -551,14 +551,14 @@ async fn bury(shared: Arc<Shared>, guest: Arc<Guest>) {
     drop(guests);
     shared.cgroups.remove(uid);
     guest.gone.cancel();
-    guest.tell("EXITED");
+    guest.emit("EXITED");
 }
 
 impl Guest {
     /// Asks QEMU to quit, then kills it. Returns once it has exited.
     async fn end(&self) -> Result<()> {
         let quit = async {
-            let qmp = self.qmp_within(QUIT_PATIENCE).await;
+            let qmp = self.qmp_within(QUIT_TIMEOUT).await;
             if let Ok(qmp) = qmp {
                 // The connection may close before the response arrives.
                 let _ = qmp.call("quit", Value::Null).await;
@@ -567,8 +567,8 @@ impl Guest {
         };
         // Either side of an unfinished post-copy has nothing to flush, and may block forever on the
         // other side.
-        if !self.run.is_marked(Mark::Serving) && !self.run.is_marked(Mark::Partial) {
-            let _ = tokio::time::timeout(QUIT_PATIENCE, quit).await;
+        if !self.run.is_marked(Marker::Serving) && !self.run.is_marked(Marker::Partial) {
+            let _ = tokio::time::timeout(QUIT_TIMEOUT, quit).await;
         }
         if self.gone.is_cancelled() {
             return Ok(());
@@ -577,7 +577,7 @@ impl Guest {
         killed.map_err(|error| {
             Error::internal(format!("process {} cannot be killed: {error}", self.handle.pid))
         })?;
-        let gone = tokio::time::timeout(KILL_PATIENCE, self.gone.cancelled()).await;
+        let gone = tokio::time::timeout(KILL_TIMEOUT, self.gone.cancelled()).await;
         gone.map_err(|_| {
             Error::new(
                 novacron_model::Code::Timeout,
@@ -590,7 +590,7 @@ impl Guest {
 
 /// Opens the host's network links, if this process may use bridges.
 fn open_links() -> Result<Option<Links>> {
-    if network::rights::lacking().is_some() {
+    if network::privileges::missing_privilege().is_some() {
         return Ok(None);
     }
     let opened = Links::new();

@@ -9,10 +9,10 @@ mod disks;
 mod font;
 mod freeze;
 mod hotplug;
-mod line;
-mod load;
+mod metrics;
 mod migration;
 mod rfb;
+mod serial;
 mod shell;
 mod world;
 
@@ -21,15 +21,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::stream::{BoxStream, StreamExt};
-use novacron_model::figures::Totals;
+use novacron_model::metrics::Counters;
 use novacron_model::{Bytes, CpuSet, Error, Result, volume::DiskFormat};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use uuid::Uuid;
 
 use super::{
-    Affinity, Agent, Bridges, Capabilities, Control, Drive, Duplex, Figures, Freeze, Growth,
-    GuestEvent, Handle, Hotplug, Hypervisor, Machine, Migration, NicPort, Observed, Phase, Plug,
-    PostCopy, Screen, Seats, Serial, Snapshots, Stop,
+    Affinity, Agent, Bridges, Capabilities, Control, CpuAffinity, Drive, Duplex, Freeze,
+    GuestEvent, Handle, Hotplug, Hypervisor, Machine, Metrics, Migration, NicLink, NicPort,
+    Observed, OnlineResize, Phase, PostCopy, Screen, Serial, Snapshots, Stop,
 };
 pub use disks::SimDisk;
 pub use world::SimWorld;
@@ -155,7 +155,7 @@ impl Hypervisor for SimHypervisor {
         Some(self)
     }
 
-    fn growth(&self) -> Option<&dyn Growth> {
+    fn online_resize(&self) -> Option<&dyn OnlineResize> {
         Some(self)
     }
 
@@ -167,7 +167,7 @@ impl Hypervisor for SimHypervisor {
         Some(self)
     }
 
-    fn figures(&self) -> Option<&dyn Figures> {
+    fn metrics(&self) -> Option<&dyn Metrics> {
         Some(self)
     }
 
@@ -190,7 +190,7 @@ impl Hypervisor for SimHypervisor {
 
 #[async_trait]
 impl Affinity for SimHypervisor {
-    async fn seat(&self, handle: &Handle, seats: &Seats) -> Result<()> {
+    async fn set_affinity(&self, handle: &Handle, seats: &CpuAffinity) -> Result<()> {
         self.latency().await;
         self.world.change_quietly(handle, |guest| {
             guest.seats = Some(seats.clone());
@@ -198,7 +198,7 @@ impl Affinity for SimHypervisor {
         })
     }
 
-    async fn seated(&self, handle: &Handle) -> Result<Vec<CpuSet>> {
+    async fn vcpu_affinity(&self, handle: &Handle) -> Result<Vec<CpuSet>> {
         self.world.change_quietly(handle, |guest| {
             Ok(guest.seats.as_ref().map(|seats| seats.cpus.clone()).unwrap_or_default())
         })
@@ -206,8 +206,8 @@ impl Affinity for SimHypervisor {
 }
 
 #[async_trait]
-impl Figures for SimHypervisor {
-    async fn totals(&self, handle: &Handle) -> Result<Option<Totals>> {
+impl Metrics for SimHypervisor {
+    async fn totals(&self, handle: &Handle) -> Result<Option<Counters>> {
         Ok(self.world.guest_totals(handle))
     }
 }
@@ -218,7 +218,7 @@ impl Bridges for SimHypervisor {
         self.world.check_bridge(bridge)
     }
 
-    async fn plugs(&self, handle: &Handle, _nics: &[NicPort]) -> Result<Vec<Plug>> {
+    async fn plugs(&self, handle: &Handle, _nics: &[NicPort]) -> Result<Vec<NicLink>> {
         self.world.plugs(handle)
     }
 
@@ -284,15 +284,15 @@ impl Control for SimHypervisor {
 #[async_trait]
 impl Serial for SimHypervisor {
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
-        line::open(&self.world, handle)
+        serial::open(&self.world, handle)
     }
 
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>> {
         Ok(self.world.tail(uid, limit))
     }
 
-    async fn recall(&self, uid: Uuid, before: &[u8]) -> Result<()> {
-        self.world.recall(uid, before);
+    async fn prepend_log(&self, uid: Uuid, before: &[u8]) -> Result<()> {
+        self.world.prepend_log(uid, before);
         Ok(())
     }
 }
@@ -343,7 +343,7 @@ impl Snapshots for SimHypervisor {
 }
 
 #[async_trait]
-impl Growth for SimHypervisor {
+impl OnlineResize for SimHypervisor {
     async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>> {
         self.latency().await;
         self.world.change_quietly(handle, |guest| {

@@ -41,7 +41,7 @@ use tar::{Archive, Entry, EntryType};
 
 use self::manifest::{MANIFEST, Manifest};
 use super::sparse::{BLOCK, ZEROS};
-use crate::storage::fault;
+use crate::storage::io_error;
 
 pub const KERNEL: &str = "kernel";
 pub const INITRD: &str = "initrd";
@@ -123,7 +123,7 @@ struct Unpacker {
 
 impl Unpacker {
     fn run(&self, from: &Path) -> Result<Bundle> {
-        let file = File::open(from).map_err(fault::at(from, "read"))?;
+        let file = File::open(from).map_err(io_error::at(from, "read"))?;
         let mut archive = Archive::new(file);
         let mut entries = archive.entries().map_err(|error| bad(&error.to_string()))?;
         let first = entries.next().ok_or_else(|| bad("it is empty"))?;
@@ -147,8 +147,8 @@ impl Unpacker {
     fn bundle(&self, manifest: Manifest) -> Result<Bundle> {
         let machine = if manifest.vm.is_some() {
             let path = self.to.join(PACKED_VM);
-            let json = std::fs::read(&path).map_err(fault::at(&path, "read"))?;
-            std::fs::remove_file(&path).map_err(fault::at(&path, "remove"))?;
+            let json = std::fs::read(&path).map_err(io_error::at(&path, "read"))?;
+            std::fs::remove_file(&path).map_err(io_error::at(&path, "remove"))?;
             Some(manifest.machine(&json)?)
         } else {
             None
@@ -193,7 +193,7 @@ impl Unpacker {
             let message = format!("\"{name}\" in the bundle is larger than {}", Bytes(max));
             return Err(Error::new(Code::TooLarge, message).at("spec.source"));
         }
-        let file = File::create_new(to).map_err(fault::at(to, "make"))?;
+        let file = File::create_new(to).map_err(io_error::at(to, "make"))?;
         let (mut done, size) = (0, entry.size());
         let mut buffer = vec![0; BLOCK];
         while done < size {
@@ -208,11 +208,11 @@ impl Unpacker {
             };
             // Leave holes for zeros: a raw disk is used exactly as unpacked here.
             if buffer[..n] != ZEROS[..n] {
-                file.write_all_at(&buffer[..n], done).map_err(fault::at(to, "write"))?;
+                file.write_all_at(&buffer[..n], done).map_err(io_error::at(to, "write"))?;
             }
             done += n as u64;
         }
-        file.set_len(size).map_err(fault::at(to, "write"))
+        file.set_len(size).map_err(io_error::at(to, "write"))
     }
 }
 

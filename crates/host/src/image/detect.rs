@@ -10,7 +10,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Code, Error, Result};
 
 use super::{iso, vhdx, vmdk};
-use crate::storage::fault;
+use crate::storage::io_error;
 use crate::storage::qcow2::{self, Extension, Header};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,10 +70,10 @@ const COMPRESSED: [(&[u8], &str, &str); 7] = [
 
 /// Detects the format of a file. An unsupported format is rejected with an error that names it.
 pub fn detect(path: &Path) -> Result<Detected> {
-    let file = File::open(path).map_err(fault::at(path, "read"))?;
-    let length = file.metadata().map_err(fault::at(path, "read"))?.len();
+    let file = File::open(path).map_err(io_error::at(path, "read"))?;
+    let length = file.metadata().map_err(io_error::at(path, "read"))?.len();
     let mut head = [0; 512];
-    read_at(&file, &mut head, 0).map_err(fault::at(path, "read"))?;
+    read_at(&file, &mut head, 0).map_err(io_error::at(path, "read"))?;
     if head.starts_with(&qcow2::MAGIC) {
         return qcow2_image(&file);
     }
@@ -88,13 +88,13 @@ pub fn detect(path: &Path) -> Result<Detected> {
     }
     refuse_foreign(&head)?;
     // The first 32 KiB of an ISO may hold anything, so check it after the other formats.
-    if iso::is_iso(&file).map_err(fault::at(path, "read"))? {
+    if iso::is_iso(&file).map_err(io_error::at(path, "read"))? {
         iso::check(&file, length)?;
         return Ok(Detected::Iso);
     }
     let mut tail = [0; 512];
     if length > SECTOR {
-        read_at(&file, &mut tail, length - SECTOR).map_err(fault::at(path, "read"))?;
+        read_at(&file, &mut tail, length - SECTOR).map_err(io_error::at(path, "read"))?;
     }
     if tail.starts_with(b"conectix") {
         return Err(foreign("VHD", "vpc"));

@@ -70,8 +70,8 @@ impl From<Error> for Unreached {
     }
 }
 
-/// Downloads `url` into `sink`. [`Trouble::Broken`] means that several attempts failed.
-pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result<(), Trouble> {
+/// Downloads `url` into `sink`. [`FetchError::Broken`] means that several attempts failed.
+pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
     let url = check_url(url)?;
     let client = client()?;
     let mut fetch = Fetch { client, url, validator: None, total: None };
@@ -80,13 +80,13 @@ pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result
     for _ in 0..TRIES_MAX {
         let broken = match fetch.go_on(sink, progress).await {
             Ok(()) => return Ok(()),
-            Err(Trouble::Broken(error)) => error,
+            Err(FetchError::Broken(error)) => error,
             Err(fatal) => return Err(fatal),
         };
         fruitless = if sink.size > furthest { 0 } else { fruitless + 1 };
         furthest = furthest.max(sink.size);
         if fruitless >= FRUITLESS_MAX {
-            return Err(Trouble::Broken(broken));
+            return Err(FetchError::Broken(broken));
         }
         tracing::info!(host = fetch.host(), at = sink.size, "{broken}; trying again");
         if fetch.validator.is_none() {
@@ -94,7 +94,7 @@ pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result
         }
         tokio::time::sleep(PAUSE * 2_u32.pow(fruitless.saturating_sub(1))).await;
     }
-    Err(Trouble::Broken(Error::unavailable(format!(
+    Err(FetchError::Broken(Error::unavailable(format!(
         "the connection to {} breaks too often",
         fetch.host()
     ))))
@@ -108,20 +108,20 @@ struct Fetch {
     total: Option<u64>,
 }
 
-pub enum Trouble {
+pub enum FetchError {
     /// Trying again may help.
     Broken(Error),
     Final(Error),
 }
 
-impl Trouble {
+impl FetchError {
     pub fn into_error(self) -> Error {
         let (Self::Broken(error) | Self::Final(error)) = self;
         error
     }
 }
 
-impl From<Error> for Trouble {
+impl From<Error> for FetchError {
     fn from(error: Error) -> Self {
         Self::Final(error)
     }
@@ -133,7 +133,7 @@ impl Fetch {
     }
 
     /// Makes one request for all the remaining data.
-    async fn go_on(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), Trouble> {
+    async fn go_on(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
         let mut request = self.client.get(self.url.clone()).header(ACCEPT_ENCODING, "identity");
         if let Some(validator) = self.validator.clone().filter(|_| sink.size > 0) {
             request =
@@ -149,14 +149,14 @@ impl Fetch {
         match self.total {
             Some(total) if sink.size < total => {
                 let message = format!("{} sent {} of {total} bytes", self.host(), sink.size);
-                Err(Trouble::Broken(Error::unavailable(message)))
+                Err(FetchError::Broken(Error::unavailable(message)))
             }
             _ => Ok(()),
         }
     }
 
     /// Checks the status and headers, and positions the sink at the start of the body.
-    async fn begin(&mut self, response: &Response, sink: &mut Sink) -> Result<(), Trouble> {
+    async fn begin(&mut self, response: &Response, sink: &mut Sink) -> Result<(), FetchError> {
         let status = response.status();
         match status {
             StatusCode::OK => {
@@ -174,28 +174,28 @@ impl Fetch {
                 sink.restart().await?;
                 let message =
                     format!("{} sent a different byte range than was requested", self.host());
-                Err(Trouble::Broken(Error::unavailable(message)))
+                Err(FetchError::Broken(Error::unavailable(message)))
             }
             _ => {
                 let error = Error::unavailable(format!("{} answered {status}", self.host()));
                 let passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-                Err(if passing { Trouble::Broken(error) } else { Trouble::Final(error) })
+                Err(if passing { FetchError::Broken(error) } else { FetchError::Final(error) })
             }
         }
     }
 
-    fn trouble(&self, error: reqwest::Error) -> Trouble {
+    fn trouble(&self, error: reqwest::Error) -> FetchError {
         let error = error.without_url();
         let cause = cause(&error);
         if let Some(untrusted) = untrusted(self.host(), &cause) {
-            return Trouble::Final(untrusted);
+            return FetchError::Final(untrusted);
         }
         let message = format!("the image cannot be fetched from {}: {cause}", self.host());
         let wrapped = Error::unavailable(message);
         if error.is_redirect() || error.is_builder() {
-            Trouble::Final(wrapped)
+            FetchError::Final(wrapped)
         } else {
-            Trouble::Broken(wrapped)
+            FetchError::Broken(wrapped)
         }
     }
 }

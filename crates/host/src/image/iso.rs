@@ -7,7 +7,7 @@ use std::io;
 use novacron_model::{Error, Result};
 
 use super::detect::read_at;
-use crate::storage::fault;
+use crate::storage::io_error;
 
 const SECTOR: u64 = 2048;
 /// The sectors before this one are the system area: boot code, partition tables, anything.
@@ -31,9 +31,9 @@ pub fn check(file: &File, length: u64) -> Result<()> {
     for sector in FIRST..FIRST + DESCRIPTORS_MAX {
         let mut descriptor = [0; 90];
         let read = read_at(file, &mut descriptor, sector * SECTOR);
-        read.map_err(|error| fault::unreadable(&error))?;
+        read.map_err(|error| io_error::unreadable(&error))?;
         if descriptor[1..7] != *b"CD001\x01" {
-            return Err(lie("its descriptors have no terminator"));
+            return Err(damaged_header("its descriptors have no terminator"));
         }
         match descriptor[0] {
             PRIMARY => return check_primary(&descriptor, length),
@@ -41,7 +41,7 @@ pub fn check(file: &File, length: u64) -> Result<()> {
             _ => (),
         }
     }
-    Err(lie("it has no primary volume"))
+    Err(damaged_header("it has no primary volume"))
 }
 
 /// Checks the volume size, which is stored twice: little-endian and big-endian.
@@ -50,7 +50,7 @@ fn check_primary(descriptor: &[u8; 90], length: u64) -> Result<()> {
     let big = |at: usize| u32::from_be_bytes([0, 1, 2, 3].map(|n| descriptor[at + n]));
     let sectors = little(80);
     if sectors == 0 || sectors != big(84) {
-        return Err(lie("its size contradicts itself"));
+        return Err(damaged_header("its size contradicts itself"));
     }
     if length < u64::from(sectors).saturating_sub(PADDING) * SECTOR {
         let message =
@@ -60,7 +60,7 @@ fn check_primary(descriptor: &[u8; 90], length: u64) -> Result<()> {
     Ok(())
 }
 
-fn lie(what: &str) -> Error {
+fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's ISO 9660 header is damaged: {what}"))
         .hint("fetch it again, and compare its checksum")
 }

@@ -14,20 +14,20 @@ use novacron_model::{Error, Result};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha512};
 
-use super::fetch::Trouble;
+use super::checksum::hex;
+use super::fetch::FetchError;
 use super::sink::Sink;
-use super::sum::hex;
-use super::{Progress, SOURCE, Source, Sum, boot, fetch, handed, report};
+use super::{Checksum, Progress, SOURCE, Source, boot, fetch, local_file, report};
 use crate::catalogue::cannot_reach;
 use crate::storage::dir::ARRIVED;
-use crate::storage::fault;
+use crate::storage::io_error;
 
 /// The name of the partially received source file.
 pub const PART: &str = "source.part";
 
 /// The record of a fully received source.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Arrival {
+pub struct ReceivedSource {
     /// Lower-case hex; empty if it has not been computed yet.
     pub sha256: String,
     pub size: Bytes,
@@ -36,7 +36,7 @@ pub struct Arrival {
     pub boot: Option<String>,
 }
 
-impl Arrival {
+impl ReceivedSource {
     pub fn is_durable(&self) -> bool {
         self.boot.is_none()
     }
@@ -48,12 +48,12 @@ pub async fn receive(
     sha256: Option<&str>,
     limit: Bytes,
     progress: Progress<'_>,
-) -> Result<Arrival> {
+) -> Result<ReceivedSource> {
     let sink = || Sink::create(&staging.join(PART), limit);
     let arrival = match source {
         Source::Url(url) => {
             let mut sink = sink()?;
-            fetch::fetch(&url, &mut sink, progress).await.map_err(Trouble::into_error)?;
+            fetch::fetch(&url, &mut sink, progress).await.map_err(FetchError::into_error)?;
             sink.finish().await?
         }
         Source::Published(published) => {
@@ -69,27 +69,27 @@ pub async fn receive(
             take(length, content, &mut sink, progress).await?;
             sink.finish().await?
         }
-        Source::File(file) => handed::receive(staging, file, sha256, limit, progress).await?,
+        Source::File(file) => local_file::receive(staging, file, sha256, limit, progress).await?,
     };
     accept(staging, &arrival, sha256)?;
     Ok(arrival)
 }
 
-fn unreached(name: &str, trouble: Trouble) -> Error {
+fn unreached(name: &str, trouble: FetchError) -> Error {
     match trouble {
-        Trouble::Broken(error) => {
+        FetchError::Broken(error) => {
             tracing::warn!(%error, "a source of the catalogue cannot be reached");
             cannot_reach(name)
         }
-        Trouble::Final(error) => error,
+        FetchError::Final(error) => error,
     }
 }
 
 /// Verifies the download against its publisher's checksum.
-async fn check_published(path: &Path, arrival: &Arrival, sum: Sum) -> Result<()> {
+async fn check_published(path: &Path, arrival: &ReceivedSource, sum: Checksum) -> Result<()> {
     let (found, wanted, kind) = match sum {
-        Sum::Sha256(wanted) => (arrival.sha256.clone(), wanted, "SHA-256"),
-        Sum::Sha512(wanted) => {
+        Checksum::Sha256(wanted) => (arrival.sha256.clone(), wanted, "SHA-256"),
+        Checksum::Sha512(wanted) => {
             let path = path.to_owned();
             let hashed = tokio::task::spawn_blocking(move || sha512(&path)).await;
             let lost = |error| Error::internal(format!("the hashing task failed: {error}"));
@@ -105,10 +105,10 @@ async fn check_published(path: &Path, arrival: &Arrival, sum: Sum) -> Result<()>
 }
 
 fn sha512(path: &Path) -> Result<String> {
-    let mut file = fs::File::open(path).map_err(fault::at(path, "read"))?;
+    let mut file = fs::File::open(path).map_err(io_error::at(path, "read"))?;
     let (mut hash, mut buffer) = (Sha512::new(), vec![0; 1 << 20]);
     loop {
-        match file.read(&mut buffer).map_err(fault::at(path, "read"))? {
+        match file.read(&mut buffer).map_err(io_error::at(path, "read"))? {
             0 => return Ok(hex(&hash.finalize())),
             n => hash.update(&buffer[..n]),
         }
@@ -116,7 +116,7 @@ fn sha512(path: &Path) -> Result<String> {
 }
 
 /// The commit point of receiving: verifies the file [`PART`] and renames it to the source file.
-pub fn accept(staging: &Path, arrival: &Arrival, sha256: Option<&str>) -> Result<()> {
+pub fn accept(staging: &Path, arrival: &ReceivedSource, sha256: Option<&str>) -> Result<()> {
     if arrival.size == Bytes(0) {
         return Err(Error::invalid("spec.source", "the image is empty"));
     }
@@ -127,20 +127,20 @@ pub fn accept(staging: &Path, arrival: &Arrival, sha256: Option<&str>) -> Result
         ));
     }
     let to = staging.join(SOURCE);
-    fs::rename(staging.join(PART), &to).map_err(fault::at(&to, "make"))?;
+    fs::rename(staging.join(PART), &to).map_err(io_error::at(&to, "make"))?;
     record(staging, ARRIVED, arrival)
 }
 
 /// Returns the fully received source in a staging directory, if there is one.
-pub fn arrived(staging: &Path) -> Result<Option<Arrival>> {
+pub fn arrived(staging: &Path) -> Result<Option<ReceivedSource>> {
     let path = staging.join(ARRIVED);
     // A record without its source is left over from a crash during removal of the directory.
     if !path.exists() || !staging.join(SOURCE).exists() {
         return Ok(None);
     }
-    let text = fs::read(&path).map_err(fault::at(&path, "read"))?;
+    let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
     let damaged = |error| Error::internal(format!("{} is damaged: {error}", path.display()));
-    let arrival: Arrival = serde_json::from_slice(&text).map_err(damaged)?;
+    let arrival: ReceivedSource = serde_json::from_slice(&text).map_err(damaged)?;
     let here = arrival.boot.as_deref().is_none_or(boot::is_now);
     Ok(here.then_some(arrival))
 }
@@ -155,7 +155,7 @@ pub fn record(staging: &Path, name: &str, value: &impl Serialize) -> Result<()> 
         .and_then(|()| fs::rename(&part, &path))
         .and_then(|()| sync(staging))
         .and_then(|()| sync(staging.parent().unwrap_or(staging)));
-    written.map_err(fault::at(&path, "write"))
+    written.map_err(io_error::at(&path, "write"))
 }
 
 async fn take(

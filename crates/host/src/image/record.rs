@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::bundle::{self, Bundle};
-use super::{Arrival, CD};
+use super::{CD, ReceivedSource};
 use crate::hypervisor::Boot;
-use crate::storage::{Base, Pool, fault};
+use crate::storage::{BackingImage, Pool, io_error};
 
 const FILE: &str = "image.json";
 const FORMAT: u32 = 1;
@@ -41,9 +41,9 @@ pub struct ImageFiles {
     /// The OS that a bundle declares; empty for a disk.
     pub os: String,
     /// The backing disk for volumes of this image; the first one if there are several.
-    pub disk: Option<Base>,
+    pub disk: Option<BackingImage>,
     /// All disks of a whole VM.
-    pub disks: BTreeMap<Name, Base>,
+    pub disks: BTreeMap<Name, BackingImage>,
     /// The VM configuration of a whole-VM bundle.
     pub machine: Option<ImageMachine>,
     /// The ISO file, which machines use directly.
@@ -63,12 +63,12 @@ impl ImageFiles {
     /// Reads the record in an image's directory.
     pub(super) fn read(dir: &Path) -> Result<Self> {
         let path = dir.join(FILE);
-        let text = fs::read(&path).map_err(fault::at(&path, "read"))?;
+        let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
         let record: Record = serde_json::from_slice(&text).map_err(|error| {
             Error::internal(format!("{} is damaged: {error}", path.display()))
                 .hint("remove the image and import it again")
         })?;
-        let stored = stored(dir).map_err(fault::at(dir, "read"))?;
+        let stored = stored(dir).map_err(io_error::at(dir, "read"))?;
         Ok(ImageFiles { stored, ..record.files(dir) })
     }
 }
@@ -133,7 +133,7 @@ struct Kernel {
 impl Record {
     /// Creates the record of a disk image; [`Record::set_bundle`] or [`Record::set_iso`] changes
     /// the kind.
-    pub fn new(arrival: &Arrival) -> Self {
+    pub fn new(arrival: &ReceivedSource) -> Self {
         Self {
             format: FORMAT,
             kind: ImageKind::Disk,
@@ -179,7 +179,7 @@ impl Record {
         let path = dir.join(FILE);
         let text = serde_json::to_vec(self)
             .map_err(|error| Error::internal(format!("an image's record: {error}")))?;
-        fs::write(&path, text).map_err(fault::at(&path, "write"))
+        fs::write(&path, text).map_err(io_error::at(&path, "write"))
     }
 
     fn files(self, dir: &Path) -> ImageFiles {
@@ -187,10 +187,11 @@ impl Record {
         let formats = self.disks.iter().copied().chain(std::iter::repeat(self.disk));
         let base = |(name, format): (&Name, DiskFormat)| {
             let path = dir.join(disk_file(Some(name), format));
-            (name.clone(), Base { path, format })
+            (name.clone(), BackingImage { path, format })
         };
-        let disks: Vec<(Name, Base)> = names.zip(formats).map(base).collect();
-        let only = || Base { path: dir.join(disk_file(None, self.disk)), format: self.disk };
+        let disks: Vec<(Name, BackingImage)> = names.zip(formats).map(base).collect();
+        let only =
+            || BackingImage { path: dir.join(disk_file(None, self.disk)), format: self.disk };
         let first = disks.first().map_or_else(only, |(_, base)| base.clone());
         let boot = match self.kernel {
             None => Boot::Firmware,

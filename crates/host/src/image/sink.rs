@@ -13,10 +13,10 @@ use sha2::{Digest, Sha256};
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::task::JoinHandle;
 
-use super::sum::hex;
+use super::checksum::hex;
 use super::writeback::Writeback;
-use super::{Arrival, sparse};
-use crate::storage::fault;
+use super::{ReceivedSource, sparse};
+use crate::storage::io_error;
 
 /// The number of chunks that may be queued for writing.
 const QUEUE: usize = 16;
@@ -35,14 +35,14 @@ pub type AtEnd = Box<dyn FnOnce(Option<Written>) -> Result<()> + Send>;
 
 pub struct Sink {
     path: PathBuf,
-    orders: Option<Sender<Order>>,
+    orders: Option<Sender<WriterCommand>>,
     writer: Option<JoinHandle<Result<Written>>>,
     /// Bytes taken so far.
     pub size: u64,
     limit: Bytes,
 }
 
-enum Order {
+enum WriterCommand {
     Write(Chunk),
     Restart,
     Finish,
@@ -50,7 +50,7 @@ enum Order {
 
 impl Sink {
     pub fn create(path: &Path, limit: Bytes) -> Result<Self> {
-        let file = File::create(path).map_err(fault::at(path, "make"))?;
+        let file = File::create(path).map_err(io_error::at(path, "make"))?;
         Ok(Self::go_on(path, file, (0, None), limit, None))
     }
 
@@ -78,7 +78,7 @@ impl Sink {
         let stat = rustix::fs::statvfs(self.path.parent().unwrap_or(&self.path));
         match stat {
             Ok(stat) if stat.f_bavail.saturating_mul(stat.f_frsize) < length => {
-                Err(fault::full(&self.path))
+                Err(io_error::full(&self.path))
             }
             _ => Ok(()),
         }
@@ -87,21 +87,21 @@ impl Sink {
     pub async fn write(&mut self, chunk: Chunk) -> Result<()> {
         self.size = self.size.saturating_add(chunk.len() as u64);
         self.check_limit(self.size)?;
-        self.order(Order::Write(chunk)).await
+        self.order(WriterCommand::Write(chunk)).await
     }
 
     /// Discards everything written so far.
     pub async fn restart(&mut self) -> Result<()> {
         self.size = 0;
-        self.order(Order::Restart).await
+        self.order(WriterCommand::Restart).await
     }
 
     /// Completes the file and returns once it is durable.
-    pub async fn finish(mut self) -> Result<Arrival> {
-        self.order(Order::Finish).await?;
+    pub async fn finish(mut self) -> Result<ReceivedSource> {
+        self.order(WriterCommand::Finish).await?;
         let written = self.ended().await?;
         let hash = written.hash.unwrap_or_default();
-        Ok(Arrival { sha256: hex(&hash.finalize()), size: Bytes(written.size), boot: None })
+        Ok(ReceivedSource { sha256: hex(&hash.finalize()), size: Bytes(written.size), boot: None })
     }
 
     /// Stops accepting data, waits for queued writes, and returns the file's size.
@@ -110,7 +110,7 @@ impl Sink {
         self.ended().await.map(|written| written.size)
     }
 
-    async fn order(&mut self, order: Order) -> Result<()> {
+    async fn order(&mut self, order: WriterCommand) -> Result<()> {
         let sent = match &self.orders {
             Some(orders) => orders.send(order).await.is_ok(),
             None => false,
@@ -146,7 +146,7 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(mut self, orders: Receiver<Order>) -> Result<Written> {
+    fn run(mut self, orders: Receiver<WriterCommand>) -> Result<Written> {
         let at_end = self.at_end.take();
         let ended = self.write(orders, at_end.is_some());
         match (ended, at_end) {
@@ -164,7 +164,7 @@ impl Writer {
 
     /// Executes commands until the channel closes, and returns whether the last was `Finish`. With
     /// `kept`, an unfinished file is retained and must therefore be synced.
-    fn write(&mut self, mut orders: Receiver<Order>, kept: bool) -> Result<bool> {
+    fn write(&mut self, mut orders: Receiver<WriterCommand>, kept: bool) -> Result<bool> {
         let mut hasher = Hasher::start(match self.written.hash.take() {
             Some(hash) => hash,
             None => self.hash_what_is_there()?,
@@ -172,18 +172,18 @@ impl Writer {
         let (mut finished, mut writeback) = (false, Writeback::from(self.written.size));
         while let Some(order) = orders.blocking_recv() {
             match order {
-                Order::Write(chunk) => {
+                WriterCommand::Write(chunk) => {
                     hasher.update(chunk.clone());
                     self.append(&chunk)?;
                     let begun = writeback.reach(&self.file, self.written.size);
-                    begun.map_err(fault::at(&self.path, "write"))?;
+                    begun.map_err(io_error::at(&self.path, "write"))?;
                 }
-                Order::Restart => {
+                WriterCommand::Restart => {
                     (self.written.size, hasher) = (0, Hasher::start(Sha256::new()));
                     writeback = Writeback::from(0);
-                    self.file.set_len(0).map_err(fault::at(&self.path, "write"))?;
+                    self.file.set_len(0).map_err(io_error::at(&self.path, "write"))?;
                 }
-                Order::Finish => {
+                WriterCommand::Finish => {
                     finished = true;
                     break;
                 }
@@ -192,7 +192,7 @@ impl Writer {
         if finished || kept {
             // Zeros at the end have not been written.
             let done = self.file.set_len(self.written.size).and_then(|()| self.file.sync_all());
-            done.map_err(fault::at(&self.path, "write"))?;
+            done.map_err(io_error::at(&self.path, "write"))?;
         }
         self.written.hash = Some(hasher.end()?);
         Ok(finished)
@@ -205,7 +205,7 @@ impl Writer {
             let rest = usize::try_from(self.written.size - at).unwrap_or(usize::MAX);
             let part = rest.min(buffer.len());
             let read = self.file.read_exact_at(&mut buffer[..part], at);
-            read.map_err(fault::at(&self.path, "read"))?;
+            read.map_err(io_error::at(&self.path, "read"))?;
             hash.update(&buffer[..part]);
             at += part as u64;
         }
@@ -214,7 +214,7 @@ impl Writer {
 
     fn append(&mut self, chunk: &[u8]) -> Result<()> {
         let at = self.written.size;
-        sparse::write_at(&self.file, chunk, at).map_err(fault::at(&self.path, "write"))?;
+        sparse::write_at(&self.file, chunk, at).map_err(io_error::at(&self.path, "write"))?;
         self.written.size = at + chunk.len() as u64;
         Ok(())
     }

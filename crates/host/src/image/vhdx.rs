@@ -12,7 +12,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::detect::read_at;
-use crate::storage::fault;
+use crate::storage::io_error;
 
 pub const MAGIC: &[u8] = b"vhdxfile";
 
@@ -57,7 +57,7 @@ pub fn check(file: &File, length: u64) -> Result<Bytes> {
     let metadata = reader.region(&guid::METADATA, "metadata")?;
     let blocks = reader.region(&guid::BLOCKS, "block table")?;
     if reader.bytes::<8>(metadata.at)? != *b"metadata" {
-        return Err(lie("its metadata is not where it should be"));
+        return Err(damaged_header("its metadata is not where it should be"));
     }
     if reader.item(&metadata, &guid::PARENT)?.is_some() {
         return Err(has_parent());
@@ -76,20 +76,20 @@ pub fn check(file: &File, length: u64) -> Result<Bytes> {
 
 fn check_numbers(size: u64, block: u32, sector: u32, blocks: &Region) -> Result<()> {
     if !block.is_power_of_two() || !(1 << 20..=BLOCK_MAX).contains(&block) {
-        return Err(lie(&format!("blocks of {block} bytes are impossible")));
+        return Err(damaged_header(&format!("blocks of {block} bytes are impossible")));
     }
     if ![512, 4096].contains(&sector) {
-        return Err(lie(&format!("sectors of {sector} bytes are impossible")));
+        return Err(damaged_header(&format!("sectors of {sector} bytes are impossible")));
     }
     if size == 0 || size > SIZE_MAX || !size.is_multiple_of(u64::from(sector)) {
-        return Err(lie("its size is impossible"));
+        return Err(damaged_header("its size is impossible"));
     }
     // One entry per block, plus one bitmap entry after every `ratio` blocks.
     let count = size.div_ceil(u64::from(block));
     let ratio = (u64::from(sector) << 23) / u64::from(block);
     let entries = count + (count - 1) / ratio;
     if entries * 8 > blocks.length {
-        return Err(lie("its block table is too small for the disk"));
+        return Err(damaged_header("its block table is too small for the disk"));
     }
     Ok(())
 }
@@ -107,10 +107,10 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn bytes<const N: usize>(&self, at: u64) -> Result<[u8; N]> {
         if at.checked_add(N as u64).is_none_or(|end| end > self.length) {
-            return Err(lie("it is cut short"));
+            return Err(damaged_header("it is cut short"));
         }
         let mut bytes = [0; N];
-        read_at(self.file, &mut bytes, at).map_err(|error| fault::unreadable(&error))?;
+        read_at(self.file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))?;
         Ok(bytes)
     }
 
@@ -128,9 +128,9 @@ impl Reader<'_> {
                 last = Some((sequence, head));
             }
         }
-        let (_, head) = last.ok_or_else(|| lie("it has no header"))?;
+        let (_, head) = last.ok_or_else(|| damaged_header("it has no header"))?;
         if head[66..68] != 1_u16.to_le_bytes() {
-            return Err(lie("its version is unknown"));
+            return Err(damaged_header("its version is unknown"));
         }
         if head[48..64] != [0; 16] {
             return Err(Error::invalid("spec.source", "the VHDX disk was not closed properly")
@@ -140,13 +140,13 @@ impl Reader<'_> {
     }
 
     fn region(&self, id: &[u8; 16], name: &str) -> Result<Region> {
-        let misplaced = || lie(&format!("its {name} is not where it should be"));
+        let misplaced = || damaged_header(&format!("its {name} is not where it should be"));
         if self.bytes::<4>(REGIONS)? != *b"regi" {
-            return Err(lie("it has no region table"));
+            return Err(damaged_header("it has no region table"));
         }
         let count = self.u32(REGIONS + 8)?;
         if count > REGIONS_MAX {
-            return Err(lie("it has too many regions"));
+            return Err(damaged_header("it has too many regions"));
         }
         for n in 0..u64::from(count) {
             let entry = self.bytes::<32>(REGIONS + 16 + n * ENTRY)?;
@@ -169,7 +169,7 @@ impl Reader<'_> {
     fn item(&self, metadata: &Region, id: &[u8; 16]) -> Result<Option<u64>> {
         let count = u16::from_le_bytes(self.bytes(metadata.at + 10)?);
         if count > ITEMS_MAX {
-            return Err(lie("it has too much metadata"));
+            return Err(damaged_header("it has too much metadata"));
         }
         for n in 0..u64::from(count) {
             let entry = self.bytes::<32>(metadata.at + ENTRY + n * ENTRY)?;
@@ -178,7 +178,7 @@ impl Reader<'_> {
             }
             let offset = u32::from_le_bytes([0, 1, 2, 3].map(|n| entry[16 + n]));
             if offset < METADATA_TABLE || u64::from(offset) >= metadata.length {
-                return Err(lie("a metadata item is outside its region"));
+                return Err(damaged_header("a metadata item is outside its region"));
             }
             return Ok(Some(metadata.at + u64::from(offset)));
         }
@@ -186,7 +186,7 @@ impl Reader<'_> {
     }
 
     fn needed(&self, metadata: &Region, id: &[u8; 16]) -> Result<u64> {
-        self.item(metadata, id)?.ok_or_else(|| lie("its metadata is incomplete"))
+        self.item(metadata, id)?.ok_or_else(|| damaged_header("its metadata is incomplete"))
     }
 }
 
@@ -195,7 +195,7 @@ fn has_parent() -> Error {
         .hint("merge it with its parents where it was made, and import the result")
 }
 
-fn lie(what: &str) -> Error {
+fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's VHDX header is damaged: {what}"))
         .hint("check the file with `qemu-img check -f vhdx` where it was made")
 }

@@ -14,7 +14,7 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 
 use super::detect::read_at;
-use crate::storage::fault;
+use crate::storage::io_error;
 
 pub const MAGIC: [u8; 4] = *b"KDMV";
 const SECTOR: u64 = 512;
@@ -52,7 +52,10 @@ pub fn check(file: &File, length: u64) -> Result<Bytes> {
     used.check(length)?;
     used.check_tables(length)?;
     check_descriptor(file, &header)?;
-    used.capacity.checked_mul(SECTOR).map(Bytes).ok_or_else(|| lie("its size is impossible"))
+    used.capacity
+        .checked_mul(SECTOR)
+        .map(Bytes)
+        .ok_or_else(|| damaged_header("its size is impossible"))
 }
 
 /// The numbers of a sparse extent's header, little-endian, offsets and sizes in sectors.
@@ -77,9 +80,9 @@ const DEFLATE: u16 = 1;
 impl Header {
     fn read(file: &File, at: u64) -> Result<Self> {
         let mut bytes = [0; 79];
-        read_at(file, &mut bytes, at).map_err(|error| fault::unreadable(&error))?;
+        read_at(file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))?;
         if bytes[..4] != MAGIC {
-            return Err(lie("it has no footer"));
+            return Err(damaged_header("it has no footer"));
         }
         let u32 = |at: usize| u32::from_le_bytes([0, 1, 2, 3].map(|n| bytes[at + n]));
         let u64 = |at: usize| u64::from(u32(at)) | u64::from(u32(at + 4)) << 32;
@@ -105,30 +108,33 @@ impl Header {
         let end = self.descriptor_size.saturating_add(1).saturating_mul(SECTOR);
         let odd = !(1..=DESCRIPTOR_SECTORS_MAX).contains(&self.descriptor_size) || end > length;
         if self.descriptor != 1 || odd {
-            return Err(lie("its descriptor is not where it should be"));
+            return Err(damaged_header("its descriptor is not where it should be"));
         }
         Ok(())
     }
 
     fn check(&self, length: u64) -> Result<()> {
         if !(1..=3).contains(&self.version) {
-            return Err(lie(&format!("version {} is unknown", self.version)));
+            return Err(damaged_header(&format!("version {} is unknown", self.version)));
         }
         if self.capacity == 0 {
-            return Err(lie("the disk is empty"));
+            return Err(damaged_header("the disk is empty"));
         }
         let grain = self.grain;
         if !grain.is_power_of_two() || !(8..=GRAIN_SECTORS_MAX).contains(&grain) {
-            return Err(lie(&format!("grains of {grain} sectors are impossible")));
+            return Err(damaged_header(&format!("grains of {grain} sectors are impossible")));
         }
         if u64::from(self.entries) != ENTRIES {
-            return Err(lie(&format!("tables of {} entries are impossible", self.entries)));
+            return Err(damaged_header(&format!(
+                "tables of {} entries are impossible",
+                self.entries
+            )));
         }
         if self.compression > DEFLATE {
-            return Err(lie(&format!("compression {} is unknown", self.compression)));
+            return Err(damaged_header(&format!("compression {} is unknown", self.compression)));
         }
         if self.overhead > length / SECTOR {
-            return Err(lie("it is cut short"));
+            return Err(damaged_header("it is cut short"));
         }
         Ok(())
     }
@@ -139,7 +145,7 @@ impl Header {
         for at in [Some(self.directory), spare].into_iter().flatten() {
             let end = at.checked_mul(SECTOR).and_then(|at| at.checked_add(tables * 4));
             if at == 0 || end.is_none_or(|end| end > length) {
-                return Err(lie("its grain directory is not where it should be"));
+                return Err(damaged_header("its grain directory is not where it should be"));
             }
         }
         Ok(())
@@ -149,15 +155,15 @@ impl Header {
 /// Reads the footer of a stream, which overrides the header at its start.
 fn footer(file: &File, length: u64) -> Result<Header> {
     let at = length.checked_sub(FOOTER).filter(|_| length.is_multiple_of(SECTOR));
-    let at = at.ok_or_else(|| lie("it is cut short"))?;
+    let at = at.ok_or_else(|| damaged_header("it is cut short"))?;
     let mut marker = [0; 16];
-    read_at(file, &mut marker, at).map_err(|error| fault::unreadable(&error))?;
+    read_at(file, &mut marker, at).map_err(|error| io_error::unreadable(&error))?;
     if marker[8..12] != [0; 4] || marker[12..] != FOOTER_MARKER.to_le_bytes() {
-        return Err(lie("its footer is missing; it may be cut short"));
+        return Err(damaged_header("its footer is missing; it may be cut short"));
     }
     let footer = Header::read(file, at + SECTOR)?;
     if footer.directory == AT_END {
-        return Err(lie("its footer points at itself"));
+        return Err(damaged_header("its footer points at itself"));
     }
     Ok(footer)
 }
@@ -165,8 +171,9 @@ fn footer(file: &File, length: u64) -> Result<Header> {
 /// Validates the embedded descriptor, which lists the disk's extents.
 fn check_descriptor(file: &File, header: &Header) -> Result<()> {
     let said = header.descriptor_size * SECTOR;
-    let mut bytes = vec![0; usize::try_from(said.max(DESCRIPTOR)).map_err(|_| lie("too large"))?];
-    read_at(file, &mut bytes, SECTOR).map_err(|error| fault::unreadable(&error))?;
+    let mut bytes =
+        vec![0; usize::try_from(said.max(DESCRIPTOR)).map_err(|_| damaged_header("too large"))?];
+    read_at(file, &mut bytes, SECTOR).map_err(|error| io_error::unreadable(&error))?;
     // Search the whole descriptor, as QEMU does; it does not parse lines for this key.
     let lower = bytes.to_ascii_lowercase();
     if lower.windows(PARENT.len()).any(|window| window == PARENT) {
@@ -229,7 +236,7 @@ impl Descriptor {
             return Err(refused("names other files"));
         }
         if extent[1].parse() != Ok(capacity) {
-            return Err(lie("its descriptor has a different size"));
+            return Err(damaged_header("its descriptor has a different size"));
         }
         Ok(())
     }
@@ -243,7 +250,7 @@ pub fn refused(what: &str) -> Error {
     Error::invalid("spec.source", format!("the VMDK disk {what}")).hint(WHOLE)
 }
 
-fn lie(what: &str) -> Error {
+fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's VMDK header is damaged: {what}"))
         .hint("check the file with `qemu-img check -f vmdk` where it was made")
 }

@@ -47,22 +47,22 @@ impl Writeback {
 }
 
 /// How often a file that another program writes is polled.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Runs early writeback for a file that another program writes, until dropped.
-pub struct Beside {
+pub struct BackgroundWriteback {
     /// Dropping this stops the thread.
     _end: Sender<()>,
 }
 
-impl Beside {
+impl BackgroundWriteback {
     /// The file need not exist yet. The final sync reports write errors.
     pub fn begin(path: &Path) -> Self {
         let path = path.to_owned();
         let (end, ended) = channel();
         std::thread::spawn(move || {
             let mut writeback = Writeback::from(0);
-            while ended.recv_timeout(LOOK) == Err(RecvTimeoutError::Timeout) {
+            while ended.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 let _ = File::open(&path).and_then(|file| {
                     let length = file.metadata()?.len();
                     writeback.reach(&file, length)

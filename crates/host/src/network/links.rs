@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{Port, Tap, tap};
-use crate::hypervisor::{Plug, no_such_bridge};
+use crate::hypervisor::{NicLink, no_such_bridge};
 
 /// The links of the network namespace in which this value was created.
 pub struct Links {
@@ -100,15 +100,15 @@ impl Links {
     }
 
     /// How a live guest's tap is plugged in.
-    pub async fn plugged(&self, port: &Port<'_>) -> Result<Plug> {
+    pub async fn plugged(&self, port: &Port<'_>) -> Result<NicLink> {
         let Some(link) = self.own(port).await? else {
             let text = format!("the tap of NIC {} was deleted: restart the VM", port.index);
-            return Ok(Plug::Cut(text));
+            return Ok(NicLink::Cut(text));
         };
         Ok(match self.bridge(port.bridge).await {
-            Err(error) => Plug::Cut(error.message),
-            Ok(bridge) if link.master == Some(bridge.index) => Plug::In,
-            Ok(_) => Plug::Out,
+            Err(error) => NicLink::Cut(error.message),
+            Ok(bridge) if link.master == Some(bridge.index) => NicLink::In,
+            Ok(_) => NicLink::Out,
         })
     }
 

@@ -14,7 +14,7 @@ use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat::{self, Qcow2, Raw};
 use uuid::Uuid;
 
-use super::{Base, ExportWanted, Pool, VolumeWanted};
+use super::{BackingImage, ExportRequest, Pool, VolumeRequest};
 
 pub use copies::*;
 
@@ -65,7 +65,7 @@ pub async fn a_volume_made_twice_is_made_once(fixture: &dyn Fixture) {
         let wanted = empty(format);
         let path = ensure(&*pool, &wanted).await;
         overwrite(&path, b"precious");
-        let larger = VolumeWanted { size: Bytes::mib(9), ..wanted };
+        let larger = VolumeRequest { size: Bytes::mib(9), ..wanted };
         assert_eq!(ensure(&*pool, &larger).await, path);
         assert!(read(&path).starts_with(b"precious"));
     }
@@ -145,7 +145,7 @@ pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixtur
         (Raw, Bytes(1 << 60), None),
     ];
     for (format, size, base) in cases {
-        let wanted = VolumeWanted { uid: Uuid::now_v7(), format, size, base };
+        let wanted = VolumeRequest { uid: Uuid::now_v7(), format, size, base };
         let error = pool.ensure_volume(&wanted).await.expect_err("an impossible size");
         assert_eq!((error.code, error.field.as_deref()), (Code::Invalid, Some("spec.size")));
         assert!(pool.volume(wanted.uid, format).await.is_err());
@@ -184,7 +184,7 @@ pub async fn a_volume_has_its_images_size_unless_told(fixture: &dyn Fixture) {
     let (_, base) = image(&*pool).await;
     for (size, expected) in [(Bytes(0), IMAGE_SIZE), (Bytes(IMAGE_SIZE.0 + 1), Bytes(5 << 9))] {
         let wanted =
-            VolumeWanted { uid: Uuid::now_v7(), format: Raw, size, base: Some(base.clone()) };
+            VolumeRequest { uid: Uuid::now_v7(), format: Raw, size, base: Some(base.clone()) };
         let content = read(&ensure(&*pool, &wanted).await);
         assert_eq!(content.len() as u64, expected.0);
         assert!(content.starts_with(b"image"));
@@ -195,7 +195,7 @@ pub async fn a_raw_volume_needs_its_image_no_more(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (id, base) = image(&*pool).await;
     let wanted =
-        VolumeWanted { uid: Uuid::now_v7(), format: Raw, size: Bytes(0), base: Some(base) };
+        VolumeRequest { uid: Uuid::now_v7(), format: Raw, size: Bytes(0), base: Some(base) };
     let path = ensure(&*pool, &wanted).await;
     assert_eq!(pool.delete_image(id).await, Ok(()));
     assert!(read(&path).starts_with(b"image"));
@@ -206,10 +206,10 @@ pub async fn an_export_stands_alone(fixture: &dyn Fixture) {
     let (_, base) = image(&*pool).await;
     for format in [Qcow2, Raw] {
         let wanted =
-            VolumeWanted { uid: Uuid::now_v7(), format, size: Bytes(0), base: Some(base.clone()) };
+            VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes(0), base: Some(base.clone()) };
         let volume = wanted.uid;
         let backing = (format == Qcow2).then(|| base.clone());
-        let export = ExportWanted { volume, format, backing, snapshot: None, into: Raw };
+        let export = ExportRequest { volume, format, backing, snapshot: None, into: Raw };
         assert!(pool.export_volume(&export).await.is_err(), "there is no such volume yet");
         let path = ensure(&*pool, &wanted).await;
         let mut exported = pool.export_volume(&export).await.expect("an export");
@@ -237,19 +237,19 @@ pub async fn usage_is_told(fixture: &dyn Fixture) {
 
 const IMAGE_SIZE: Bytes = Bytes(4 * 512);
 
-fn empty(format: DiskFormat) -> VolumeWanted {
-    VolumeWanted { uid: Uuid::now_v7(), format, size: Bytes::mib(1), base: None }
+fn empty(format: DiskFormat) -> VolumeRequest {
+    VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes::mib(1), base: None }
 }
 
 /// A published raw image of [`IMAGE_SIZE`].
-async fn image(pool: &dyn Pool) -> (Uuid, Base) {
+async fn image(pool: &dyn Pool) -> (Uuid, BackingImage) {
     let id = Uuid::now_v7();
     let mut content = b"image".to_vec();
     content.resize(4 * 512, 0);
     let work = stage(pool, id, &content);
     pool.publish_image(id, &work).await.expect("publishing");
     let dir = pool.image(id).await.expect("a readable pool").expect("the image");
-    (id, Base { path: dir.join("disk"), format: Raw })
+    (id, BackingImage { path: dir.join("disk"), format: Raw })
 }
 
 fn stage(pool: &dyn Pool, id: Uuid, content: &[u8]) -> PathBuf {
@@ -259,7 +259,7 @@ fn stage(pool: &dyn Pool, id: Uuid, content: &[u8]) -> PathBuf {
     work
 }
 
-async fn ensure(pool: &dyn Pool, wanted: &VolumeWanted) -> PathBuf {
+async fn ensure(pool: &dyn Pool, wanted: &VolumeRequest) -> PathBuf {
     pool.ensure_volume(wanted).await.expect("a volume")
 }
 

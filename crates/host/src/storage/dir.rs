@@ -14,10 +14,10 @@
 //! renamed. A qcow2 volume refers to its image by a relative path, so a pool can be moved.
 
 mod claims;
-mod coming;
 mod copy;
 mod files;
 pub mod marker;
+mod migration_owner;
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
@@ -30,14 +30,14 @@ use novacron_model::volume::DiskFormat;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use self::files::{give_name, make_read_only, remove_any, remove_large, sync_dir, sync_tree};
-use self::marker::Share;
+use self::files::{link_once, make_read_only, remove_any, remove_large, sync_dir, sync_tree};
+use self::marker::SharedPoolMember;
 use super::qemu_img::{Format, Layers};
 use super::{
-    Adopt, Base, Claim, ExportWanted, Exported, Original, Percent, Pool, QemuImg, Shipped, Usage,
-    VolumeWanted, fault, qcow2,
+    Adopt, BackingImage, Claim, CopySource, ExportRequest, Exported, Percent, Pool, QemuImg,
+    Shipped, Usage, VolumeRequest, io_error, qcow2,
 };
-use crate::image::ship;
+use crate::image::transfer;
 
 const FORMATS: [DiskFormat; 2] = [DiskFormat::Qcow2, DiskFormat::Raw];
 const SECTOR: u64 = 512;
@@ -58,7 +58,7 @@ struct Inner {
     /// This node's staging area.
     incoming: PathBuf,
     qemu_img: QemuImg,
-    share: Option<Share>,
+    share: Option<SharedPoolMember>,
     /// Holds a shared lock on the marker of a node-local pool. `None` for a shared pool, because an
     /// open file would prevent unmounting.
     _marker: Option<File>,
@@ -86,7 +86,7 @@ impl DirPool {
             if marker::alone(&marker) {
                 sweep(&incoming)?;
             }
-            marker.lock_shared().map_err(fault::at(&path, "lock"))?;
+            marker.lock_shared().map_err(io_error::at(&path, "lock"))?;
             let (share, marker) = (None, Some(marker));
             Ok(Self { inner: Arc::new(Inner { path, incoming, qemu_img, share, _marker: marker }) })
         })
@@ -94,12 +94,12 @@ impl DirPool {
     }
 
     /// Whether a directory can become a shared pool.
-    pub async fn check_vacant(path: PathBuf, share: Share) -> Result<()> {
+    pub async fn check_vacant(path: PathBuf, share: SharedPoolMember) -> Result<()> {
         blocking(move || marker::check_vacant(&path, &share)).await
     }
 
     /// Marks an empty directory as the shared pool, for all nodes.
-    pub async fn mark(path: PathBuf, share: Share) -> Result<()> {
+    pub async fn mark(path: PathBuf, share: SharedPoolMember) -> Result<()> {
         blocking(move || marker::mark(&path, &share)).await
     }
 
@@ -107,11 +107,11 @@ impl DirPool {
     pub async fn open_shared(
         path: impl Into<PathBuf>,
         qemu_img: QemuImg,
-        share: Share,
+        share: SharedPoolMember,
     ) -> Result<Self> {
         let path = path.into();
         blocking(move || {
-            marker::prove(&path, &share)?;
+            marker::verify_mount(&path, &share)?;
             let incoming = share.incoming(&path);
             sweep(&incoming)?;
             let share = Some(share);
@@ -130,27 +130,27 @@ impl DirPool {
 
     /// Creates a separate work directory for a volume. A `qemu-img` that briefly outlives a killed
     /// daemon then has nowhere to write once the directory has been cleaned up.
-    fn begin(&self, volume: Uuid) -> Result<Making> {
+    fn begin(&self, volume: Uuid) -> Result<WorkDir> {
         // Use a unique name: a step of a cancelled attempt may still be running.
-        Making::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
+        WorkDir::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
     }
 
     /// Fills the file at `path`, which does not exist.
-    async fn make_volume(&self, wanted: &VolumeWanted, path: &Path) -> Result<()> {
+    async fn make_volume(&self, wanted: &VolumeRequest, path: &Path) -> Result<()> {
         let size = volume_size(wanted)?;
-        let (format, over) = (wanted.format, self.beneath(wanted).cloned());
+        let (format, over) = (wanted.format, self.backing_of(wanted).cloned());
         if let Some(base) = wanted.base.as_ref().filter(|_| over.is_none()) {
             let from = (base.path.as_path(), base.format.into());
             let to = (path, Format::from(format));
             self.inner.qemu_img.convert(from, to, size, &mut |_| ()).await?;
-            self.enlarge(&Base { path: path.to_owned(), format }, size).await?;
+            self.enlarge(&BackingImage { path: path.to_owned(), format }, size).await?;
         }
         let (copied, path) = (wanted.base.is_some() && over.is_none(), path.to_owned());
         let volumes = self.inner.path.join("volumes");
         blocking(move || {
             let mut options = OpenOptions::new();
             let file = options.write(true).create(true).truncate(false).mode(0o600).open(&path);
-            let file = file.map_err(fault::at(&path, "make"))?;
+            let file = file.map_err(io_error::at(&path, "make"))?;
             let written = match format {
                 _ if copied => Ok(()),
                 DiskFormat::Raw => file.set_len(size.0),
@@ -162,22 +162,23 @@ impl DirPool {
                     }
                 },
             };
-            written.and_then(|()| file.sync_all()).map_err(fault::at(&path, "write"))
+            written.and_then(|()| file.sync_all()).map_err(io_error::at(&path, "write"))
         })
         .await
     }
 
     /// Returns the volume's backing image, if it gets one. Any other base is copied into the
     /// volume.
-    fn beneath<'a>(&self, wanted: &'a VolumeWanted) -> Option<&'a Base> {
+    fn backing_of<'a>(&self, wanted: &'a VolumeRequest) -> Option<&'a BackingImage> {
         let images = self.inner.path.join("images");
-        let here = |base: &&Base| base.path.parent().and_then(Path::parent) == Some(&images);
+        let here =
+            |base: &&BackingImage| base.path.parent().and_then(Path::parent) == Some(&images);
         let base = wanted.base.as_ref().filter(|_| wanted.format == DiskFormat::Qcow2);
         base.filter(|base| self.inner.share.is_none() || here(base))
     }
 
     /// Grows a disk that is not in use to at least `size`.
-    async fn enlarge(&self, disk: &Base, size: Bytes) -> Result<()> {
+    async fn enlarge(&self, disk: &BackingImage, size: Bytes) -> Result<()> {
         if disk_size(disk).await? >= size {
             return Ok(());
         }
@@ -191,9 +192,9 @@ impl DirPool {
         let path = disk.path.clone();
         blocking(move || {
             let file = OpenOptions::new().write(true).open(&path);
-            let file = file.map_err(fault::at(&path, "open"))?;
+            let file = file.map_err(io_error::at(&path, "open"))?;
             let grown = if format == DiskFormat::Raw { file.set_len(size.0) } else { Ok(()) };
-            grown.and_then(|()| file.sync_all()).map_err(fault::at(&path, "grow"))
+            grown.and_then(|()| file.sync_all()).map_err(io_error::at(&path, "grow"))
         })
         .await
     }
@@ -209,17 +210,17 @@ impl Pool for DirPool {
         let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
         blocking(move || {
             if let Some(share) = share {
-                marker::prove(&path, &share)?;
+                marker::verify_mount(&path, &share)?;
             }
             let stat = rustix::fs::statvfs(&path);
-            let stat = stat.map_err(|error| fault::from_io(&path, "read", &error.into()))?;
+            let stat = stat.map_err(|error| io_error::from_io(&path, "read", &error.into()))?;
             let bytes = |blocks: u64| Bytes(blocks.saturating_mul(stat.f_frsize));
             Ok(Usage { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail) })
         })
         .await
     }
 
-    async fn ensure_volume(&self, wanted: &VolumeWanted) -> Result<PathBuf> {
+    async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<PathBuf> {
         let path = self.volume_path(wanted.uid, wanted.format);
         if path.exists() {
             return Ok(path);
@@ -231,8 +232,8 @@ impl Pool for DirPool {
 
     async fn ensure_copy(
         &self,
-        wanted: &VolumeWanted,
-        original: &Original,
+        wanted: &VolumeRequest,
+        original: &CopySource,
         progress: Percent<'_>,
     ) -> Result<PathBuf> {
         let path = self.volume_path(wanted.uid, wanted.format);
@@ -255,7 +256,7 @@ impl Pool for DirPool {
 
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
         let path = self.volume(uid, format).await?;
-        let disk = Base { path, format };
+        let disk = BackingImage { path, format };
         self.enlarge(&disk, size).await?;
         disk_size(&disk).await
     }
@@ -273,19 +274,19 @@ impl Pool for DirPool {
         blocking(move || claims::check(&path, volume, &claim)).await
     }
 
-    async fn export_volume(&self, wanted: &ExportWanted) -> Result<Exported> {
+    async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
         let path = self.volume(wanted.volume, wanted.format).await?;
-        let top = Base { path, format: wanted.format };
+        let top = BackingImage { path, format: wanted.format };
         let size = disk_size(&top).await?;
         let name = format!("export-{}", Uuid::now_v7());
-        let making = Making::new(self.inner.incoming.join(name))?;
+        let making = WorkDir::new(self.inner.incoming.join(name))?;
         let file = making.0.join("disk");
         let from =
             Layers { top: &top, backing: wanted.backing.as_ref(), snapshot: wanted.snapshot };
         self.inner.qemu_img.flatten(from, (&file, wanted.into.into()), size).await?;
         blocking(move || {
-            let open = File::open(&file).map_err(fault::at(&file, "read"))?;
-            let size = open.metadata().map_err(fault::at(&file, "read"))?.len();
+            let open = File::open(&file).map_err(io_error::at(&file, "read"))?;
+            let size = open.metadata().map_err(io_error::at(&file, "read"))?.len();
             drop(making);
             Ok(Exported { file: open, size: Bytes(size) })
         })
@@ -301,28 +302,28 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn ship_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped> {
-        Ok(ship::send_file(self.volume(uid, format).await?, Making::FILE))
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped> {
+        Ok(transfer::send_file(self.volume(uid, format).await?, WorkDir::FILE))
     }
 
-    async fn adopt_volume(
+    async fn receive_volume(
         &self,
-        wanted: &VolumeWanted,
+        wanted: &VolumeRequest,
         file: Shipped,
         keep: Adopt,
     ) -> Result<PathBuf> {
         self.adopt(wanted, file, keep).await
     }
 
-    async fn expect_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         let paths = FORMATS.map(|format| self.volume_path(uid, format));
         let pool = self.inner.path.clone();
-        blocking(move || coming::expect(&pool, uid, &paths, migration)).await
+        blocking(move || migration_owner::expect(&pool, uid, &paths, migration)).await
     }
 
-    async fn forgo_volume(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         let pool = self.inner.path.clone();
-        if blocking(move || coming::is_by(&pool, uid, migration)).await? {
+        if blocking(move || migration_owner::is_by(&pool, uid, migration)).await? {
             return self.delete_volume(uid).await;
         }
         Ok(())
@@ -335,7 +336,7 @@ impl Pool for DirPool {
             paths.iter().try_for_each(|path| remove_any(path))?;
             sync_dir(&pool.join("volumes"))?;
             claims::forget(&pool, uid)?;
-            coming::forget(&pool, uid)
+            migration_owner::forget(&pool, uid)
         })
         .await
     }
@@ -371,7 +372,7 @@ impl Pool for DirPool {
             // Rename first, so that a crash leaves no partial image in `images`.
             remove_any(&doomed)?;
             if path.exists() {
-                fs::rename(&path, &doomed).map_err(fault::at(&path, "remove"))?;
+                fs::rename(&path, &doomed).map_err(io_error::at(&path, "remove"))?;
                 sync_dir(&dir)?;
             }
             remove_any(&doomed)?;
@@ -380,7 +381,7 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn give_up(&self) -> Result<()> {
+    async fn release_pool(&self) -> Result<()> {
         let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
         let Some(share) = share else { return Ok(()) };
         blocking(move || marker::clear(&path, &share)).await
@@ -388,15 +389,15 @@ impl Pool for DirPool {
 }
 
 /// A temporary work directory, removed on completion or cancellation.
-struct Making(PathBuf);
+struct WorkDir(PathBuf);
 
-impl Making {
+impl WorkDir {
     const FILE: &str = "disk";
 
     fn new(path: PathBuf) -> Result<Self> {
         remove_any(&path)?;
         let made = fs::DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(fault::at(&path, "make"))?;
+        made.map_err(io_error::at(&path, "make"))?;
         Ok(Self(path))
     }
 
@@ -410,7 +411,7 @@ impl Making {
     async fn finish(&self, to: PathBuf) -> Result<PathBuf> {
         let (folder, file) = (self.0.clone(), self.file());
         blocking(move || {
-            give_name(&file, &to)?;
+            link_once(&file, &to)?;
             remove_any(&folder)?;
             Ok(to)
         })
@@ -418,7 +419,7 @@ impl Making {
     }
 }
 
-impl Drop for Making {
+impl Drop for WorkDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
@@ -427,8 +428,8 @@ impl Drop for Making {
 /// Removes crash leftovers. Keeps the sources of fully received images, but not their work
 /// directories, and keeps uploads that can be resumed.
 fn sweep(incoming: &Path) -> Result<()> {
-    for entry in fs::read_dir(incoming).map_err(fault::at(incoming, "read"))? {
-        let path = entry.map_err(fault::at(incoming, "read"))?.path();
+    for entry in fs::read_dir(incoming).map_err(io_error::at(incoming, "read"))? {
+        let path = entry.map_err(io_error::at(incoming, "read"))?.path();
         if path.join(ARRIVED).exists() && path.join(crate::image::SOURCE).exists() {
             remove_any(&path.join(crate::image::WORK))?;
             continue;
@@ -442,7 +443,7 @@ fn sweep(incoming: &Path) -> Result<()> {
     Ok(())
 }
 
-fn volume_size(wanted: &VolumeWanted) -> Result<Bytes> {
+fn volume_size(wanted: &VolumeRequest) -> Result<Bytes> {
     let base = wanted.base.as_ref().map(base_size).transpose()?;
     let size = match (wanted.size, base) {
         (Bytes(0), None) => return Err(Error::invalid("spec.size", "a volume needs a size")),
@@ -461,17 +462,17 @@ fn too_large() -> Error {
     Error::invalid("spec.size", format!("the maximum volume size is {}", qcow2::SIZE_MAX))
 }
 
-async fn disk_size(disk: &Base) -> Result<Bytes> {
+async fn disk_size(disk: &BackingImage) -> Result<Bytes> {
     let disk = disk.clone();
     blocking(move || base_size(&disk)).await
 }
 
-fn base_size(base: &Base) -> Result<Bytes> {
-    let file = File::open(&base.path).map_err(fault::at(&base.path, "read"))?;
+fn base_size(base: &BackingImage) -> Result<Bytes> {
+    let file = File::open(&base.path).map_err(io_error::at(&base.path, "read"))?;
     match base.format {
         DiskFormat::Qcow2 => Ok(qcow2::Header::read(&file)?.virtual_size),
         DiskFormat::Raw => {
-            let meta = file.metadata().map_err(fault::at(&base.path, "read"))?;
+            let meta = file.metadata().map_err(io_error::at(&base.path, "read"))?;
             Ok(Bytes(meta.len()))
         }
     }
@@ -491,7 +492,7 @@ fn relative(dir: &Path, path: &Path) -> Result<String> {
 }
 
 fn rename(from: &Path, to: &Path) -> Result<()> {
-    fs::rename(from, to).map_err(fault::at(to, "make"))?;
+    fs::rename(from, to).map_err(io_error::at(to, "make"))?;
     sync_dir(to.parent().unwrap_or(to))
 }
 

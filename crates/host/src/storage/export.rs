@@ -10,16 +10,16 @@ use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat;
 use uuid::Uuid;
 
-use super::Base;
+use super::BackingImage;
 
 /// The parameters of an export.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ExportWanted {
+pub struct ExportRequest {
     pub volume: Uuid,
     /// The volume's format.
     pub format: DiskFormat,
     /// The backing image of a qcow2 volume.
-    pub backing: Option<Base>,
+    pub backing: Option<BackingImage>,
     /// The tag of the snapshot to export. Without one, the volume must not be written meanwhile.
     pub snapshot: Option<Uuid>,
     /// The format of the exported file.

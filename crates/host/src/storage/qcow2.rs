@@ -1,18 +1,18 @@
 //! The qcow2 format, as defined in QEMU's `docs/interop/qcow2.txt`: parsing an untrusted header
 //! ([`Header`]), creating empty disks ([`create`], twenty times as fast as running `qemu-img`),
-//! measuring a snapshot ([`held`]), and discarding everything but snapshots ([`blank`]).
+//! measuring a snapshot ([`snapshot_size`]), and discarding everything but snapshots ([`discard_active`]).
 //!
 //! This module never touches data clusters; QEMU and qemu-img do.
 
-mod blank;
 mod create;
+mod discard_active;
 mod header;
-mod held;
+mod snapshot_size;
 
-pub use blank::blank;
 pub use create::{SIZE_MAX, create};
+pub use discard_active::blank;
 pub use header::{Extension, Header, MAGIC, check_names};
-pub use held::held;
+pub use snapshot_size::held;
 
 /// Type of a header extension.
 mod extension {

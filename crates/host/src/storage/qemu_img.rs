@@ -22,15 +22,15 @@ use uuid::Uuid;
 
 pub use self::flatten::Layers;
 use super::qcow2::check_names;
-use super::{Base, Percent, fault, layers};
+use super::{BackingImage, Percent, io_error, layers};
 
 /// Address space: caches and thread stacks of a conversion fit several times.
 const MEMORY_MAX: u64 = 4 << 30;
 /// A disk is expected to be read and written with at least this rate (bytes per second).
 const RATE_MIN: u64 = 10 << 20;
-const PATIENCE: Duration = Duration::from_mins(10);
+const TIMEOUT: Duration = Duration::from_mins(10);
 /// How many bytes of its output are kept.
-const WORDS_MAX: u64 = 4096;
+const OUTPUT_MAX: u64 = 4096;
 
 /// The `qemu-img` binary on this host.
 #[derive(Debug, Clone)]
@@ -85,7 +85,7 @@ pub struct Copy<'a> {
     pub to: &'a Path,
     pub format: DiskFormat,
     /// The backing image of both disks.
-    pub image: Option<&'a Base>,
+    pub image: Option<&'a BackingImage>,
     /// The tag of the snapshot to copy. A snapshot does not change while a guest writes to the
     /// disk, so the guest's lock is bypassed. Without a snapshot, a disk in use is rejected.
     pub snapshot: Option<Uuid>,
@@ -138,7 +138,7 @@ impl QemuImg {
 
     /// Verifies the tables of a qcow2 disk.
     pub async fn check(&self, path: &Path) -> Result<Check> {
-        let size = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
+        let size = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
         let limits = Limits { output: 0, time: time_for(size) };
         let args = ["check", "-q", "-f", "qcow2"].map(OsStr::new);
         let args = [args.as_slice(), &[path.as_os_str()]].concat();
@@ -161,12 +161,12 @@ impl QemuImg {
         size: Bytes,
         progress: &mut (dyn FnMut(u64) + Send),
     ) -> Result<()> {
-        let limits = Limits { output: room_for(size), time: time_for(size.0) };
+        let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
         let args = ["convert", "-p", "-f", from.1.as_str(), "-O", to.1.as_str()].map(OsStr::new);
         let args = [args.as_slice(), &[from.0.as_os_str(), to.0.as_os_str()]].concat();
         let ended = self.run(&args, limits, progress).await?;
-        if fault::tells_full(&ended.stderr) {
-            return Err(fault::full(to.0));
+        if io_error::is_no_space(&ended.stderr) {
+            return Err(io_error::full(to.0));
         }
         if !ended.status.success() && from.1.is_unchecked() {
             let message = format!("the image's disk cannot be read: {}", ended.words());
@@ -180,12 +180,12 @@ impl QemuImg {
     /// without syncing. `progress` receives percentages.
     pub async fn copy(&self, copy: &Copy<'_>, progress: Percent<'_>) -> Result<()> {
         check_names((copy.from, copy.format), copy.image.is_some())?;
-        let limits = Limits { output: room_for(copy.size), time: time_for(copy.size.0) };
+        let limits = Limits { output: max_file_size(copy.size), time: time_for(copy.size.0) };
         let args = copy.arguments();
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
         let ended = self.run(&args, limits, progress).await?;
-        if fault::tells_full(&ended.stderr) {
-            return Err(fault::full(copy.to));
+        if io_error::is_no_space(&ended.stderr) {
+            return Err(io_error::full(copy.to));
         }
         ended.succeeded("convert")
     }
@@ -194,16 +194,16 @@ impl QemuImg {
     /// the header last, so a crash leaves either the old size or the new one.
     pub async fn grow(&self, path: &Path, size: Bytes) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
-        let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
+        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
         // Allow for the tables of the new part; snapshots keep their own tables as well.
         let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);
-        let limits = Limits { output, time: PATIENCE };
+        let limits = Limits { output, time: TIMEOUT };
         let bytes = size.0.to_string();
         let args = ["resize", "-q", "-f", "qcow2"].map(OsStr::new);
         let args = [args.as_slice(), &[path.as_os_str(), OsStr::new(&bytes)]].concat();
         let ended = self.run(&args, limits, &mut |_| ()).await?;
-        if fault::tells_full(&ended.stderr) {
-            return Err(fault::full(path));
+        if io_error::is_no_space(&ended.stderr) {
+            return Err(io_error::full(path));
         }
         ended.succeeded("resize")
     }
@@ -212,8 +212,8 @@ impl QemuImg {
     /// backing image must have the same content as the old one.
     pub async fn rebase(&self, path: &Path, base: (&str, DiskFormat)) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), true)?;
-        let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
-        let limits = Limits { output: now.saturating_add(64 << 20), time: PATIENCE };
+        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let limits = Limits { output: now.saturating_add(64 << 20), time: TIMEOUT };
         let (name, format) = (base.0, base.1.as_str());
         let args = ["rebase", "-q", "-u", "-f", "qcow2", "-F", format, "-b", name].map(OsStr::new);
         let args = [args.as_slice(), &[path.as_os_str()]].concat();
@@ -221,10 +221,10 @@ impl QemuImg {
     }
 
     /// Rebuilds the refcounts of a qcow2 disk that is not in use, without syncing.
-    pub async fn recount(&self, path: &Path, image: Option<&Base>) -> Result<()> {
+    pub async fn recount(&self, path: &Path, image: Option<&BackingImage>) -> Result<()> {
         check_names((path, DiskFormat::Qcow2), image.is_some())?;
-        let now = std::fs::metadata(path).map_err(fault::at(path, "read"))?.len();
-        let limits = Limits { output: room_for(Bytes(now)), time: time_for(now) };
+        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let limits = Limits { output: max_file_size(Bytes(now)), time: time_for(now) };
         let image = image.map(|image| (image.path.as_path(), image.format));
         let layers = layers::options((path, DiskFormat::Qcow2), image);
         let args = ["check", "-q", "-r", "all", "--image-opts", &layers].map(OsStr::new);
@@ -283,12 +283,12 @@ pub(crate) fn die_with(command: &mut Command, parent: Pid) {
 }
 
 /// The file size limit for a disk of `size`. qcow2 tables take about 1/8000 of the content.
-fn room_for(size: Bytes) -> u64 {
+fn max_file_size(size: Bytes) -> u64 {
     size.0.saturating_add(size.0 / 1000).saturating_add(64 << 20)
 }
 
 fn time_for(bytes: u64) -> Duration {
-    PATIENCE + Duration::from_secs(bytes / RATE_MIN)
+    TIMEOUT + Duration::from_secs(bytes / RATE_MIN)
 }
 
 struct Ended {
@@ -365,7 +365,7 @@ async fn listen(
         if let Some(percent) = chunk.rsplit('(').next().and_then(percent) {
             progress(percent);
         }
-        if (kept.len() as u64) < WORDS_MAX {
+        if (kept.len() as u64) < OUTPUT_MAX {
             kept.extend_from_slice(&buffer[..n]);
         }
     }

@@ -5,11 +5,11 @@ mod qemu;
 #[cfg(test)]
 mod qemu_devices;
 #[cfg(test)]
-mod qemu_figures;
+mod qemu_faults;
 #[cfg(test)]
 mod qemu_guests;
 #[cfg(test)]
-mod qemu_hard;
+mod qemu_metrics;
 #[cfg(test)]
 mod qemu_windows;
 #[cfg(test)]

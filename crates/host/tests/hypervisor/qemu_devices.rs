@@ -123,7 +123,7 @@ async fn a_guest_that_does_not_listen_keeps_its_disk() {
         let kept = hotplug.detach(&handle, &data.path).await.unwrap_err();
         assert_eq!(kept.code, Code::Timeout, "{kept}");
     }
-    let grown = driver.growth().unwrap().grow(&handle, &data.path, Bytes(0)).await;
+    let grown = driver.online_resize().unwrap().grow(&handle, &data.path, Bytes(0)).await;
     assert!(grown.unwrap().is_some(), "it has the disk");
     contract::end(&*driver, &handle).await;
 }

@@ -147,7 +147,7 @@ async fn faults_are_seen_as_what_they_are() {
 #[tokio::test]
 async fn a_deaf_guest_ignores_its_power_button() {
     let (sim, driver, handle) = started().await;
-    sim.0.deafen(handle.uid);
+    sim.0.ignore_power_button(handle.uid);
     driver.stop(&handle, novacron_host::Stop::PowerButton).await.unwrap();
     assert_eq!(contract::observe(&*driver, &handle).await.phase, Phase::Running);
 }

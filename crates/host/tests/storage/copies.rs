@@ -4,20 +4,22 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use novacron_host::storage::{Adopt, Base, DirPool, Original, Pool, QemuImg, VolumeWanted};
+use novacron_host::storage::{
+    Adopt, BackingImage, CopySource, DirPool, Pool, QemuImg, VolumeRequest,
+};
 use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat::{Qcow2, Raw};
 use uuid::Uuid;
 
-use crate::again;
 use crate::pool::image;
+use crate::subprocess;
 use crate::tool::{Place, info, names, place, qemu_img, run};
 
 const TAG: Uuid = Uuid::from_u128(0x0190_0000_0000_7000_8000_0000_0000_0001);
 
 /// A qcow2 volume of 8 MiB over the image of 3 MiB: 1 MiB of sevens at 1 MiB, zeros after it.
-async fn written(place: &Place, base: Option<Base>) -> VolumeWanted {
-    let wanted = VolumeWanted { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base };
+async fn written(place: &Place, base: Option<BackingImage>) -> VolumeRequest {
+    let wanted = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base };
     let path = place.pool.ensure_volume(&wanted).await.unwrap();
     write(&path, &["write -P 7 1M 1M", "write -z 2M 512k"]);
     wanted
@@ -29,9 +31,9 @@ fn write(path: &Path, commands: &[&str]) {
     run("qemu-io", &[&args[..], &[path.to_str().unwrap()]].concat());
 }
 
-async fn copy(place: &Place, of: &VolumeWanted, snapshot: Option<Uuid>) -> std::path::PathBuf {
-    let original = Original { uid: of.uid, snapshot };
-    let wanted = VolumeWanted { uid: Uuid::now_v7(), ..of.clone() };
+async fn copy(place: &Place, of: &VolumeRequest, snapshot: Option<Uuid>) -> std::path::PathBuf {
+    let original = CopySource { uid: of.uid, snapshot };
+    let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
     place.pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap()
 }
 
@@ -83,10 +85,10 @@ async fn a_snapshot_is_copied_while_a_guest_writes() {
     let mut prompt = [0; 8];
     std::io::Read::read_exact(guest.stdout.as_mut().unwrap(), &mut prompt).unwrap();
     let to = copy(&place, &of, Some(TAG)).await;
-    let present = Original { uid: of.uid, snapshot: None };
-    let wanted = VolumeWanted { uid: Uuid::now_v7(), ..of.clone() };
+    let present = CopySource { uid: of.uid, snapshot: None };
+    let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
     let refused = place.pool.ensure_copy(&wanted, &present, &mut |_| ()).await;
-    let lost = Original { snapshot: Some(Uuid::now_v7()), ..present };
+    let lost = CopySource { snapshot: Some(Uuid::now_v7()), ..present };
     let unknown = place.pool.ensure_copy(&wanted, &lost, &mut |_| ()).await;
     drop(guest.stdin.take());
     guest.wait().unwrap();
@@ -102,8 +104,8 @@ async fn a_snapshot_is_copied_while_a_guest_writes() {
 async fn a_copy_that_is_given_up_leaves_nothing() {
     let place = place().await;
     let of = written(&place, None).await;
-    let original = Original { uid: of.uid, snapshot: None };
-    let wanted = VolumeWanted { uid: Uuid::now_v7(), ..of };
+    let original = CopySource { uid: of.uid, snapshot: None };
+    let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of };
     let mut polls = 0;
     // Let go after each number of steps, until it is done before.
     loop {
@@ -136,25 +138,25 @@ fn where_blocks_can_be_shared_a_copy_takes_none() {
     let disk = dir.path().join("disk");
     fs::File::create(&disk).unwrap().set_len(512 << 20).unwrap();
     run("mkfs.xfs", &["-q", "-m", "reflink=1", disk.to_str().unwrap()]);
-    again::on_file_system("copies::inner_shared_blocks", &disk);
+    subprocess::on_file_system("copies::inner_shared_blocks", &disk);
 }
 
 #[tokio::test]
 #[ignore = "run by where_blocks_can_be_shared_a_copy_takes_none, on xfs"]
 async fn inner_shared_blocks() {
-    let Some(mount) = again::inner_place() else { return };
+    let Some(mount) = subprocess::inner_place() else { return };
     // A program that does not exist: nothing but the file system may copy.
     let path = mount.join("pool");
     let pool = DirPool::open(&path, QemuImg::new("/none")).await.unwrap();
     for format in [Qcow2, Raw] {
-        let of = VolumeWanted { uid: Uuid::now_v7(), format, size: Bytes::mib(64), base: None };
+        let of = VolumeRequest { uid: Uuid::now_v7(), format, size: Bytes::mib(64), base: None };
         let from = pool.ensure_volume(&of).await.unwrap();
         let pattern = ["-f", format.as_str(), "-c", "write -P 7 0 32M", from.to_str().unwrap()];
         run("qemu-io", &pattern);
         run("sync", &[]);
         let before = pool.usage().await.unwrap().free;
-        let original = Original { uid: of.uid, snapshot: None };
-        let wanted = VolumeWanted { uid: Uuid::now_v7(), ..of.clone() };
+        let original = CopySource { uid: of.uid, snapshot: None };
+        let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
         let to = pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap();
         run("sync", &[]);
         let after = pool.usage().await.unwrap().free;
@@ -165,11 +167,11 @@ async fn inner_shared_blocks() {
     }
     // One with snapshots of its own is copied cluster by cluster: the copy is to have none.
     let pool = DirPool::open(mount.join("other"), QemuImg::default()).await.unwrap();
-    let of = VolumeWanted { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base: None };
+    let of = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base: None };
     let from = pool.ensure_volume(&of).await.unwrap();
     qemu_img(&["snapshot", "-c", &TAG.to_string(), from.to_str().unwrap()]);
-    let wanted = VolumeWanted { uid: Uuid::now_v7(), ..of.clone() };
-    let original = Original { uid: of.uid, snapshot: None };
+    let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
+    let original = CopySource { uid: of.uid, snapshot: None };
     let to = pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap();
     assert!(info(&to, "qcow2").get("snapshots").is_none());
 }
@@ -185,8 +187,8 @@ async fn of_a_file_that_was_written_while_it_was_read_the_snapshots_are_sound() 
     write(&from, &["write -P 9 0 6M"]);
     fs::File::options().write(true).open(&from).unwrap().set_len(length + (1 << 20)).unwrap();
 
-    let file = here.pool.ship_volume(wanted.uid, Qcow2).await.unwrap();
-    let to = there.pool.adopt_volume(&wanted, file, Adopt::Snapshots).await.unwrap();
+    let file = here.pool.send_volume(wanted.uid, Qcow2).await.unwrap();
+    let to = there.pool.receive_volume(&wanted, file, Adopt::Snapshots).await.unwrap();
     assert!(content(&there, &to).iter().all(|byte| *byte == 0));
     write(&to, &["write -P 5 0 8M"]);
     qemu_img(&["check", "-q", "-f", "qcow2", to.to_str().unwrap()]);

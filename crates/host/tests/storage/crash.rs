@@ -9,13 +9,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use novacron_host::image::{ImageFiles, Importer, Limits};
-use novacron_host::storage::{Base, DirPool, Original, Pool, QemuImg, VolumeWanted};
+use novacron_host::storage::{BackingImage, CopySource, DirPool, Pool, QemuImg, VolumeRequest};
 use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat::{Qcow2, Raw};
 use uuid::Uuid;
 
-use crate::again;
 use crate::image::{qcow2, quiet, upload};
+use crate::subprocess;
 use crate::tool::{names, noise, qemu_img};
 
 #[tokio::test]
@@ -33,8 +33,10 @@ async fn what_has_its_name_after_a_kill_is_whole() {
 
 /// Kills the inner test some time after its first volume.
 fn work_until_killed(place: &Path, after: Duration) {
-    let mut child =
-        again::command("crash::inner_busy_pool", place).stdout(Stdio::piped()).spawn().unwrap();
+    let mut child = subprocess::command("crash::inner_busy_pool", place)
+        .stdout(Stdio::piped())
+        .spawn()
+        .unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     assert!(lines.any(|line| line.unwrap().contains("busy")), "the inner test has ended");
     std::thread::sleep(after);
@@ -75,22 +77,22 @@ async fn check(pool: &DirPool, path: &Path) -> (usize, usize) {
 #[tokio::test]
 #[ignore = "run by what_has_its_name_after_a_kill_is_whole, and killed"]
 async fn inner_busy_pool() {
-    let Some(place) = again::inner_place() else { return };
+    let Some(place) = subprocess::inner_place() else { return };
     let pool = Arc::new(DirPool::open(place.join("pool"), QemuImg::default()).await.unwrap());
     let importer = Importer::new(pool.clone(), QemuImg::default(), Limits::default());
     let (kept, _) = qcow2(&place, &[]);
-    let mut base: Option<Base> = None;
+    let mut base: Option<BackingImage> = None;
     for round in 0_u32.. {
         for format in [Qcow2, Raw] {
-            let wanted = VolumeWanted {
+            let wanted = VolumeRequest {
                 uid: Uuid::now_v7(),
                 format,
                 size: Bytes::mib(1),
                 base: base.clone(),
             };
             pool.ensure_volume(&wanted).await.unwrap();
-            let original = Original { uid: wanted.uid, snapshot: None };
-            let copy = VolumeWanted { uid: Uuid::now_v7(), ..wanted };
+            let original = CopySource { uid: wanted.uid, snapshot: None };
+            let copy = VolumeRequest { uid: Uuid::now_v7(), ..wanted };
             pool.ensure_copy(&copy, &original, &mut |_| ()).await.unwrap();
         }
         println!("busy");
@@ -104,7 +106,7 @@ async fn inner_busy_pool() {
 fn a_tool_ends_with_the_daemon_that_started_it() {
     let place = tempfile::tempdir().unwrap();
     let tool = place.path().join("tool");
-    let mut child = again::command("crash::inner_long_tool", place.path()).spawn().unwrap();
+    let mut child = subprocess::command("crash::inner_long_tool", place.path()).spawn().unwrap();
     poll("the tool", || runs(&tool).then_some(()));
     child.kill().unwrap();
     child.wait().unwrap();
@@ -135,7 +137,7 @@ fn poll<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
 #[tokio::test]
 #[ignore = "run by a_tool_ends_with_the_daemon_that_started_it, and killed"]
 async fn inner_long_tool() {
-    let Some(place) = again::inner_place() else { return };
+    let Some(place) = subprocess::inner_place() else { return };
     let script = place.join("tool");
     fs::write(&script, "#!/bin/sh\nwhile :; do sleep 1; done\n").unwrap();
     fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();

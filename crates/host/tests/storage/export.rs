@@ -8,27 +8,29 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_host::storage::{Base, DirPool, ExportWanted, Exported, Pool, QemuImg, VolumeWanted};
+use novacron_host::storage::{
+    BackingImage, DirPool, ExportRequest, Exported, Pool, QemuImg, VolumeRequest,
+};
 use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat::{self, Qcow2, Raw};
 use novacron_model::{Code, Error};
 use uuid::Uuid;
 
-use crate::again;
+use crate::subprocess;
 use crate::tool::{info, names, noise, place, qemu_img, run};
 
 const SIZE: usize = 4 << 20;
 
 /// A qcow2 volume over an image of noise, with the export of it.
-async fn volume(pool: &DirPool, into: DiskFormat) -> (std::path::PathBuf, ExportWanted) {
+async fn volume(pool: &DirPool, into: DiskFormat) -> (std::path::PathBuf, ExportRequest) {
     let image = Uuid::now_v7();
     let work = pool.staging(image).join("work");
     fs::create_dir_all(&work).unwrap();
     fs::write(work.join("disk"), noise(SIZE)).unwrap();
     pool.publish_image(image, &work).await.unwrap();
     let path = pool.image(image).await.unwrap().unwrap().join("disk");
-    let base = Base { path, format: Raw };
-    let wanted = VolumeWanted {
+    let base = BackingImage { path, format: Raw };
+    let wanted = VolumeRequest {
         uid: Uuid::now_v7(),
         format: Qcow2,
         size: Bytes(0),
@@ -36,7 +38,7 @@ async fn volume(pool: &DirPool, into: DiskFormat) -> (std::path::PathBuf, Export
     };
     let path = pool.ensure_volume(&wanted).await.unwrap();
     let (volume, backing) = (wanted.uid, Some(base));
-    (path, ExportWanted { volume, format: Qcow2, backing, snapshot: None, into })
+    (path, ExportRequest { volume, format: Qcow2, backing, snapshot: None, into })
 }
 
 fn read(mut exported: Exported) -> Vec<u8> {
@@ -112,7 +114,7 @@ async fn a_snapshot_is_exported_while_a_guest_writes() {
     place.pool.grow_volume(wanted.volume, Qcow2, Bytes::mib(6)).await.unwrap();
     let mut guest = Writer::on(&path);
     guest.does("write -P 0x62 0 64k");
-    let of_snapshot = ExportWanted { snapshot: Some(tag), ..wanted.clone() };
+    let of_snapshot = ExportRequest { snapshot: Some(tag), ..wanted.clone() };
     for letter in [0x63, 0x64] {
         let (exported, ()) = tokio::join!(place.pool.export_volume(&of_snapshot), async {
             guest.does(&format!("write -P {letter} 0 4M"));
@@ -123,7 +125,7 @@ async fn a_snapshot_is_exported_while_a_guest_writes() {
     }
     drop(guest);
     assert_eq!(read(place.pool.export_volume(&wanted).await.unwrap())[0], 0x64);
-    let other = ExportWanted { snapshot: Some(Uuid::now_v7()), ..wanted };
+    let other = ExportRequest { snapshot: Some(Uuid::now_v7()), ..wanted };
     let error = place.pool.export_volume(&other).await.unwrap_err();
     assert_eq!(error.code, Code::Conflict, "{error}");
     assert!(names(&place.path.join("incoming")).is_empty());
@@ -155,13 +157,13 @@ async fn an_export_that_is_given_up_leaves_nothing() {
 
 #[test]
 fn an_export_without_room_says_so() {
-    again::on_small_disk("export::inner_small_disk", 12);
+    subprocess::on_small_disk("export::inner_small_disk", 12);
 }
 
 #[tokio::test]
 #[ignore = "run by an_export_without_room_says_so, on a small disk"]
 async fn inner_small_disk() {
-    let Some(dir) = again::inner_place() else { return };
+    let Some(dir) = subprocess::inner_place() else { return };
     let path = dir.join("pool");
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
     let (_, wanted) = volume(&pool, Qcow2).await;
@@ -179,7 +181,7 @@ async fn a_forged_header_brings_no_file_of_the_host_into_an_export() {
     let dir = tempfile::tempdir().unwrap();
     let pool = DirPool::open(dir.path().join("pool"), QemuImg::default()).await.unwrap();
     let (path, wanted) = volume(&pool, Raw).await;
-    let wanted = ExportWanted { backing: None, ..wanted };
+    let wanted = ExportRequest { backing: None, ..wanted };
     let key = dir.path().join("data.key");
     for option in ["data_file", "backing_fmt=raw,backing_file"] {
         let option = format!("{option}={}", key.display());

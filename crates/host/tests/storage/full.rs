@@ -4,26 +4,26 @@ use std::fs;
 use std::path::Path;
 
 use novacron_host::image::{Importer, Limits, Part};
-use novacron_host::storage::{Base, DirPool, Original, Pool, QemuImg, VolumeWanted};
+use novacron_host::storage::{BackingImage, CopySource, DirPool, Pool, QemuImg, VolumeRequest};
 use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::{Code, Result};
 use std::sync::Arc;
 use uuid::Uuid;
 
-use crate::again;
 use crate::image::{quiet, upload};
+use crate::subprocess;
 use crate::tool::{names, noise, qemu_img, run};
 
 #[test]
 fn a_full_pool_is_told_as_such() {
-    again::on_small_disk("full::inner_full_pool", 8);
+    subprocess::on_small_disk("full::inner_full_pool", 8);
 }
 
 #[tokio::test]
 #[ignore = "run by a_full_pool_is_told_as_such, on a small disk"]
 async fn inner_full_pool() {
-    let Some(place) = again::inner_place() else { return };
+    let Some(place) = subprocess::inner_place() else { return };
     let (path, elsewhere) = (place.join("pool"), tempfile::tempdir().unwrap());
     let pool = Arc::new(DirPool::open(&path, QemuImg::default()).await.unwrap());
     let importer = Importer::new(pool.clone(), QemuImg::default(), Limits::default());
@@ -69,11 +69,11 @@ async fn inner_full_pool() {
     // Three quarters are used: a raw copy does not fit, an overlay does.
     let image = import(noise(3 << 20)).await.unwrap();
     let uid = Uuid::now_v7();
-    let copy = VolumeWanted { uid, format: Raw, size: Bytes(0), base: image.disk };
+    let copy = VolumeRequest { uid, format: Raw, size: Bytes(0), base: image.disk };
     fs::write(path.join("ballast"), noise(3 << 20)).unwrap();
     assert_full(pool.ensure_volume(&copy).await);
     assert!(names(&path.join("volumes")).is_empty() && names(&path.join("incoming")).is_empty());
-    let overlay = VolumeWanted { format: Qcow2, ..copy.clone() };
+    let overlay = VolumeRequest { format: Qcow2, ..copy.clone() };
     let path_of_overlay = pool.ensure_volume(&overlay).await.unwrap();
 
     // It holds more of its own than a copy of it finds room for.
@@ -81,8 +81,8 @@ async fn inner_full_pool() {
     let written = ["-f", "qcow2", "-c", "write -P 7 0 2M", path_of_overlay.to_str().unwrap()];
     run("qemu-io", &written);
     fs::write(path.join("ballast"), noise(1 << 20)).unwrap();
-    let original = Original { uid, snapshot: None };
-    let copy = VolumeWanted { uid: Uuid::now_v7(), ..overlay.clone() };
+    let original = CopySource { uid, snapshot: None };
+    let copy = VolumeRequest { uid: Uuid::now_v7(), ..overlay.clone() };
     assert_full(pool.ensure_copy(&copy, &original, &mut |_| ()).await);
     assert!(names(&path.join("incoming")).is_empty());
     assert_eq!(names(&path.join("volumes")).len(), 1);
@@ -92,7 +92,7 @@ async fn inner_full_pool() {
     drop((pool, importer));
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
     pool.volume(uid, Qcow2).await.unwrap();
-    let another = VolumeWanted { uid: Uuid::now_v7(), ..overlay };
+    let another = VolumeRequest { uid: Uuid::now_v7(), ..overlay };
     assert_full(pool.ensure_volume(&another).await);
     assert_eq!(names(&path.join("volumes")).len(), 1);
     pool.delete_volume(uid).await.unwrap();
@@ -102,20 +102,20 @@ async fn inner_full_pool() {
 
 #[test]
 fn a_pool_opens_on_a_full_disk() {
-    again::on_small_disk("full::inner_new_pool", 1);
+    subprocess::on_small_disk("full::inner_new_pool", 1);
 }
 
 #[tokio::test]
 #[ignore = "run by a_pool_opens_on_a_full_disk, on a small disk"]
 async fn inner_new_pool() {
-    let Some(place) = again::inner_place() else { return };
+    let Some(place) = subprocess::inner_place() else { return };
     let path = place.join("pool");
     drop(DirPool::open(&path, QemuImg::default()).await.unwrap());
     let _ = fs::write(path.join("ballast"), noise(2 << 20));
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
     assert_eq!(pool.usage().await.unwrap().free, Bytes(0));
-    let base: Option<Base> = None;
-    let wanted = VolumeWanted { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::gib(1), base };
+    let base: Option<BackingImage> = None;
+    let wanted = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::gib(1), base };
     assert_full(pool.ensure_volume(&wanted).await);
 }
 

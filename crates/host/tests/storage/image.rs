@@ -11,7 +11,7 @@ use futures::StreamExt;
 use novacron_host::cloud_init::iso;
 use novacron_host::hypervisor::Boot;
 use novacron_host::image::{ImageFiles, Importer, Limits, Source};
-use novacron_host::storage::{DirPool, Pool, QemuImg, VolumeWanted};
+use novacron_host::storage::{DirPool, Pool, QemuImg, VolumeRequest};
 use novacron_model::image::{ImageFormat, ImageKind};
 use novacron_model::task::Live;
 use novacron_model::units::Bytes;
@@ -155,7 +155,7 @@ async fn volumes_lie_over_a_raw_image() {
     let files = importer(&place).import(Uuid::now_v7(), upload(&*raw), None, &quiet).await.unwrap();
     for format in [DiskFormat::Qcow2, DiskFormat::Raw] {
         let size = Bytes::mib(2);
-        let wanted = VolumeWanted { uid: Uuid::now_v7(), format, size, base: files.disk.clone() };
+        let wanted = VolumeRequest { uid: Uuid::now_v7(), format, size, base: files.disk.clone() };
         let volume = place.pool.ensure_volume(&wanted).await.unwrap();
         let out = place.dir.path().join("volume");
         let paths = [volume.to_str().unwrap(), out.to_str().unwrap()];

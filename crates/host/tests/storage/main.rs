@@ -2,22 +2,22 @@
 
 #![expect(clippy::unwrap_used, reason = "a test ends at what it does not expect")]
 
-mod again;
+mod catalogue;
 mod cloud_init;
 mod copies;
 mod crash;
 mod doctor;
 mod export;
-mod foreign;
+mod foreign_formats;
 mod full;
-mod handed;
 mod hostile;
 mod image;
-mod part;
+mod local_file;
 mod pool;
-mod published;
+mod resumable_upload;
 mod shared;
-mod shipped;
+mod subprocess;
 mod tool;
+mod transfer;
 mod web;
 mod whole_vm;

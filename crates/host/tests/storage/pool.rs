@@ -6,7 +6,7 @@ use std::path::Path;
 
 use async_trait::async_trait;
 use novacron_host::storage::contract::Fixture;
-use novacron_host::storage::{Base, DirPool, Pool, QemuImg, VolumeWanted};
+use novacron_host::storage::{BackingImage, DirPool, Pool, QemuImg, VolumeRequest};
 use novacron_model::Code;
 use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat::{self, Qcow2, Raw};
@@ -26,12 +26,12 @@ impl Fixture for Directory {
 
 novacron_host::pool_contract!(Directory(tempfile::tempdir().unwrap()));
 
-fn wanted(format: DiskFormat, size: Bytes, base: Option<Base>) -> VolumeWanted {
-    VolumeWanted { uid: Uuid::now_v7(), format, size, base }
+fn wanted(format: DiskFormat, size: Bytes, base: Option<BackingImage>) -> VolumeRequest {
+    VolumeRequest { uid: Uuid::now_v7(), format, size, base }
 }
 
 /// An image of 3 MiB with noise in it, published in the pool.
-pub async fn image(pool: &DirPool) -> (Uuid, Base) {
+pub async fn image(pool: &DirPool) -> (Uuid, BackingImage) {
     let image = Uuid::now_v7();
     let work = pool.staging(image).join("work");
     fs::create_dir_all(&work).unwrap();
@@ -43,7 +43,7 @@ pub async fn image(pool: &DirPool) -> (Uuid, Base) {
     fs::remove_file(&raw).unwrap();
     pool.publish_image(image, &work).await.unwrap();
     let path = pool.image(image).await.unwrap().unwrap().join("disk.qcow2");
-    (image, Base { path, format: Qcow2 })
+    (image, BackingImage { path, format: Qcow2 })
 }
 
 #[tokio::test]
@@ -180,23 +180,23 @@ async fn only_what_a_migration_has_brought_goes_with_it() {
     let [first, second] = [Uuid::now_v7(), Uuid::now_v7()];
     let own = wanted(Raw, Bytes::mib(1), None);
     pool.ensure_volume(&own).await.unwrap();
-    let refused = pool.expect_volume(own.uid, first).await.unwrap_err();
+    let refused = pool.prepare_incoming(own.uid, first).await.unwrap_err();
     assert_eq!(refused.code, Code::Conflict);
-    pool.forgo_volume(own.uid, first).await.unwrap();
+    pool.discard_incoming(own.uid, first).await.unwrap();
     assert!(pool.volume(own.uid, Raw).await.is_ok(), "it was there before");
 
     let come = wanted(Raw, Bytes::mib(1), None);
     for _ in 0..2 {
-        pool.expect_volume(come.uid, first).await.unwrap();
+        pool.prepare_incoming(come.uid, first).await.unwrap();
         assert!(pool.volume(come.uid, Raw).await.is_err(), "an earlier try is in the way");
         pool.ensure_volume(&come).await.unwrap();
     }
-    assert!(pool.expect_volume(come.uid, second).await.is_err());
-    pool.forgo_volume(come.uid, second).await.unwrap();
+    assert!(pool.prepare_incoming(come.uid, second).await.is_err());
+    pool.discard_incoming(come.uid, second).await.unwrap();
     assert!(pool.volume(come.uid, Raw).await.is_ok());
-    pool.forgo_volume(come.uid, first).await.unwrap();
+    pool.discard_incoming(come.uid, first).await.unwrap();
     assert!(pool.volume(come.uid, Raw).await.is_err());
-    pool.expect_volume(come.uid, second).await.unwrap();
+    pool.prepare_incoming(come.uid, second).await.unwrap();
 }
 
 #[tokio::test]

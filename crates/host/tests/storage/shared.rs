@@ -6,7 +6,7 @@ use std::path::Path;
 use async_trait::async_trait;
 use novacron_host::storage::contract::Fixture;
 use novacron_host::storage::{
-    Base, Claim, DirPool, ExportWanted, Pool, QemuImg, Share, VolumeWanted,
+    BackingImage, Claim, DirPool, ExportRequest, Pool, QemuImg, SharedPoolMember, VolumeRequest,
 };
 use novacron_model::vm::ERA;
 use novacron_model::volume::DiskFormat::{Qcow2, Raw};
@@ -18,8 +18,8 @@ use crate::tool::{info, names, noise, place};
 
 const POOL: Uuid = Uuid::from_u128(7);
 
-fn share(node: &str) -> Share {
-    Share { pool: POOL, node: node.to_owned() }
+fn share(node: &str) -> SharedPoolMember {
+    SharedPoolMember { pool: POOL, node: node.to_owned() }
 }
 
 async fn open(path: &Path, node: &str) -> Result<DirPool, Error> {
@@ -64,7 +64,7 @@ async fn only_the_marked_directory_is_the_pool() {
     DirPool::mark(path.to_owned(), share("a")).await.unwrap();
     let pool = open(path, "b").await.unwrap();
     assert!(pool.usage().await.is_ok());
-    let other = Share { pool: Uuid::from_u128(8), node: "b".to_owned() };
+    let other = SharedPoolMember { pool: Uuid::from_u128(8), node: "b".to_owned() };
     let says = format!("{} belongs to another pool", path.display());
     for refused in [
         DirPool::open_shared(path, QemuImg::default(), other.clone()).await.map(drop),
@@ -79,7 +79,7 @@ async fn only_the_marked_directory_is_the_pool() {
     fs::rename(path, &aside).unwrap();
     fs::create_dir(path).unwrap();
     assert!(pool.usage().await.unwrap_err().message.contains("no marker"));
-    let wanted = VolumeWanted { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
+    let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
     assert!(pool.ensure_volume(&wanted).await.is_err());
     assert_eq!(names(path), Vec::<String>::new());
     fs::remove_dir(path).unwrap();
@@ -111,7 +111,7 @@ async fn a_node_that_starts_sweeps_its_own_things_alone() {
 #[tokio::test]
 async fn of_two_nodes_that_make_a_volume_the_first_counts() {
     let (_dir, a, b) = two().await;
-    let wanted = VolumeWanted { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
+    let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
     // b is about to give its file the name, and a is faster.
     let late = b.staging(Uuid::now_v7());
     fs::create_dir(&late).unwrap();
@@ -127,7 +127,7 @@ async fn of_two_nodes_that_make_a_volume_the_first_counts() {
 #[tokio::test]
 async fn a_vm_does_not_open_its_disk_under_an_epoch_that_is_over() {
     let (dir, a, b) = two().await;
-    let wanted = VolumeWanted { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
+    let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
     a.ensure_volume(&wanted).await.unwrap();
     let of = |vm: u128, epoch| Claim { vm: Uuid::from_u128(vm), epoch };
     let folder = dir.path().join("epochs").join(POOL.to_string());
@@ -162,9 +162,9 @@ async fn a_disk_lies_over_an_image_only_where_all_nodes_have_it() {
     let local = place().await;
     let (_, elsewhere) = image(&local.pool).await;
     let (_, here) = image(&a).await;
-    let make = async |base: &Base| {
+    let make = async |base: &BackingImage| {
         let (uid, base) = (Uuid::now_v7(), Some(base.clone()));
-        let wanted = VolumeWanted { uid, format: Qcow2, size: Bytes::mib(9), base };
+        let wanted = VolumeRequest { uid, format: Qcow2, size: Bytes::mib(9), base };
         (uid, a.ensure_volume(&wanted).await.unwrap())
     };
     let (_, over) = make(&here).await;
@@ -175,7 +175,7 @@ async fn a_disk_lies_over_an_image_only_where_all_nodes_have_it() {
     assert!(about["backing-filename"].is_null(), "{about}");
     drop(local);
     let export =
-        ExportWanted { volume: uid, format: Qcow2, backing: None, snapshot: None, into: Raw };
+        ExportRequest { volume: uid, format: Qcow2, backing: None, snapshot: None, into: Raw };
     b.export_volume(&export).await.unwrap();
     let out = dir.path().join("out");
     let (from, to) = (copy.to_str().unwrap(), out.to_str().unwrap());
@@ -186,16 +186,16 @@ async fn a_disk_lies_over_an_image_only_where_all_nodes_have_it() {
 #[tokio::test]
 async fn a_deleted_pool_leaves_its_directory_to_others_once_it_is_empty() {
     let (dir, a, b) = two().await;
-    let wanted = VolumeWanted { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
+    let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
     a.ensure_volume(&wanted).await.unwrap();
-    a.give_up().await.unwrap();
+    a.release_pool().await.unwrap();
     assert!(b.volume(wanted.uid, Raw).await.is_ok());
     assert!(b.usage().await.is_ok(), "something lies there: it stays the pool's");
     a.delete_volume(wanted.uid).await.unwrap();
-    a.give_up().await.unwrap();
-    b.give_up().await.unwrap();
-    let other = Share { pool: Uuid::from_u128(8), node: "b".to_owned() };
+    a.release_pool().await.unwrap();
+    b.release_pool().await.unwrap();
+    let other = SharedPoolMember { pool: Uuid::from_u128(8), node: "b".to_owned() };
     DirPool::mark(dir.path().to_owned(), other).await.unwrap();
-    a.give_up().await.unwrap();
+    a.release_pool().await.unwrap();
     assert!(dir.path().join("novacron-pool").exists(), "it is another's now");
 }

@@ -94,7 +94,7 @@ impl Hardware {
     pub fn live_changes_after(&self, begun: &[BegunChange], wanted: &Self) -> Vec<LiveChange> {
         let mut changes = self.live_changes(wanted);
         for begun in begun {
-            if let Some(change) = self.make_sure(begun, wanted) {
+            if let Some(change) = self.reconcile_device(begun, wanted) {
                 changes.retain(|other| other.device() != change.device());
                 changes.push(change);
             }
@@ -104,7 +104,7 @@ impl Hardware {
 
     /// Reconciles the device of an interrupted change. Settings that need a restart are left
     /// unchanged.
-    fn make_sure(&self, begun: &BegunChange, wanted: &Self) -> Option<LiveChange> {
+    fn reconcile_device(&self, begun: &BegunChange, wanted: &Self) -> Option<LiveChange> {
         match begun {
             BegunChange::Medium(name) => {
                 let named = |cdrom: &&Cdrom| cdrom.name.as_str() == name;

@@ -75,7 +75,7 @@ pub struct Runtime {
 
 impl Runtime {
     /// Whether this status is from a previous node, and the current node has not reported yet.
-    pub fn is_past(&self, now: &Placement) -> bool {
+    pub fn is_stale(&self, now: &Placement) -> bool {
         self.epoch != 0 && self.epoch < now.epoch && !now.is_of(self.epoch)
     }
 }

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use novacron_control::scheduler::Trial;
+use novacron_control::scheduler::Simulation;
 use novacron_model::project::PlacementPolicy;
 
 use crate::fleet::{self, Size};
@@ -11,7 +11,7 @@ use crate::trace::Arrivals;
 
 /// Decisions a second.
 pub fn rate(nodes: usize, size: Size, vms: usize) -> Result<f64> {
-    let mut trial = Trial::of(&fleet::state(nodes, size)?, PlacementPolicy::Spread);
+    let mut trial = Simulation::of(&fleet::state(nodes, size)?, PlacementPolicy::Spread);
     let arrivals = Arrivals::new(1, 1.0).take(vms);
     let vms: Result<Vec<_>> = arrivals.map(|vm| fleet::vm(vm.cpus, vm.memory)).collect();
     let vms = vms?;

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use futures::future::join_all;
 use novacron_agent::Clock;
-use novacron_control::published::Published;
+use novacron_control::catalogue::Published;
 use novacron_control::{Request, Resource};
 use novacron_leader::control_loop;
 use novacron_model::request::{Draft, DraftMeta};
@@ -25,8 +25,8 @@ use crate::trace::{Arrival, Arrivals};
 
 /// Transactions that are committed at once while the store is filled.
 const WRITERS: usize = 512;
-const LOOK: Duration = Duration::from_millis(20);
-const PATIENCE: Duration = Duration::from_mins(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 /// Placements a second.
 pub async fn rate(nodes: usize, size: Size, vms: usize) -> Result<f64> {
@@ -49,8 +49,8 @@ async fn measure(dir: &Path, nodes: usize, size: Size, vms: usize) -> Result<f64
     let planning =
         tokio::spawn(control_loop::run(store.clone(), Arc::new(SystemClock), end.clone()));
     while placed(&store.snapshot()) < i64::try_from(vms)? {
-        ensure!(began.elapsed() < PATIENCE, "{} of {vms} VMs", placed(&store.snapshot()));
-        tokio::time::sleep(LOOK).await;
+        ensure!(began.elapsed() < TIMEOUT, "{} of {vms} VMs", placed(&store.snapshot()));
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     let took = began.elapsed();
     end.cancel();

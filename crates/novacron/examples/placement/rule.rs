@@ -1,7 +1,7 @@
 //! Which host a VM gets.
 
 use anyhow::{Context, Result, bail};
-use novacron_control::scheduler::Trial;
+use novacron_control::scheduler::Simulation;
 use novacron_model::project::PlacementPolicy;
 use novacron_model::{Bytes, Object, Vm};
 
@@ -50,7 +50,7 @@ fn part(cpus: u32, memory: Bytes) -> [f64; 2] {
 
 pub enum Rule {
     /// NovaCron's own, and a VM to ask it with.
-    Binpack(Box<(Trial, Object<Vm>)>),
+    Binpack(Box<(Simulation, Object<Vm>)>),
     /// The first on which it fits.
     FirstFit,
     /// Where the least is free, CPUs and memory added up.
@@ -67,7 +67,7 @@ impl Rule {
         Ok(match name {
             "binpack" => {
                 let at = fleet::state(HOSTS as usize, Size { cpus: CPUS, memory: MEMORY })?;
-                let trial = Trial::of(&at, PlacementPolicy::Binpack);
+                let trial = Simulation::of(&at, PlacementPolicy::Binpack);
                 Self::Binpack(Box::new((trial, fleet::vm(1, Bytes(0))?)))
             }
             "first-fit" => Self::FirstFit,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use novacron_access::{Permission, Place, Rights};
+use novacron_access::{AccessScope, Permission, UserPermissions};
 use novacron_agent::Clock;
 use novacron_model::{Grant, Project, User, UserRef};
-use novacron_sim::{Hand, SystemClock};
+use novacron_sim::{SimUser, SystemClock};
 use novacron_store::{MemStore, Store, object};
 use serde_json::{from_value, json};
 use uuid::Uuid;
@@ -27,7 +27,7 @@ pub async fn micros() -> Result<Vec<f64>> {
             &mut Uuid::now_v7,
         )?)
         .await?;
-    let hand = Hand { store: store.clone(), clock: Arc::new(SystemClock) };
+    let hand = SimUser { store: store.clone(), clock: Arc::new(SystemClock) };
     let name = |number: usize| format!("n{}", number % USERS);
     for number in 0..USERS {
         hand.create::<Project>(&name(number), from_value(json!({}))?).await?;
@@ -47,7 +47,9 @@ pub async fn micros() -> Result<Vec<f64>> {
     let start = Permission::find("vm", "start").context("no such permission")?;
     let timed = questions.iter().map(|(user, project, may)| {
         let began = Instant::now();
-        let decision = Rights::of(&store.snapshot(), user).at(Place::Project(project)).has(start);
+        let decision = UserPermissions::of(&store.snapshot(), user)
+            .at(AccessScope::Project(project))
+            .has(start);
         ensure!(decision == *may, "a wrong decision");
         Ok(began.elapsed().as_secs_f64() * 1e6)
     });

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use futures::{StreamExt, TryStreamExt};
 use novacron_agent::Clock;
-use novacron_history::{Database, Keeper, Origin, copy, mirror};
+use novacron_history::{Database, HistorySync, Origin, copy, mirror};
 use novacron_lab::Postgres;
 use novacron_model::history::Stream;
 use novacron_model::{Seconds, audit};
@@ -33,7 +33,7 @@ pub async fn measure() -> Result<[Value; 2]> {
         rates[0].push(rate(&store.snapshot(), &own).await?);
         rates[1].push(rate(&own, &other).await?);
     }
-    let keeper = Keeper::new(own.clone(), store.clone(), || SystemClock.now(), Seconds(0));
+    let keeper = HistorySync::new(own.clone(), store.clone(), || SystemClock.now(), Seconds(0));
     let (began, pace) = (Instant::now(), Duration::from_millis(1));
     let watched = async {
         tokio::try_join!(lags(&own, began), lags(&other, began), commit(&store, began, pace))

@@ -3,7 +3,7 @@
 
 use hyper::{Response, StatusCode};
 use novacron_agent::AgentHandle;
-use novacron_raft::wire::{Body, refuse, streamed};
+use novacron_raft::transport::{Body, refuse, streamed};
 use uuid::Uuid;
 
 /// Path prefix for image downloads, followed by `POOL/UID`.

@@ -14,10 +14,10 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
-use novacron_model::invitation::Invitation;
+use novacron_model::join_string::JoinString;
 use novacron_model::{Image, Kind, Name, Vm, Volume};
 use novacron_pki::{ANY_MEMBER, MemberKey};
-use novacron_raft::wire::{connect_pinned, full};
+use novacron_raft::transport::{connect_pinned, full};
 use novacron_raft::{Options, RaftStore};
 use novacron_store::Store;
 use tracing::info;
@@ -32,7 +32,7 @@ const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 /// Joins the cluster that the invitation names. Does nothing if this node has already joined, so
 /// that it can be restarted with the same command line.
-pub async fn join(config: &Config, data: &DataDir, invitation: &Invitation) -> Result<()> {
+pub async fn join(config: &Config, data: &DataDir, invitation: &JoinString) -> Result<()> {
     if Membership::read(data.path())?.is_some() {
         info!("this node has already joined a cluster; the join token is ignored");
         return Ok(());
@@ -49,7 +49,7 @@ pub fn finish(data: &DataDir) -> Result<()> {
     let path = data.path();
     let Some(admission) = membership::read::<Admission>(&admitted(path))? else { return Ok(()) };
     if Membership::read(path)?.is_none() {
-        state::restore::put_aside(path, &["tls", "data.key", "history", "store"])?;
+        state::restore::move_aside(path, &["tls", "data.key", "history", "store"])?;
         if let Some(keys) = &admission.keys {
             keys::adopt(path, &admission.ca, keys)?;
         }
@@ -77,7 +77,7 @@ async fn check_empty(data: &Path, name: &Name) -> Result<()> {
     let store = RaftStore::open(&dir, Options::default()).await?;
     let at = store.snapshot();
     let count = |kind: &str| {
-        let families = novacron_control::families(&at);
+        let families = novacron_control::object_keys(&at);
         families.iter().filter(|family| family.as_str().split('/').next() == Some(kind)).count()
     };
     let kinds = [(Vm::KIND, "VMs"), (Volume::KIND, "volumes"), (Image::KIND, "images")];
@@ -102,9 +102,9 @@ pub async fn ask(
     own: String,
     data: &Path,
     name: Name,
-    invitation: &Invitation,
+    invitation: &JoinString,
 ) -> Result<Admission> {
-    let key = MemberKey::load_or_make(&membership::key_file(data))?;
+    let key = MemberKey::load_or_create(&membership::key_file(data))?;
     let request = JoinRequest {
         secret: invitation.secret.clone(),
         name,

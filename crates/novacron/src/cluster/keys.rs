@@ -10,7 +10,7 @@ use hyper::body::Incoming;
 use novacron_api::Keys;
 use novacron_model::{DataKey, Error, Keyring, Member as Listed, Object, Result};
 use novacron_pki::{Authority, member_name};
-use novacron_raft::wire::full;
+use novacron_raft::transport::full;
 use tokio::time::{Duration, timeout};
 
 use super::Member;
@@ -19,7 +19,7 @@ use crate::key_file::KeyFile;
 
 /// The endpoint that receives a new data key. The body is the raw key.
 pub const KEY: &str = "/member/key";
-const PATIENCE: Duration = Duration::from_secs(15);
+const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// All of the cluster's keys, for a member that becomes a replica.
 pub fn all(member: &Member) -> messages::Keys {
@@ -40,10 +40,10 @@ impl Keys for Member {
         &self.keys.ring
     }
 
-    async fn spread(&self, key: &DataKey, to: &[Object<Listed>]) -> Result<()> {
+    async fn distribute(&self, key: &DataKey, to: &[Object<Listed>]) -> Result<()> {
         for other in to.iter().filter(|other| other.spec.number != self.number) {
             let (node, silent) = (other.name(), |_| anyhow::anyhow!("the request timed out"));
-            let given = timeout(PATIENCE, give(self, node, key)).await.map_err(silent).flatten();
+            let given = timeout(TIMEOUT, give(self, node, key)).await.map_err(silent).flatten();
             given.map_err(|why| {
                 Error::conflict(format!(
                     "node \"{node}\" did not accept the new key, so the old one stays in use: {why}"

@@ -6,11 +6,11 @@ use async_trait::async_trait;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use hyper::body::Incoming;
-use novacron_agent::lease::{Answer, Lessor};
-use novacron_leader::Told;
+use novacron_agent::lease::{LeaseClient, RenewResponse};
+use novacron_leader::LeaseResponse;
 use novacron_model::Member as Listed;
 use novacron_pki::member_name;
-use novacron_raft::wire::{Links, full};
+use novacron_raft::transport::{PeerConnections, full};
 use novacron_raft::{Peer, RaftStore};
 use novacron_store::{Store, object};
 
@@ -22,19 +22,19 @@ pub const LEASE: &str = "/member/lease";
 const BYTES_MAX: usize = 1024;
 
 /// A replica's lease client, which sends renewals to the current leader.
-pub struct Line(pub Arc<Member>);
+pub struct LeaseTransport(pub Arc<Member>);
 
 #[async_trait]
-impl Lessor for Line {
-    async fn renew(&self) -> Answer {
-        let Ok(store) = self.0.store() else { return Answer::Refused };
+impl LeaseClient for LeaseTransport {
+    async fn renew(&self) -> RenewResponse {
+        let Ok(store) = self.0.store() else { return RenewResponse::Refused };
         let (links, own) = (&self.0.around.links, self.0.name.as_str());
         self.0.leases.renew(store, |peer| async move { ask(links, &peer, own).await }).await
     }
 }
 
 /// Asks a member to renew the lease of node `own`.
-pub async fn ask(links: &Links, peer: &Peer, own: &str) -> Option<Told> {
+pub async fn ask(links: &PeerConnections, peer: &Peer, own: &str) -> Option<LeaseResponse> {
     let uri = format!("https://{}{LEASE}", member_name(peer.number));
     let request = Request::post(uri).body(full(own.to_owned())).ok()?;
     let answer = links.request(peer, request).await.ok()?;

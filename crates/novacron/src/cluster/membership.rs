@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use novacron_model::Name;
-use novacron_raft::copies::write_whole;
+use novacron_raft::backup_retention::write_whole;
 use serde::{Deserialize, Serialize};
 
 use crate::config::Config;
@@ -47,11 +47,11 @@ impl Membership {
 
     /// Marks the state in a data directory as restored from a backup. The other members listed in
     /// that state are not this node's peers.
-    pub fn mark_alone(data: &Path) -> Result<()> {
+    pub fn mark_restored(data: &Path) -> Result<()> {
         write(&alone(data), &())
     }
 
-    pub fn is_marked_alone(data: &Path) -> bool {
+    pub fn is_marked_restored(data: &Path) -> bool {
         alone(data).exists()
     }
 

@@ -4,7 +4,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use novacron_model::member::MemberRole;
 use novacron_model::{Name, Secret};
-use novacron_store::share::Known;
+use novacron_store::view::ViewVersion;
 use novacron_store::{Key, Revision, Txn, version};
 use serde::{Deserialize, Serialize};
 
@@ -94,7 +94,7 @@ pub const CLUSTER: &str = "/worker/cluster";
 
 /// The envelope of a worker's request. `node` must match the caller's certificate.
 #[derive(Serialize, Deserialize)]
-pub struct Asked<T> {
+pub struct WorkerRequest<T> {
     pub node: Name,
     pub what: T,
 }
@@ -103,7 +103,7 @@ pub struct Asked<T> {
 pub struct Follow {
     /// The worker's advertised address.
     pub address: String,
-    pub known: Known,
+    pub known: ViewVersion,
     /// UIDs of guests that may be running on the worker.
     pub guests: Vec<String>,
     /// The newest cluster version that the worker supports.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result};
 use novacron_pki::Identity;
-use novacron_raft::wire::{self, Handler};
+use novacron_raft::transport::{self, Handler};
 use tokio::net::TcpListener;
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -47,7 +47,7 @@ impl Port {
         })?;
         let bound = listener.local_addr()?;
         let address = address::advertised(self.advertise.as_deref(), bound)?;
-        tokio::spawn(wire::serve(listener, identity.server()?, door, self.end.clone()));
+        tokio::spawn(transport::serve(listener, identity.server()?, door, self.end.clone()));
         info!(%bound, %address, "listening for other nodes");
         *open = Some(address.clone());
         Ok((address, true))

@@ -10,19 +10,19 @@ use tokio_util::sync::CancellationToken;
 use tracing::error;
 
 /// Interval for checking whether this member is still a voter.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a removed member waits to be taken out of the Raft voters.
-const VOTE_PATIENCE: Duration = Duration::from_mins(1);
+const VOTE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// Cancels `end` once this node has been removed and is no longer a voter. The wait lets a removed
 /// leader hand over leadership first.
-pub async fn watch_own(store: Arc<RaftStore>, name: String, end: CancellationToken) {
+pub async fn stop_when_removed(store: Arc<RaftStore>, name: String, end: CancellationToken) {
     let mut watch = follow(&store);
     loop {
         let gone =
             object::get::<Member>(&store.snapshot(), None, &name).is_ok_and(|own| own.is_none());
         if gone {
-            let rid = tokio::time::timeout(VOTE_PATIENCE, rid_of_vote(&store));
+            let rid = tokio::time::timeout(VOTE_TIMEOUT, rid_of_vote(&store));
             // The other members may be unreachable, so the wait has a timeout.
             let _ = end.run_until_cancelled(rid).await;
             error!(
@@ -41,7 +41,7 @@ pub async fn watch_own(store: Arc<RaftStore>, name: String, end: CancellationTok
 
 async fn rid_of_vote(store: &RaftStore) {
     while store.known_voters().contains(&store.number()) {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -13,14 +13,14 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use novacron_agent::Secrets;
-use novacron_agent::lease::{Answer, Lessor};
-use novacron_api::{Upwards, gateway};
+use novacron_agent::lease::{LeaseClient, RenewResponse};
+use novacron_api::{Upstream, gateway};
 use novacron_model::{Code, Error, Name, Result, Secret};
 use novacron_pki::member_name;
-use novacron_raft::wire::{Links, Service, full};
+use novacron_raft::transport::{PeerConnections, Service, full};
 use novacron_raft::{CallError, Peer};
-use novacron_store::share::{Committed, Known, Patch};
-use novacron_store::{CommitError, Key, Revision, Txn, Voters, version};
+use novacron_store::view::{Committed, Patch, ViewVersion};
+use novacron_store::{CommitError, Key, ReplicaClient, Revision, Txn, version};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::time::{Instant, sleep, timeout};
@@ -30,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
 use super::leases;
-use super::messages::{Asked, COMMIT, Contact, FOLLOW, Follow, SECRET, Unseal, Write};
+use super::messages::{COMMIT, Contact, FOLLOW, Follow, SECRET, Unseal, WorkerRequest, Write};
 
 /// Delay before trying the next replica.
 const MOMENT: Duration = Duration::from_millis(10);
@@ -42,7 +42,7 @@ const SILENCE: Duration = Duration::from_secs(6);
 /// How long a transaction waits for a replica to accept it.
 const SEARCH: Duration = Duration::from_secs(10);
 /// How long the replica may take to respond.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// Maximum patch size. The first patch contains all the state that a node sees.
 const FRAME_BYTES_MAX: usize = 256 << 20;
@@ -57,15 +57,15 @@ pub struct Uplink {
     /// Sent with each new stream. The replica checks who owns these guests, because in its state
     /// they may belong to other nodes.
     guests: Guests,
-    links: Arc<Links>,
-    copies: Mutex<Copies>,
+    links: Arc<PeerConnections>,
+    copies: Mutex<Replicas>,
     /// Cancelled when this node is removed from the cluster.
     pub removed: CancellationToken,
 }
 
 /// The known replicas.
 #[derive(Default)]
-struct Copies {
+struct Replicas {
     /// The replica in use comes first.
     known: VecDeque<Peer>,
     /// The leader's member number, if known.
@@ -74,7 +74,7 @@ struct Copies {
     tried: usize,
 }
 
-impl Copies {
+impl Replicas {
     fn turn(&mut self) {
         if !self.known.is_empty() {
             self.known.rotate_left(1);
@@ -83,7 +83,7 @@ impl Copies {
 
     /// The replica to ask for a lease: the leader if known, otherwise each in turn. The leader is
     /// forgotten until a response confirms it again.
-    fn lessor(&mut self) -> Option<Peer> {
+    fn lease_client(&mut self) -> Option<Peer> {
         let leader = self.leader.take();
         let known = self.known.iter().find(|peer| Some(peer.number) == leader);
         if known.is_some() {
@@ -95,7 +95,7 @@ impl Copies {
 }
 
 impl Uplink {
-    pub fn new(node: Name, address: String, guests: Guests, links: Arc<Links>) -> Self {
+    pub fn new(node: Name, address: String, guests: Guests, links: Arc<PeerConnections>) -> Self {
         let (copies, removed) = (Mutex::default(), CancellationToken::new());
         Self { node, address, guests, links, copies, removed }
     }
@@ -116,7 +116,7 @@ impl Uplink {
         copies.known = known;
     }
 
-    fn lock(&self) -> MutexGuard<'_, Copies> {
+    fn lock(&self) -> MutexGuard<'_, Replicas> {
         self.copies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -131,7 +131,7 @@ impl Uplink {
         what: &impl Serialize,
     ) -> std::result::Result<Response<Incoming>, CallError> {
         let not_sent = |error: &dyn std::fmt::Display| CallError::NotSent(error.to_string());
-        let asked = Asked { node: self.node.clone(), what };
+        let asked = WorkerRequest { node: self.node.clone(), what };
         let body = serde_json::to_vec(&asked).map_err(|error| not_sent(&error))?;
         let request = Request::post(format!("https://{}{path}", member_name(peer.number)));
         let request = request.body(full(body)).map_err(|error| not_sent(&error))?;
@@ -160,14 +160,14 @@ impl Uplink {
             let body = body.map_err(|error| silent(&error))?.to_bytes();
             serde_json::from_slice(&body).map_err(|error| silent(&error))
         };
-        timeout(PATIENCE, asked).await.map_err(|_| silent(&"request timed out"))?
+        timeout(TIMEOUT, asked).await.map_err(|_| silent(&"request timed out"))?
     }
 
     /// Streams patches from `peer` until it goes silent.
     async fn begin(
         &self,
         peer: &Peer,
-        known: &Known,
+        known: &ViewVersion,
     ) -> std::result::Result<BoxStream<'static, Patch>, CallError> {
         let (address, guests) = (self.address.clone(), (self.guests)());
         let follow = Follow { address, known: known.clone(), guests, knows: version::KNOWN };
@@ -191,7 +191,7 @@ impl Uplink {
         Ok(patches.boxed())
     }
 
-    async fn find(&self, known: Known) -> BoxStream<'static, Patch> {
+    async fn find(&self, known: ViewVersion) -> BoxStream<'static, Patch> {
         loop {
             let count = self.lock().known.len();
             for _ in 0..count {
@@ -215,7 +215,7 @@ impl Uplink {
         let outcome = loop {
             let outcome = match self.first() {
                 Some(peer) => {
-                    timeout(PATIENCE, self.write_to(&peer, &write)).await.unwrap_or_else(|_| {
+                    timeout(TIMEOUT, self.write_to(&peer, &write)).await.unwrap_or_else(|_| {
                         Err(CallError::NoAnswer(format!("{peer} did not respond in time")))
                     })
                 }
@@ -250,8 +250,8 @@ fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
 }
 
-impl Voters for Uplink {
-    fn follow(&self, known: Known) -> BoxFuture<'_, BoxStream<'static, Patch>> {
+impl ReplicaClient for Uplink {
+    fn follow(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
         async move {
             if known.revision > 0 {
                 // The previous replica's stream has ended, so try the next one.
@@ -267,19 +267,19 @@ impl Voters for Uplink {
         self.write(since, txn).boxed()
     }
 
-    fn patience(&self) -> BoxFuture<'static, ()> {
-        sleep(PATIENCE).boxed()
+    fn commit_timeout(&self) -> BoxFuture<'static, ()> {
+        sleep(TIMEOUT).boxed()
     }
 }
 
 #[async_trait]
-impl Lessor for Uplink {
-    async fn renew(&self) -> Answer {
-        let Some(peer) = self.lock().lessor() else { return Answer::Refused };
+impl LeaseClient for Uplink {
+    async fn renew(&self) -> RenewResponse {
+        let Some(peer) = self.lock().lease_client() else { return RenewResponse::Refused };
         let told = leases::ask(&self.links, &peer, self.node.as_str()).await;
         let granted = told.as_ref().and_then(|told| told.granted);
         self.lock().leader = granted.map(|_| peer.number).or(told.and_then(|told| told.leader));
-        granted.map_or(Answer::Refused, Answer::Granted)
+        granted.map_or(RenewResponse::Refused, RenewResponse::Granted)
     }
 }
 
@@ -291,7 +291,7 @@ impl Secrets for Uplink {
 }
 
 #[async_trait]
-impl Upwards for Uplink {
+impl Upstream for Uplink {
     async fn connect(&self) -> Result<Box<dyn gateway::Duplex>> {
         let known = self.lock().known.clone();
         let mut why = Error::new(Code::Unavailable, "no replica is known");

@@ -14,12 +14,12 @@ use novacron_store::{Snapshot, Store, object};
 use super::{Member, address};
 
 /// Implements the API's `Cluster` trait for a replica.
-pub struct Door {
+pub struct ReplicaClusterApi {
     pub member: Arc<Member>,
 }
 
 #[async_trait]
-impl Cluster for Door {
+impl Cluster for ReplicaClusterApi {
     async fn view(&self) -> ClusterView {
         let Ok(store) = self.member.store() else { return ClusterView::of(None, 0, Vec::new()) };
         let seen = store.members().await;

@@ -14,40 +14,40 @@ use hyper::body::Incoming;
 use hyper::{Method, Request, Response, StatusCode};
 use novacron_agent::AgentHandle;
 use novacron_api::{Cluster, ForMembers, Invite};
-use novacron_model::{ClusterView, Error, Invitation, Member as Listed, Name, key};
+use novacron_model::{ClusterView, Error, JoinString, Member as Listed, Name, key};
 use novacron_pki::{Identity, MemberKey};
 use novacron_raft::RaftStore;
-use novacron_raft::wire::{Body, Caller, Handler, Links, refuse};
+use novacron_raft::transport::{Body, Caller, Handler, PeerConnections, refuse};
 use novacron_store::{Selection, Snapshot, Store, object};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::warn;
 
-use super::around::Around;
 use super::images::IMAGES;
-use super::inside::{Inside, Visitor};
 use super::messages::{CERTIFICATE, CLUSTER, Contact, Credentials, KEYS, to_bytes, to_text};
+use super::peers::PeerDirectory;
 use super::port::Port;
+use super::services::{PeerCaller, PeerServices};
 use super::uplink::{Guests, Uplink};
-use super::{Membership, RENEWED, joining, keys, membership};
+use super::{CERT_RENEWAL_INTERVAL, Membership, joining, keys, membership};
 use crate::config::Config;
-use crate::nodes::Surroundings;
+use crate::nodes::AgentDeps;
 
 /// Delay before retrying a failed request to a voter.
 const AGAIN: Duration = Duration::from_secs(10);
 /// How long to wait for an unknown caller to appear in the local state. The patch that lists it may
 /// still be in transit.
 const NEWS: Duration = Duration::from_secs(3);
-const LOOK: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 pub struct Worker {
     data: PathBuf,
     number: u64,
     key: MemberKey,
     identity: Identity,
-    pub around: Arc<Around>,
-    inside: Inside,
+    pub around: Arc<PeerDirectory>,
+    inside: PeerServices,
     port: Port,
     pub uplink: Arc<Uplink>,
 }
@@ -60,9 +60,9 @@ impl Worker {
         guests: Guests,
     ) -> Result<Arc<Self>> {
         let credentials = stored(data)?;
-        let key = MemberKey::load_or_make(&membership::key_file(data))?;
+        let key = MemberKey::load_or_create(&membership::key_file(data))?;
         let identity = identify(&credentials, &key)?;
-        let links = Arc::new(Links::new(identity.client()?));
+        let links = Arc::new(PeerConnections::new(identity.client()?));
         let (name, address) = (membership.name.clone(), joining::own_address(config)?);
         let uplink = Uplink::new(name, address, guests, links.clone());
         uplink.know(&credentials.copies, membership.number);
@@ -71,15 +71,15 @@ impl Worker {
             number: membership.number,
             key,
             identity,
-            around: Around::new(links),
-            inside: Inside::default(),
+            around: PeerDirectory::new(links),
+            inside: PeerServices::default(),
             port: Port::new(config),
             uplink: Arc::new(uplink),
         }))
     }
 
     pub async fn listen(self: &Arc<Self>) -> Result<()> {
-        let door = Arc::new(Door { worker: self.clone() });
+        let door = Arc::new(WorkerRpcHandler { worker: self.clone() });
         self.port.open(&self.identity, door).await.map(drop)
     }
 
@@ -93,8 +93,8 @@ impl Worker {
         self.inside.serve_agent(agent);
     }
 
-    pub fn surroundings(&self) -> Surroundings {
-        Surroundings {
+    pub fn agent_deps(&self) -> AgentDeps {
+        AgentDeps {
             node: self.uplink.node.clone(),
             neighbours: self.around.clone(),
             lessor: self.uplink.clone(),
@@ -117,7 +117,7 @@ impl Worker {
                     sleep(AGAIN).await;
                     continue;
                 }
-                (known, due) = (Some(now), Instant::now() + RENEWED);
+                (known, due) = (Some(now), Instant::now() + CERT_RENEWAL_INTERVAL);
             }
             let own = self.around.member(self.number);
             if own.is_some_and(|own| own.spec.replica && own.spec.role.may_vote()) {
@@ -151,11 +151,16 @@ impl Worker {
 }
 
 /// Joins as a worker that accepts no connections, and returns its uplink. `data` holds its key.
-pub async fn enlist(data: &Path, name: Name, own: String, token: &Invitation) -> Result<Uplink> {
+pub async fn join_as_worker(
+    data: &Path,
+    name: Name,
+    own: String,
+    token: &JoinString,
+) -> Result<Uplink> {
     let admission = joining::ask(own.clone(), data, name.clone(), token).await?;
     let credentials = admission.worker.context("the join token is not a worker token")?;
-    let key = MemberKey::load_or_make(&membership::key_file(data))?;
-    let links = Arc::new(Links::new(identify(&credentials, &key)?.client()?));
+    let key = MemberKey::load_or_create(&membership::key_file(data))?;
+    let links = Arc::new(PeerConnections::new(identify(&credentials, &key)?.client()?));
     let uplink = Uplink::new(name, own, Box::new(Vec::<String>::new), links);
     uplink.know(&credentials.copies, admission.number);
     Ok(uplink)
@@ -189,11 +194,11 @@ fn copies(at: &Snapshot) -> Vec<Contact> {
 }
 
 /// The RPC handler of a worker's cluster port, which serves its API, its agent and its images.
-struct Door {
+struct WorkerRpcHandler {
     worker: Arc<Worker>,
 }
 
-impl Handler for Door {
+impl Handler for WorkerRpcHandler {
     fn handle(
         self: Arc<Self>,
         caller: Caller,
@@ -201,7 +206,7 @@ impl Handler for Door {
     ) -> BoxFuture<'static, Response<Body>> {
         async move {
             let known = match caller {
-                Caller::Member(number) => timeout(NEWS, self.visitor(number)).await.ok(),
+                Caller::Member(number) => timeout(NEWS, self.peer_caller(number)).await.ok(),
                 Caller::Stranger => None,
             };
             let Some(visitor) = known else {
@@ -223,24 +228,24 @@ impl Handler for Door {
     }
 }
 
-impl Door {
+impl WorkerRpcHandler {
     /// Waits until the member with this number appears in the local state.
-    async fn visitor(&self, number: u64) -> Visitor {
+    async fn peer_caller(&self, number: u64) -> PeerCaller {
         loop {
             if let Some(member) = self.worker.around.member(number) {
                 let node = Name::new(member.name()).ok();
-                return Visitor { node, replica: member.spec.replica };
+                return PeerCaller { node, replica: member.spec.replica };
             }
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
 
 /// Implements the API's `Cluster` trait for a worker by querying a replica.
-pub struct Seen(pub Arc<Uplink>);
+pub struct WorkerClusterApi(pub Arc<Uplink>);
 
 #[async_trait]
-impl Cluster for Seen {
+impl Cluster for WorkerClusterApi {
     async fn view(&self) -> ClusterView {
         let seen = self.0.ask(CLUSTER, &()).await;
         seen.unwrap_or_else(|_| ClusterView::of(None, 0, Vec::new()))

@@ -15,7 +15,7 @@ use tracing::{error, info, warn};
 use uuid::Uuid;
 
 use super::{Args, announce, api_config};
-use crate::cluster::{Membership, Others, Seen, Worker};
+use crate::cluster::{Membership, NodeRouter, Worker, WorkerClusterApi};
 use crate::config::Config;
 use crate::data_dir::DataDir;
 use crate::gateway::LocalGateway;
@@ -45,7 +45,7 @@ pub async fn serve(
     let following = store.clone();
     let following = tokio::spawn(async move { following.run().await });
     tokio::spawn(end_with_membership(worker.clone(), end.clone()));
-    let served = match end.run_until_cancelled(first_look(&store)).await {
+    let served = match end.run_until_cancelled(first_sync(&store)).await {
         Some(()) => work(config, data, &worker, shared, log, end).await,
         None => Ok(()),
     };
@@ -53,13 +53,13 @@ pub async fn serve(
     following.abort();
     store.close();
     served?;
-    if end.is_cancelled() { Ok(()) } else { Err(start_anew()) }
+    if end.is_cancelled() { Ok(()) } else { Err(reexec()) }
 }
 
 /// Re-executes this process with the same arguments, so that it starts in the role now stored in
 /// its data directory. Guests see an ordinary daemon restart; a service manager sees none. Returns
 /// only if the exec fails.
-fn start_anew() -> anyhow::Error {
+fn reexec() -> anyhow::Error {
     // Prefer the file's path, which keeps the process name, unless an upgrade has replaced it.
     let named = std::env::current_exe().ok().filter(|program| program.exists());
     let program = named.unwrap_or_else(|| "/proc/self/exe".into());
@@ -74,7 +74,7 @@ fn guests(data: &Path) -> Vec<String> {
     names.filter(|name| Uuid::parse_str(name).is_ok()).collect()
 }
 
-async fn first_look(store: &RemoteStore) {
+async fn first_sync(store: &RemoteStore) {
     if tokio::time::timeout(SEARCH, store.filled()).await.is_err() {
         warn!("waiting for a voter: none of the known voters responds");
         store.filled().await;
@@ -97,7 +97,7 @@ async fn work(
     log: LogRing,
     end: &CancellationToken,
 ) -> Result<()> {
-    let agent = nodes::real(config, data, worker.surroundings(), &store).await?;
+    let agent = nodes::real(config, data, worker.agent_deps(), &store).await?;
     let served = match api(config, data, worker, store.clone(), &agent, log).await {
         Ok(api) => {
             worker.serve(api.for_members(), agent.clone());
@@ -132,8 +132,8 @@ async fn api(
     let here = [node.clone()].into();
     let api = ApiConfig {
         upwards: Some(worker.uplink.clone()),
-        cluster: Arc::new(Seen(worker.uplink.clone())),
-        nodes: Arc::new(Others { around: worker.around.clone(), here }),
+        cluster: Arc::new(WorkerClusterApi(worker.uplink.clone())),
+        nodes: Arc::new(NodeRouter { around: worker.around.clone(), here }),
         ..api_config(config, data, node, None)
     };
     api.readiness.set(true);

@@ -53,7 +53,7 @@ pub fn run(args: &RecoverArgs, globals: &Globals) -> Result<()> {
         let store = part.join("new/store");
         restore::private(&store)?;
         let options = Options { node: own.number, ..Options::default() };
-        survivor.begin_anew(&store, &options, &first)?;
+        survivor.create_store(&store, &options, &first)?;
         Ok(sync_dir(&part.join("new"))?)
     })?;
     if let Some(replaced) = replaced {

@@ -17,7 +17,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
 use novacron_cli::{Globals, RestoreArgs};
-use novacron_raft::{Backup, Options, copies};
+use novacron_raft::{Backup, Options, backup_retention};
 
 use super::{FILES, sync_dir};
 use crate::cluster::Membership;
@@ -104,9 +104,9 @@ fn prepare(backup: &Backup, part: &Path) -> Result<()> {
     for (name, content) in &backup.head.files {
         let path = new.join(name);
         private(path.parent().unwrap_or(&new))?;
-        copies::write_whole(&path, |file| file.write_all(content))?;
+        backup_retention::write_whole(&path, |file| file.write_all(content))?;
     }
-    Membership::mark_alone(&new)?;
+    Membership::mark_restored(&new)?;
     backup.restore(&new.join("store"), &Options::default())?;
     for dir in [new.join("tls"), new.join("cluster"), new.join("store"), new, part.to_owned()] {
         if dir.exists() {
@@ -159,7 +159,7 @@ fn put_in_place(path: &Path, ready: &Path) -> io::Result<Option<PathBuf>> {
 }
 
 /// Moves the named entries to a timestamped directory. Does nothing unless the last name exists.
-pub fn put_aside(data: &Path, names: &[&str]) -> io::Result<()> {
+pub fn move_aside(data: &Path, names: &[&str]) -> io::Result<()> {
     if names.last().is_none_or(|last| !data.join(last).exists()) {
         return Ok(());
     }

@@ -4,7 +4,7 @@
 //! serves clients at the address `CLIENTS`, and other members at the `MEMBER` address with its
 //! `NUMBER`, counted from 1. The first member bootstraps the cluster; all are voters.
 
-mod door;
+mod etcd_api;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -18,8 +18,8 @@ use futures::future::BoxFuture;
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use novacron_pki::{ANY_MEMBER, Authority, Identity, MemberKey, Purpose, member_name};
-use novacron_raft::wire::{Body, Caller, Handler, Links, refuse, serve};
-use novacron_raft::{Options, RaftStore, Wanted};
+use novacron_raft::transport::{Body, Caller, Handler, PeerConnections, refuse, serve};
+use novacron_raft::{DesiredMembership, Options, RaftStore};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tracing::subscriber::NoSubscriber;
@@ -35,9 +35,9 @@ const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// Handles other members' calls once the store is open.
 #[derive(Default)]
-struct Door(OnceLock<Arc<RaftStore>>);
+struct EtcdApi(OnceLock<Arc<RaftStore>>);
 
-impl Handler for Door {
+impl Handler for EtcdApi {
     fn handle(
         self: Arc<Self>,
         _caller: Caller,
@@ -66,15 +66,15 @@ async fn main() -> Result<()> {
     let (_, address) =
         (1..).zip(members).find(|(other, _)| *other == number).ok_or("no address")?;
     let listener = TcpListener::bind(address).await?;
-    let door = Arc::<Door>::default();
+    let door = Arc::<EtcdApi>::default();
     tokio::spawn(serve(listener, identity.server()?, door.clone(), CancellationToken::new()));
     let options = Options { node: number, found: number == 1, ..Options::default() };
-    let links = Arc::new(Links::new(identity.client()?));
+    let links = Arc::new(PeerConnections::new(identity.client()?));
     let store = RaftStore::open_member(&own.join("store"), options, links).await?;
     // Set only once, here.
     let _ = door.0.set(store.clone());
     let members: BTreeMap<u64, String> = (1..).zip(members.iter().cloned()).collect();
-    let wanted = Wanted { voters: members.keys().copied().collect(), members };
+    let wanted = DesiredMembership { voters: members.keys().copied().collect(), members };
     while store.known_voters() != wanted.voters {
         // Only the leader applies changes, and the leader may change.
         let _ = store.step_towards(&wanted).await;
@@ -89,11 +89,11 @@ async fn identity(dir: &Path, own: &Path, number: u64) -> Result<Identity> {
     let ca = loop {
         match Authority::load(&dir) {
             Ok(Some(ca)) => break ca,
-            _ if number == 1 => break Authority::load_or_make(&dir)?,
+            _ if number == 1 => break Authority::load_or_create(&dir)?,
             _ => tokio::time::sleep(LOOK_EVERY).await,
         }
     };
-    let key = MemberKey::load_or_make(&own.join("member.key"))?;
+    let key = MemberKey::load_or_create(&own.join("member.key"))?;
     let names = vec![member_name(number), ANY_MEMBER.to_owned()];
     let certificate = ca.issue(&key.public(), names, Purpose::Member, LASTS)?;
     Ok(Identity::new(ca.certificate().clone(), &key, certificate)?)
@@ -104,6 +104,6 @@ async fn serve_clients(at: SocketAddr, store: Arc<RaftStore>) -> Result<()> {
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        tokio::spawn(door::serve(stream, store.clone()));
+        tokio::spawn(etcd_api::serve(stream, store.clone()));
     }
 }

@@ -13,7 +13,7 @@ const KEEP: usize = 64;
 
 /// The location of an entry's payload on disk.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct EntryLocation {
     pub segment: u32,
     pub offset: u32,
     pub len: u32,
@@ -36,7 +36,7 @@ pub struct Index {
     /// The log index of the first element of `places`.
     first: u64,
     /// The locations of durable entries.
-    places: VecDeque<Place>,
+    places: VecDeque<EntryLocation>,
     /// The newest entries, durable or not.
     recent: VecDeque<Entry>,
     /// Why the log can no longer be written.
@@ -48,7 +48,7 @@ pub struct Index {
 /// The entries of a range; the older ones must be read from disk.
 #[derive(Debug, Default)]
 pub struct Found {
-    pub on_disk: Vec<Place>,
+    pub on_disk: Vec<EntryLocation>,
     pub in_memory: Vec<Entry>,
 }
 
@@ -62,7 +62,7 @@ impl Index {
         purged: Option<LogId>,
         last: Option<LogId>,
         committed: Option<LogId>,
-        places: VecDeque<Place>,
+        places: VecDeque<EntryLocation>,
     ) -> Self {
         Self {
             committed,
@@ -145,7 +145,7 @@ impl Index {
         Found { on_disk: places.collect(), in_memory: inside.cloned().collect() }
     }
 
-    pub fn place(&self, index: u64) -> Option<Place> {
+    pub fn place(&self, index: u64) -> Option<EntryLocation> {
         let position = usize::try_from(index.checked_sub(self.first)?).ok()?;
         self.places.get(position).copied()
     }
@@ -165,7 +165,7 @@ impl Index {
     }
 
     /// Records that the entries from `first` on are durable at these locations.
-    pub fn placed(&mut self, first: Option<u64>, places: Vec<Place>) {
+    pub fn placed(&mut self, first: Option<u64>, places: Vec<EntryLocation>) {
         if let Some(first) = first.filter(|_| self.places.is_empty()) {
             self.first = first;
         }

@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 
 use super::frame::{self, Kind};
-use super::index::{Index, Place};
+use super::index::{EntryLocation, Index};
 use super::meta::{META, Meta};
 use super::scan::{self, Fault, Scan, scan};
 use super::segment::{Segment, Start};
@@ -96,7 +96,7 @@ fn begin(disk: &dyn Disk, options: &Options, meta: Meta) -> io::Result<Recovered
 struct Reading<'a> {
     disk: &'a dyn Disk,
     meta: Meta,
-    places: VecDeque<Place>,
+    places: VecDeque<EntryLocation>,
     /// Log index that the next entry must have; `None` before the first.
     next: Option<u64>,
     committed: Option<LogId>,
@@ -165,7 +165,7 @@ impl Reading<'_> {
                     // Segments are far below 4 GiB.
                     let [offset, len] =
                         [at, frame.payload.len()].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
-                    self.places.push_back(Place { segment: number, offset, len });
+                    self.places.push_back(EntryLocation { segment: number, offset, len });
                 }
             }
             Kind::Committed => {
@@ -223,7 +223,7 @@ fn clear(file: &dyn DiskFile, bytes: &[u8], from: usize) -> io::Result<()> {
 }
 
 /// Reads entries from their locations on disk.
-pub fn read_entries(disk: &dyn Disk, places: &[Place]) -> io::Result<Vec<Entry>> {
+pub fn read_entries(disk: &dyn Disk, places: &[EntryLocation]) -> io::Result<Vec<Entry>> {
     let mut open: Option<(u32, Arc<dyn DiskFile>)> = None;
     let mut entries = Vec::with_capacity(places.len());
     for place in places {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::frame::{self, Frame, Kind};
-use super::index::Place;
+use super::index::EntryLocation;
 use crate::disk::DiskFile;
 
 /// Payload of a segment's first frame.
@@ -46,7 +46,11 @@ impl Segment {
     }
 
     /// Writes a group of frames and syncs it; returns the locations of its entries.
-    pub fn write(&mut self, frames: &[Frame], buffer: &mut Vec<u8>) -> io::Result<Vec<Place>> {
+    pub fn write(
+        &mut self,
+        frames: &[Frame],
+        buffer: &mut Vec<u8>,
+    ) -> io::Result<Vec<EntryLocation>> {
         buffer.clear();
         let start = position(self.end)?;
         let mut places = Vec::new();
@@ -54,7 +58,7 @@ impl Segment {
             if frame.kind == Kind::Entry {
                 let offset = position(self.end + buffer.len() + frame::HEADER)?;
                 let len = position(frame.payload.len())?;
-                places.push(Place { segment: self.number, offset, len });
+                places.push(EntryLocation { segment: self.number, offset, len });
             }
             frame.write(buffer, self.number, start);
         }

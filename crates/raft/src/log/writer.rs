@@ -68,7 +68,7 @@ impl Writer {
     ) -> io::Result<Started> {
         let Recovered { meta, index, active } = recovered;
         let index = Arc::new(Mutex::new(index));
-        let mut hand = Hand {
+        let mut hand = WriterState {
             disk,
             space,
             index: index.clone(),
@@ -99,7 +99,7 @@ impl Writer {
 }
 
 /// The writer's state; it executes the commands.
-struct Hand {
+struct WriterState {
     disk: Arc<dyn Disk>,
     space: Arc<Space>,
     index: Arc<Mutex<Index>>,
@@ -110,7 +110,7 @@ struct Hand {
     failed: Box<dyn Fn(&str) + Send>,
 }
 
-impl Hand {
+impl WriterState {
     fn run(&mut self, commands: &Receiver<Command>) {
         while let Ok(command) = commands.recv() {
             self.carry_out(command);

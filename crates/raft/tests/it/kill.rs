@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use novacron_raft::{Options, RaftStore};
-use novacron_raft_sim::Chance;
+use novacron_raft_sim::Rng;
 use novacron_store::Store;
 
 use crate::ledger::{Ledger, raise};
@@ -28,7 +28,7 @@ fn options() -> Options {
 async fn kill_9_in_a_loop_loses_nothing_that_was_acknowledged() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let mut ledger = Ledger::new(WRITERS);
-    let mut chance = Chance::new(7);
+    let mut chance = Rng::new(7);
     for round in 0..ROUNDS {
         let acknowledged = run_and_kill(dir.path(), &mut ledger, 50 + chance.below(900));
         let store = RaftStore::open(dir.path(), options()).await.expect("opens");

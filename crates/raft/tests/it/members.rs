@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use novacron_raft::{Options, RaftStore};
-use novacron_raft_sim::{Chance, Cluster, quick};
+use novacron_raft_sim::{Cluster, Rng, quick};
 use novacron_store::contract::Fixture;
 use novacron_store::{CommitError, Put, Store, Txn};
 
@@ -233,7 +233,7 @@ async fn a_snapshot_of_several_parts_arrives_whole() {
 
 /// Members stop, start and are partitioned while writers write through all of them.
 async fn storm(seed: u64) {
-    let mut chance = Chance::new(seed);
+    let mut chance = Rng::new(seed);
     let mut cluster = Cluster::of(3, Options { snapshot_entries: 40, ..quick() }).await;
     let mut ledger = Ledger::new(3);
     for _ in 0..6 {

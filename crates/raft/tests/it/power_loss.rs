@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use novacron_raft::disk::Disk;
 use novacron_raft::{NoPeers, Options, RaftStore};
-use novacron_raft_sim::{Chance, Faults, SimDisk};
+use novacron_raft_sim::{Faults, Rng, SimDisk};
 use novacron_store::{CommitError, Store};
 
 use crate::full_disk::until;
@@ -27,7 +27,7 @@ pub fn small() -> Options {
 
 /// Runs writers while the power is cut repeatedly. `Err` describes the lost data.
 async fn live_through_power_cuts(seed: u64, cuts: u64, ignore_syncs: bool) -> Result<(), String> {
-    let mut chance = Chance::new(seed);
+    let mut chance = Rng::new(seed);
     let mut disk = SimDisk::new(seed);
     let mut ledger = Ledger::new(WRITERS);
     for _ in 0..cuts {

@@ -8,7 +8,7 @@ use novacron_model::request::{ExecRequest, LogSource};
 use novacron_model::vm::{RestartPolicy, VmState};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 async fn text(stream: novacron_agent::ByteStream) -> String {
     let chunks: Vec<bytes::Bytes> = stream.try_collect().await.unwrap();

@@ -7,8 +7,8 @@ use novacron_model::vm::{Nic, RestartPolicy, VmSpec, VmState};
 use novacron_model::{Name, Network, Vm};
 use novacron_store::Store;
 
-use crate::stage::{Stage, spec};
-use crate::witness::Witness;
+use crate::fixture::{Stage, spec};
+use crate::recording_driver::Witness;
 
 async fn make_network(stage: &Stage, name: &str, bridge: &str) {
     let spec = NetworkSpec { kind: NetworkKind::Bridge, bridge: Some(bridge.to_owned()) };

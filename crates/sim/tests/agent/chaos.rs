@@ -8,11 +8,11 @@ use novacron_model::request::StopRequest;
 use novacron_model::task::TaskState;
 use novacron_model::vm::{RestartPolicy, Run, VmSpec, VmState};
 use novacron_model::{Object, Seconds, Task, Vm, Volume};
-use novacron_raft_sim::Chance;
+use novacron_raft_sim::Rng;
 use novacron_store::{Store, object};
 use tokio::time::sleep;
 
-use crate::stage::{Stage, spec};
+use crate::fixture::{Stage, spec};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const STEPS: u64 = 60;
@@ -26,7 +26,7 @@ fn seeds() -> u64 {
 async fn whatever_happens_the_world_becomes_what_the_specs_say() {
     for seed in 0..seeds() {
         let mut stage = Stage::new().await;
-        let mut chance = Chance::new(seed);
+        let mut chance = Rng::new(seed);
         for _ in 0..STEPS {
             step(&mut stage, &mut chance).await;
             // Mostly short pauses, sometimes long ones.
@@ -39,7 +39,7 @@ async fn whatever_happens_the_world_becomes_what_the_specs_say() {
     }
 }
 
-async fn step(stage: &mut Stage, chance: &mut Chance) {
+async fn step(stage: &mut Stage, chance: &mut Rng) {
     let name = chance.pick(&NAMES);
     let uid = stage.hand.get::<Vm>(name).unwrap().map(|vm| vm.meta.uid);
     let world = stage.machine.world.clone();
@@ -60,7 +60,7 @@ async fn step(stage: &mut Stage, chance: &mut Chance) {
         (12, _) => drop(stage.hand.delete::<Vm>(name, true).await),
         (13, Some(uid)) => world.crash(uid),
         (14, Some(uid)) => world.power_off(uid),
-        (15, Some(uid)) => world.deafen(uid),
+        (15, Some(uid)) => world.ignore_power_button(uid),
         (16, Some(uid)) => world.fill_disk(uid),
         (17, _) => stage.store.set_full(chance.below(3) == 0),
         (18, _) if chance.below(4) == 0 => {
@@ -75,7 +75,7 @@ async fn step(stage: &mut Stage, chance: &mut Chance) {
     }
 }
 
-async fn create(stage: &Stage, chance: &mut Chance, name: &str) {
+async fn create(stage: &Stage, chance: &mut Rng, name: &str) {
     let policies = [RestartPolicy::OnFailure, RestartPolicy::Always, RestartPolicy::Never];
     let restart = chance.pick(&policies);
     let run = if chance.below(4) == 0 { Run::Stopped } else { Run::Running };

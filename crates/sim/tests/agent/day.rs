@@ -11,17 +11,17 @@
 //! may have to be lived some times. `NOVACRON_SEED=17` lives that one, `NOVACRON_DAYS=200` so many.
 
 mod clients;
-mod healing;
+mod convergence;
+mod faults;
 mod history;
 mod oracle;
-mod strikes;
 mod users;
 mod watches;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_raft_sim::Chance;
+use novacron_raft_sim::Rng;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -43,7 +43,7 @@ fn live(seed: u64, planted: Option<(Planted, Promise)>) -> Arc<Oracle> {
         let mut lab = Lab::seeded(3 + seed % 3, seed, planted.map(|(fault, _)| fault)).await;
         let oracle = Oracle::of(&lab);
         tokio::select! {
-            () = day(&mut lab, &oracle, Chance::new(seed)) => {}
+            () = day(&mut lab, &oracle, Rng::new(seed)) => {}
             () = sleep(LONGEST) => oracle.hold(Promise::Heals, Err("the day does not end".to_owned())),
             () = oracle.watch(planted.map(|(_, promise)| promise)) => {}
         }
@@ -51,7 +51,7 @@ fn live(seed: u64, planted: Option<(Planted, Promise)>) -> Arc<Oracle> {
     })
 }
 
-async fn day(lab: &mut Lab, oracle: &Arc<Oracle>, mut chance: Chance) {
+async fn day(lab: &mut Lab, oracle: &Arc<Oracle>, mut chance: Rng) {
     users::launch(lab).await;
     let mut busy = JoinSet::new();
     users::begin(lab, &mut chance, &mut busy);
@@ -61,7 +61,7 @@ async fn day(lab: &mut Lab, oracle: &Arc<Oracle>, mut chance: Chance) {
         lab.board.lose_silently();
     }
     for _ in 0..STRIKES {
-        strikes::strike(lab, oracle, &mut chance).await;
+        faults::strike(lab, oracle, &mut chance).await;
         let longest = chance.pick(&RESPITES_MS);
         sleep(Duration::from_millis(longest / 3 + chance.below(longest * 2 / 3))).await;
         if chance.below(3) == 0 {
@@ -72,7 +72,7 @@ async fn day(lab: &mut Lab, oracle: &Arc<Oracle>, mut chance: Chance) {
     }
     busy.shutdown().await;
     oracle.note("evening");
-    oracle.hold(Promise::Heals, healing::heal(lab).await);
+    oracle.hold(Promise::Heals, convergence::heal(lab).await);
     oracle.hold(Promise::Watches, watches.check(lab).await);
     oracle.conclude();
 }

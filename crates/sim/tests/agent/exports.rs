@@ -8,7 +8,7 @@ use novacron_model::vm::{RestartPolicy, VmState};
 use novacron_model::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::{Code, Image, Name, Object, Result, Snapshot, Vm, Volume};
 
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 /// Exports a volume; its content as text.
 async fn export(stage: &Stage, name: &str, snapshot: Option<&str>) -> Result<String> {

@@ -10,8 +10,8 @@ use novacron_store::{Selection, Store, Txn, object};
 use tokio::time::sleep;
 
 use crate::failover::{MACHINES, get, is_up, launch, state};
+use crate::fixture::Stage;
 use crate::lab::{Lab, SHARED, name, number};
-use crate::stage::Stage;
 
 /// Says that a machine is off.
 pub async fn fence(lab: &Lab, own: u64) -> Result<()> {

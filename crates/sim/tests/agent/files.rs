@@ -9,7 +9,7 @@ use novacron_model::task::TaskState;
 use novacron_model::vm::{RestartPolicy, VmState};
 use novacron_model::{Error, Image, Name, Object, Result, Snapshot, Task, Vm};
 
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 fn image(source: ImageSource) -> ImageSpec {
     let pool = Name::new("default").unwrap();
@@ -241,7 +241,7 @@ async fn a_guest_that_does_not_stop_is_not_restored_and_runs_on() {
     let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
     let task = stage.hand.create::<Snapshot>("web.before", spec).await.unwrap().unwrap();
     assert_eq!(stage.outcome(task).await, TaskState::Succeeded);
-    stage.machine.world.deafen(uid);
+    stage.machine.world.ignore_power_button(uid);
     let body = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: true };
     let restore = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
         vm::restore(request, vm, &body)

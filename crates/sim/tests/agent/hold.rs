@@ -6,7 +6,7 @@ use novacron_model::request::StopRequest;
 use novacron_model::vm::{ExitCause, RestartPolicy, Run, VmState};
 use novacron_model::{Node, Seconds};
 
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 async fn hold(stage: &Stage, force: bool) {
     let body = StopRequest { timeout: Some(Seconds(90)), force };
@@ -83,7 +83,7 @@ async fn guests_start_when_told_to_also_in_the_midst_of_going_down() {
 async fn a_deaf_guest_runs_on_unless_its_power_may_be_cut() {
     let stage = populated().await;
     let deaf = stage.vm("b").meta.uid;
-    stage.machine.world.deafen(deaf);
+    stage.machine.world.ignore_power_button(deaf);
     hold(&stage, false).await;
     stage.wait_until("given up", |stage| stage.runtime("b").done.hold == 1).await;
     assert_eq!(stage.machine.world.guests(), [deaf]);

@@ -13,7 +13,7 @@ use novacron_model::{Bytes, Code, Image, Name, Object, Vm, Volume};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 fn name(name: &str) -> Name {
     Name::new(name).unwrap()
@@ -99,7 +99,7 @@ async fn a_guest_that_clings_to_a_disk_is_asked_again() {
     let (stage, web) = stage().await;
     let task = attach(&stage, "web").await.unwrap();
     stage.outcome(task).await;
-    stage.machine.world.cling(web, true);
+    stage.machine.world.refuse_unplug(web, true);
     let task = detach(&stage, "web").await;
     assert_eq!(watched(&stage, task).await, TaskState::Failed);
     let pending = stage.vm("web").status.pending;
@@ -110,7 +110,7 @@ async fn a_guest_that_clings_to_a_disk_is_asked_again() {
     );
     stage.launch("db", RestartPolicy::Never).await;
     assert_eq!(attach(&stage, "db").await.unwrap_err().code, Code::Conflict);
-    stage.machine.world.cling(web, false);
+    stage.machine.world.refuse_unplug(web, false);
     stage
         .wait_until("the volume to be free", |stage| {
             check(stage);
@@ -282,9 +282,9 @@ async fn a_medium_changes_while_the_guest_runs() {
         stage.wait_until("the medium", |stage| has_iso(stage) == there).await;
         assert!(stage.vm("web").status.pending.is_empty());
     }
-    stage.machine.world.cling(web, true);
+    stage.machine.world.refuse_unplug(web, true);
     insert(None).await;
     stage.wait_until("the refusal", |stage| !stage.vm("web").status.pending.is_empty()).await;
-    stage.machine.world.cling(web, false);
+    stage.machine.world.refuse_unplug(web, false);
     stage.wait_until("the empty drive", |stage| !has_iso(stage)).await;
 }

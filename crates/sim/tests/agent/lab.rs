@@ -8,11 +8,11 @@
 //! ```
 
 mod clock;
+mod connections;
 mod daemon;
-mod lookout;
+mod guest_monitor;
+mod injected_bugs;
 mod overview;
-mod planted;
-mod ways;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,25 +24,25 @@ use novacron_model::member::{MemberRole, MemberSpec, MemberStatus};
 use novacron_model::node::NodeSpec;
 use novacron_model::pool::{PoolKind, PoolSpec};
 use novacron_model::{Bytes, Member, Name, Object, Pool, Vm};
-use novacron_raft_sim::{Chance, Cluster, Faults, Switchboard, quick};
-use novacron_sim::{Hand, Options, SimKeeper, SimNode};
+use novacron_raft_sim::{Cluster, Faults, Rng, SimNetwork, quick};
+use novacron_sim::{Options, SimNode, SimUser, SimWatchdog};
 use novacron_store::{Store, Txn, object};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use crate::stage::VirtualClock;
+use crate::fixture::VirtualClock;
+use connections::Lessors;
 use daemon::Daemon;
-use ways::Lessors;
 
 pub use clock::OwnClock;
-pub use lookout::Lookout;
+pub use guest_monitor::Lookout;
+pub use injected_bugs::Planted;
 pub use overview::Overview;
-pub use planted::Planted;
 
 /// The pool that all nodes reach.
 pub const SHARED: &str = "nfs";
-const PATIENCE: Duration = Duration::from_mins(3);
+const TIMEOUT: Duration = Duration::from_mins(3);
 /// A line that is well takes less than this.
 const LATENCY_MS: u64 = 3;
 /// Leaves 4 GiB for guests, so that nodes are full at times.
@@ -50,8 +50,8 @@ const RESERVED: Bytes = Bytes::gib(60);
 
 pub struct Lab {
     pub store: Arc<Overview>,
-    pub hand: Hand,
-    pub board: Switchboard,
+    pub hand: SimUser,
+    pub board: SimNetwork,
     /// By the numbers of their members.
     pub machines: BTreeMap<u64, Machine>,
     /// So many run guests; those that come later are witnesses.
@@ -61,13 +61,13 @@ pub struct Lab {
     cluster: Cluster,
     lessors: Lessors,
     options: Options,
-    chance: Chance,
+    chance: Rng,
 }
 
 pub struct Machine {
     pub node: SimNode,
     pub clock: Arc<OwnClock>,
-    keeper: SimKeeper,
+    keeper: SimWatchdog,
     daemon: Option<Daemon>,
 }
 
@@ -100,10 +100,10 @@ impl Lab {
         cluster.skew = 30;
         let (board, clock) =
             (cluster.board.clone(), Arc::new(VirtualClock { born: Instant::now() }));
-        board.guard(novacron_leader::listens_to);
+        board.guard(novacron_leader::accepts_raft_from);
         let store = Arc::new(Overview::of(board.clone()));
         let mut lab = Self {
-            hand: Hand { store: store.clone(), clock },
+            hand: SimUser { store: store.clone(), clock },
             lookout: Lookout::new(store.clone()),
             store,
             board,
@@ -113,10 +113,10 @@ impl Lab {
             cluster,
             lessors: Lessors::default(),
             options: Options::default(),
-            chance: Chance::new(!seed),
+            chance: Rng::new(!seed),
         };
         lab.form().await;
-        planted::plant(&lab);
+        injected_bugs::plant(&lab);
         lab
     }
 
@@ -200,7 +200,7 @@ impl Lab {
         let node =
             SimNode::new(name(own), Options { clock: clock.clone(), ..self.options.clone() });
         self.lookout.add(own, &node.world);
-        let keeper = SimKeeper::new(node.world.clone(), rate);
+        let keeper = SimWatchdog::new(node.world.clone(), rate);
         self.machines.insert(own, Machine { node, clock, keeper, daemon: None });
     }
 
@@ -231,7 +231,7 @@ impl Lab {
         self.kill(own).await;
         let machine = self.machine(own);
         machine.node.world.reboot();
-        machine.keeper = SimKeeper::new(machine.node.world.clone(), machine.clock.rate);
+        machine.keeper = SimWatchdog::new(machine.node.world.clone(), machine.clock.rate);
     }
 
     /// The daemon stands still for so long; its keeper and its guests do not.
@@ -257,7 +257,7 @@ impl Lab {
     pub async fn wait_until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
         let begun = Instant::now();
         while !holds(self) {
-            if begun.elapsed() > PATIENCE {
+            if begun.elapsed() > TIMEOUT {
                 for vm in object::list::<Vm>(&self.store.snapshot(), None) {
                     eprintln!("{vm:#?} runs on {:?}", self.runs_on(vm.meta.uid));
                 }

@@ -11,8 +11,8 @@ use novacron_model::{Member, Vm};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
+use crate::fixture::{Stage, spec};
 use crate::lab::{Lab, OwnClock, name};
-use crate::stage::{Stage, spec};
 
 #[tokio::test(start_paused = true)]
 async fn a_member_follows_a_leader_that_has_joined_while_it_was_away() {

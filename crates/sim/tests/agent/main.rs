@@ -3,28 +3,28 @@
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on is to end")]
 
 mod access;
+mod affinity;
 mod bridges;
 mod chaos;
-mod copies;
 mod day;
 mod exports;
 mod failover;
 mod fencing;
-mod fetched;
-mod figures;
 mod files;
+mod fixture;
 mod hold;
 mod hotplug;
+mod image_replication;
 mod lab;
 mod leaders;
-mod life;
+mod lifecycle;
+mod metrics;
 mod migrations;
+mod partial_view;
+mod recording_driver;
+mod restarts;
 mod scale;
 mod schedules;
-mod seats;
-mod share;
 mod shared;
-mod stage;
-mod survival;
-mod witness;
+mod volume_copies;
 mod workers;

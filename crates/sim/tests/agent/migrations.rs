@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use novacron_agent::pool::{Opening, VolumeOrder};
+use novacron_agent::pool::{Opening, PoolVolumeRequest};
 use novacron_agent::{AgentHandle, Clock, Pools, Timing};
 use novacron_control::node::register;
 use novacron_control::{maintenance, task, vm};
@@ -17,22 +17,22 @@ use novacron_model::snapshot::SnapshotSpec;
 use novacron_model::task::TaskState;
 use novacron_model::vm::{MigrationMode, MigrationStep, Run, VmSpec, VmState};
 use novacron_model::{DataKey, Name, Node, Object, Pool, Snapshot, Task, Vm, Volume};
-use novacron_sim::{Hand, Options, SimNode, run_planners};
+use novacron_sim::{Options, SimNode, SimUser, run_planners};
 use novacron_store::{Store, object};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use crate::share;
-use crate::stage::{FullStore, VirtualClock, spec};
+use crate::fixture::{FullStore, VirtualClock, spec};
+use crate::partial_view;
 
-const PATIENCE: Duration = Duration::from_mins(30);
+const TIMEOUT: Duration = Duration::from_mins(30);
 /// What a guest has in memory alone.
 const MARK: &str = "/run/mark";
 
 /// Machines of one cluster, with a VM on the first of them.
 struct Worlds {
-    hand: Hand,
+    hand: SimUser,
     machines: Vec<SimNode>,
     agents: Vec<Option<AgentHandle>>,
     planners: JoinHandle<()>,
@@ -44,7 +44,7 @@ struct Worlds {
 impl Drop for Worlds {
     fn drop(&mut self) {
         self.planners.abort();
-        self.agents.drain(..).for_each(crate::stage::dismiss);
+        self.agents.drain(..).for_each(crate::fixture::dismiss);
     }
 }
 
@@ -61,7 +61,7 @@ impl Worlds {
         let options = Options { clock: clock.clone(), keys, timing, ..Options::default() };
         let store: Arc<dyn Store> = Arc::new(FullStore::default());
         let planners = tokio::spawn(run_planners(store.clone(), clock.clone()));
-        let hand = Hand { store: store.clone(), clock: clock.clone() };
+        let hand = SimUser { store: store.clone(), clock: clock.clone() };
         let (machines, agents, violations) = (Vec::new(), Vec::new(), Vec::new());
         let mut worlds = Self { hand, machines, agents, planners, violations, written: 0 };
         for name in ["n1", "n2"] {
@@ -70,7 +70,9 @@ impl Worlds {
             let txn =
                 register(&store.snapshot(), clock.now(), uid, &machine.name, NodeSpec::default());
             store.commit(txn.unwrap()).await.unwrap();
-            worlds.agents.push(Some(machine.start_agent(&share::seen_by(&store, &machine.name))));
+            worlds
+                .agents
+                .push(Some(machine.start_agent(&partial_view::seen_by(&store, &machine.name))));
             worlds.machines.push(machine);
         }
         worlds.until("the project", |worlds| worlds.hand.get::<Vm>("x").is_ok()).await;
@@ -137,7 +139,7 @@ impl Worlds {
     }
 
     fn start(&mut self, machine: usize) {
-        let store = share::seen_by(&self.hand.store, &self.machines[machine].name);
+        let store = partial_view::seen_by(&self.hand.store, &self.machines[machine].name);
         let agent = self.machines[machine].start_agent(&store);
         self.agents[machine] = Some(agent);
     }
@@ -165,7 +167,7 @@ impl Worlds {
     async fn reach(&mut self, task: Uuid, node: &str, what: &str) {
         let begun = Instant::now();
         while self.task(task) == TaskState::Running || !self.rests() {
-            assert!(begun.elapsed() < PATIENCE, "{what}: {:#?}", self.vm());
+            assert!(begun.elapsed() < TIMEOUT, "{what}: {:#?}", self.vm());
             sleep(Duration::from_millis(50)).await;
             self.look();
         }
@@ -229,7 +231,7 @@ impl Worlds {
     async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         let begun = Instant::now();
         while !holds(self) {
-            assert!(begun.elapsed() < PATIENCE, "waited in vain for {what}: {:#?}", self.vm());
+            assert!(begun.elapsed() < TIMEOUT, "waited in vain for {what}: {:#?}", self.vm());
             self.pass(5).await;
         }
     }
@@ -489,7 +491,7 @@ async fn a_file_that_no_migration_has_brought_is_left_where_it_is() {
     let pool = worlds.hand.get::<Pool>("default").unwrap().unwrap();
     let opening = Opening { name: "default", uid: pool.meta.uid, spec: &pool.spec, node: "n2" };
     let there = worlds.machines[1].pools.open(&opening).await.unwrap();
-    there.ensure_volume(&VolumeOrder { uid, size, format, image: None }).await.unwrap();
+    there.ensure_volume(&PoolVolumeRequest { uid, size, format, image: None }).await.unwrap();
     let task = worlds.migrate("n2").await;
     worlds
         .until("its end", |worlds| worlds.task(task) != TaskState::Running && worlds.rests())
@@ -559,7 +561,7 @@ async fn the_oracle_sees_a_target_that_runs_too_early() {
 
 #[tokio::test(start_paused = true)]
 async fn a_waiting_process_takes_a_guest_from_its_source_alone() {
-    use novacron_agent::Neighbours;
+    use novacron_agent::PeerClient;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let mut worlds = Worlds::new().await;
     let task = worlds.migrate("n2").await;
@@ -570,7 +572,7 @@ async fn a_waiting_process_takes_a_guest_from_its_source_alone() {
         })
         .await;
     let lines = &worlds.machines[0].options.neighbours;
-    let stranger: Arc<dyn Neighbours> = lines.of(&Name::new("n3").unwrap());
+    let stranger: Arc<dyn PeerClient> = lines.of(&Name::new("n3").unwrap());
     let mut line = stranger.call(&worlds.machines[1].name).await.unwrap();
     let at = worlds.hand.store.snapshot();
     let family =

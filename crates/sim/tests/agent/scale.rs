@@ -6,7 +6,7 @@ use novacron_model::vm::{Run, VmSpec, VmState};
 use novacron_model::{Bytes, Vm};
 use tokio::time::sleep;
 
-use crate::stage::{Stage, spec};
+use crate::fixture::{Stage, spec};
 
 const MANY: usize = 300;
 

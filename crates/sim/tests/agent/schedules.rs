@@ -9,7 +9,7 @@ use novacron_model::vm::{RestartPolicy, Vm};
 use novacron_model::{Object, Snapshot};
 use novacron_store::object;
 
-use crate::stage::Stage;
+use crate::fixture::Stage;
 
 const DAY: Duration = Duration::from_hours(24);
 

@@ -8,8 +8,8 @@ use novacron_sim::SimNode;
 use novacron_store::Store;
 use uuid::Uuid;
 
-use crate::share;
-use crate::stage::Stage;
+use crate::fixture::Stage;
+use crate::partial_view;
 
 /// A second machine beside the stage's own.
 pub async fn second(stage: &Stage) -> SimNode {
@@ -18,7 +18,7 @@ pub async fn second(stage: &Stage) -> SimNode {
     let txn = register(&at, now, Uuid::now_v7(), &node.name, NodeSpec::default()).unwrap();
     stage.store.commit(txn).await.unwrap();
     // It lives on without its handle.
-    node.start_agent(&share::seen_by(&stage.hand.store, &node.name));
+    node.start_agent(&partial_view::seen_by(&stage.hand.store, &node.name));
     node
 }
 

@@ -5,15 +5,15 @@ use novacron_model::task::TaskState;
 use novacron_model::vm::{RestartPolicy, VmState};
 use novacron_model::{Vm, Volume};
 
-use crate::share;
-use crate::stage::Stage;
+use crate::fixture::Stage;
+use crate::partial_view;
 
 #[tokio::test(start_paused = true)]
 async fn a_vm_lives_on_a_worker_from_its_launch_to_its_end() {
     let mut stage = Stage::new().await;
     stage.kill_agent().await;
     let config = AgentConfig { hypervisor: stage.witness.clone(), ..stage.machine.config() };
-    let store = share::of(&stage.hand.store, &stage.machine.name);
+    let store = partial_view::of(&stage.hand.store, &stage.machine.name);
     stage.agent = Some(Agent::start(config, store.clone()));
     stage.launch("web", RestartPolicy::default()).await;
     stage.machine.world.crash(stage.vm("web").meta.uid);

@@ -110,7 +110,8 @@ pub async fn a_family_is_one_object_with_its_sections(fixture: &impl Fixture) {
         commit(&*store, put(key, 1, &[])).await;
     }
     let at = store.snapshot();
-    let keys: Vec<_> = at.family("vm/a").iter().map(|record| record.key.to_string()).collect();
+    let keys: Vec<_> =
+        at.object_records("vm/a").iter().map(|record| record.key.to_string()).collect();
     assert_eq!(keys, ["vm/a", "vm/a#placement", "vm/a#runtime"]);
 }
 

@@ -95,7 +95,7 @@ impl Model {
         carry.map(|(key, _)| family(key).to_owned()).collect()
     }
 
-    fn family(&self, name: &str) -> Vec<String> {
+    fn object_records(&self, name: &str) -> Vec<String> {
         let ours = self.records.iter().filter(|(key, _)| family(key) == name);
         ours.map(|(key, record)| format!("{key}={}", record.value)).collect()
     }
@@ -113,7 +113,9 @@ impl Model {
         let mut changes = Vec::new();
         for name in touched {
             match (inside(before, name), inside(self, name)) {
-                (_, true) => changes.push(format!("{name}: {}", self.family(name).join(" "))),
+                (_, true) => {
+                    changes.push(format!("{name}: {}", self.object_records(name).join(" ")))
+                }
                 (true, false) => changes.push(format!("{name} gone")),
                 (false, false) => {}
             }
@@ -214,10 +216,10 @@ fn reads_agree(store: &MemStore, model: &Model) -> Result<(), TestCaseError> {
         prop_assert_eq!(&seen, stored);
     }
     for key in KEYS {
-        let records = at.family(family(key)).into_iter();
+        let records = at.object_records(family(key)).into_iter();
         let seen: Vec<_> =
             records.map(|record| format!("{}={}", record.key, record.value.get())).collect();
-        prop_assert_eq!(seen, model.family(family(key)));
+        prop_assert_eq!(seen, model.object_records(family(key)));
     }
     for (name, value) in ROWS {
         for after in ["", "vm/a", "vm/b"] {
@@ -268,7 +270,7 @@ proptest! {
             reads_agree(&store, &model)?;
             let (mut all, mut some) = (Vec::new(), Vec::new());
             if expected.is_ok() {
-                all = model.changes(&before, &txn, |model, family| !model.family(family).is_empty());
+                all = model.changes(&before, &txn, |model, family| !model.object_records(family).is_empty());
                 // A family that came and went within one transaction is told as gone.
                 some = model.changes(&before, &txn, carries);
             }

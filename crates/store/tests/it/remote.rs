@@ -8,10 +8,10 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use novacron_store::contract::Fixture;
-use novacron_store::share::{Committed, Known, Outlook, Patch, Rules, Sight};
+use novacron_store::view::{Committed, NodeView, Patch, ViewBuilder, ViewPolicy, ViewVersion};
 use novacron_store::{
-    Change, CommitError, MemStore, Precondition, Put, RemoteStore, Revision, Selection, Shares,
-    Snapshot, Store, Txn, Voters, Watch,
+    Change, CommitError, MemStore, Precondition, Put, RemoteStore, ReplicaClient, Revision,
+    Selection, Snapshot, Store, Txn, ViewServer, Watch,
 };
 use serde_json::value::RawValue;
 use tokio::sync::watch;
@@ -24,14 +24,14 @@ struct Open;
 
 struct View;
 
-impl Rules for Open {
+impl ViewPolicy for Open {
     fn begin(&self, _at: &Snapshot) {}
 
     fn hear(&self, _at: &Snapshot, _changes: &[Change]) -> bool {
         true
     }
 
-    fn outlook(&self, _node: &str, _guests: Vec<String>) -> Box<dyn Outlook> {
+    fn view_builder(&self, _node: &str, _guests: Vec<String>) -> Box<dyn ViewBuilder> {
         Box::new(View)
     }
 
@@ -43,11 +43,11 @@ impl Rules for Open {
     }
 }
 
-impl Outlook for View {
-    fn look(&mut self, at: &Snapshot) -> Sight {
-        let mut sight = Sight::default();
+impl ViewBuilder for View {
+    fn look(&mut self, at: &Snapshot) -> NodeView {
+        let mut sight = NodeView::default();
         for record in at.scan("", "").filter(|record| !record.key.as_str().starts_with("secret/")) {
-            sight.see(at, record.key.family());
+            sight.add_object(at, record.key.object_key());
         }
         sight
     }
@@ -55,13 +55,13 @@ impl Outlook for View {
 
 /// The way to one copy after the other; none while it is cut.
 struct Line {
-    copies: Vec<Arc<Shares>>,
+    copies: Vec<Arc<ViewServer>>,
     /// Which copy answers.
     at: watch::Sender<Option<usize>>,
 }
 
-impl Voters for Line {
-    fn follow(&self, known: Known) -> BoxFuture<'_, BoxStream<'static, Patch>> {
+impl ReplicaClient for Line {
+    fn follow(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
         async move {
             let mut at = self.at.subscribe();
             let copy = *at.wait_for(Option::is_some).await.expect("the line is there");
@@ -86,7 +86,7 @@ impl Voters for Line {
         .boxed()
     }
 
-    fn patience(&self) -> BoxFuture<'static, ()> {
+    fn commit_timeout(&self) -> BoxFuture<'static, ()> {
         tokio::time::sleep(DEADLINE).boxed()
     }
 }
@@ -111,7 +111,7 @@ impl Fixture for Remote {
 #[expect(clippy::unused_async, reason = "the contract awaits its stores")]
 async fn remote() -> Remote {
     let whole = Arc::new(MemStore::new());
-    let copies: Vec<_> = (0..2).map(|_| Shares::new(whole.clone(), Arc::new(Open))).collect();
+    let copies: Vec<_> = (0..2).map(|_| ViewServer::new(whole.clone(), Arc::new(Open))).collect();
     for copy in copies.clone() {
         tokio::spawn(async move { copy.run().await });
     }

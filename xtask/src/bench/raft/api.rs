@@ -11,7 +11,7 @@ use super::grpc::Connection;
 pub const PUT: &str = "/etcdserverpb.KV/Put";
 pub const RANGE: &str = "/etcdserverpb.KV/Range";
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
-const PATIENCE: Duration = Duration::from_millis(500);
+const TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A request to store a value under a key.
 pub fn put(key: &str, value: &str) -> Vec<u8> {
@@ -45,14 +45,14 @@ pub fn leader(clients: &[SocketAddr]) -> Option<usize> {
 
 /// The number of a member, and that of the leader which it names.
 fn status(client: SocketAddr) -> Result<(u64, u64)> {
-    let mut connection = Connection::open(client, STATUS, PATIENCE)?;
+    let mut connection = Connection::open(client, STATUS, TIMEOUT)?;
     connection.call(&[]);
     let asked = Instant::now();
     let answer = loop {
         if let Some(answer) = connection.answers()?.pop() {
             break answer.message.context("refused")?;
         }
-        ensure!(asked.elapsed() < PATIENCE, "it does not answer");
+        ensure!(asked.elapsed() < TIMEOUT, "it does not answer");
     };
     let header = find(&answer, 1).context("no header")?;
     let own = number(header, 2).context("it does not say who it is")?;

@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use super::{api, slow};
 
 const MEMBERS: usize = 3;
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 pub enum System {
@@ -80,13 +80,13 @@ impl Cluster {
     /// Which member leads; waits until one does and all others follow it.
     pub fn leader(&self) -> Result<usize> {
         let began = Instant::now();
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TIMEOUT {
             if let Some(leader) = api::leader(&self.clients) {
                 return Ok(leader);
             }
             std::thread::sleep(LOOK_EVERY);
         }
-        bail!("nobody leads after {} s", PATIENCE.as_secs())
+        bail!("nobody leads after {} s", TIMEOUT.as_secs())
     }
 
     /// Ends a member at once, as `kill -9` does.

@@ -10,7 +10,7 @@ use super::api;
 use super::cluster::Cluster;
 use super::grpc::Connection;
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a further write is tried, whatever became of those before.
 const TRY_EVERY: Duration = Duration::from_millis(10);
 
@@ -38,7 +38,7 @@ pub fn measure(cluster: &mut Cluster) -> Result<f64> {
 /// When a write was acknowledged here; `None`: it was elsewhere first.
 fn write(mut connection: Connection, done: &AtomicBool) -> Result<Option<Instant>> {
     let began = Instant::now();
-    while !done.load(Ordering::Relaxed) && began.elapsed() < PATIENCE {
+    while !done.load(Ordering::Relaxed) && began.elapsed() < TIMEOUT {
         connection.call(&api::put("bench/after", "1"));
         let answers = connection.answers()?;
         if answers.iter().any(|answer| answer.message.is_some()) {

@@ -9,7 +9,7 @@ use anyhow::{Result, ensure};
 use super::api;
 use super::grpc::Connection;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes of a value; it is JSON, as all that members store.
 const VALUE: usize = 256;
 /// How many keys each writer has.
@@ -32,7 +32,7 @@ pub struct Seen {
 /// Lets clients work on one connection, and waits for their last answers.
 pub fn run(to: SocketAddr, work: Work, clients: usize, lasts: Duration) -> Result<Seen> {
     let method = if work == Work::Write { api::PUT } else { api::RANGE };
-    let mut connection = Connection::open(to, method, PATIENCE)?;
+    let mut connection = Connection::open(to, method, TIMEOUT)?;
     let mut under_way = HashMap::new();
     let mut idle: Vec<usize> = (0..clients).collect();
     let mut times = Vec::new();
@@ -51,7 +51,7 @@ pub fn run(to: SocketAddr, work: Work, clients: usize, lasts: Duration) -> Resul
         }
         let answers = connection.answers()?;
         now = Instant::now();
-        ensure!(now - began < lasts + PATIENCE, "calls are not answered");
+        ensure!(now - began < lasts + TIMEOUT, "calls are not answered");
         for answer in answers {
             ensure!(answer.message.is_some(), "a call was refused");
             if let Some((client, asked)) = under_way.remove(&answer.call) {

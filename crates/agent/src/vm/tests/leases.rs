@@ -3,10 +3,10 @@
 use novacron_model::vm::Ha;
 
 use super::*;
-use crate::vm::arrival;
+use crate::vm::initial_runtime;
 
-fn leased(needed: bool, held: Option<u64>, guarded: bool) -> Tenancy {
-    Tenancy { needed, held, guarded }
+fn leased(needed: bool, held: Option<u64>, guarded: bool) -> GuestLease {
+    GuestLease { needed, held, guarded }
 }
 
 #[test]
@@ -44,7 +44,7 @@ fn that_a_guest_is_free_is_said_before_it_is() {
 
 #[test]
 fn a_guest_that_ended_with_the_lease_starts_again_at_once_under_any_policy() {
-    let mut scene = Scene { lapsed: true, lease: leased(true, Some(2), false), ..vanished() };
+    let mut scene = Fixture { lapsed: true, lease: leased(true, Some(2), false), ..vanished() };
     scene.vm.spec.restart = RestartPolicy::Never;
     let Decision { runtime, then } = scene.decide();
     assert_eq!(then, Step::Do(Effect::Start { paused: false }));
@@ -58,10 +58,10 @@ fn a_former_nodes_process_and_failures_are_forgotten_and_what_was_done_is_not() 
     scene.runtime.retry_at = Some(NOW.plus(Seconds(60)));
     scene.runtime.done = OrdersDone { restore: 1, hold: 7, ..OrdersDone::default() };
     scene.vm.status.runtime = Some(scene.runtime.clone());
-    assert_eq!(arrival::begin(&scene.vm), scene.runtime);
+    assert_eq!(initial_runtime::begin(&scene.vm), scene.runtime);
     let here = scene.vm.status.placement.clone().unwrap();
     scene.vm.status.placement = Some(Placement { epoch: 4, ..here });
-    scene.runtime = arrival::begin(&scene.vm);
+    scene.runtime = initial_runtime::begin(&scene.vm);
     scene.vm.status.orders.restore = 1;
     scene.guest = None;
     let Decision { runtime, then } = scene.decide();

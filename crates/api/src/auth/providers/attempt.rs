@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::refused;
-use crate::auth::access::derived;
-use crate::edge::{self, random_secret};
+use crate::auth::session_tokens::derived;
+use crate::entropy::{self, random_secret};
 
 #[derive(Serialize, Deserialize)]
 pub struct Attempt {
@@ -44,7 +44,7 @@ impl Browser {
 impl Attempt {
     pub fn seal(&self, key: &DataKey) -> Result<String> {
         let plain = Secret::Plain(serde_json::json!(self).to_string());
-        match edge::seal(&own(key), &plain)? {
+        match entropy::seal(&own(key), &plain)? {
             Secret::Sealed { sealed } => Ok(sealed),
             _ => Err(Error::internal("an attempt was not sealed")),
         }

@@ -12,13 +12,13 @@ use serde::de::DeserializeOwned;
 use serde_json::Value;
 use tokio::sync::Semaphore;
 
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 2 << 20;
 
 static PLACES: Semaphore = Semaphore::const_new(256);
 /// Trusts the host's CA certificates.
 static CLIENT: LazyLock<reqwest::Result<Client>> = LazyLock::new(|| {
-    let client = Client::builder().redirect(Policy::none()).timeout(PATIENCE);
+    let client = Client::builder().redirect(Policy::none()).timeout(TIMEOUT);
     client.user_agent(concat!("novacron/", env!("CARGO_PKG_VERSION"))).build()
 });
 

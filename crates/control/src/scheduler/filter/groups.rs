@@ -2,16 +2,19 @@
 
 use novacron_model::group::{GroupPlace, GroupPolicy};
 
-use super::{Site, Why, Wish};
+use super::{CandidateNode, PlacementRequest, Rejection};
 use crate::group::place_on;
-use crate::scheduler::wish::Beside;
+use crate::scheduler::request::GroupConstraint;
 
-pub(super) fn check<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a>> {
+pub(super) fn check<'a>(
+    site: &'a CandidateNode,
+    wish: &'a PlacementRequest<'a>,
+) -> Result<(), Rejection<'a>> {
     let mut strict = wish.groups.iter().filter(|beside| !beside.group.spec.preferred);
     strict.try_for_each(|beside| keeps(site, beside))
 }
 
-fn keeps<'a>(site: &Site, beside: &'a Beside<'a>) -> Result<(), Why<'a>> {
+fn keeps<'a>(site: &CandidateNode, beside: &'a GroupConstraint<'a>) -> Result<(), Rejection<'a>> {
     let (name, spec) = (beside.group.name(), &beside.group.spec);
     let place = place_on(&site.node, spec.over);
     let (word, there) = match spec.over {
@@ -19,17 +22,17 @@ fn keeps<'a>(site: &Site, beside: &'a Beside<'a>) -> Result<(), Why<'a>> {
         GroupPlace::Zone => ("zone", "in the same zone"),
     };
     match (spec.policy, place) {
-        (GroupPolicy::AntiAffinity, None) => Err(Why::NoZone(name)),
+        (GroupPolicy::AntiAffinity, None) => Err(Rejection::NoZone(name)),
         (GroupPolicy::AntiAffinity, Some(place)) => {
             let party = beside.others.get(place);
-            party.map_or(Ok(()), |party| Err(Why::Apart(name, &party.first, there)))
+            party.map_or(Ok(()), |party| Err(Rejection::Apart(name, &party.first, there)))
         }
         (GroupPolicy::Affinity, place) => {
             let Some((elsewhere, _)) = beside.others.first_key_value() else { return Ok(()) };
             if place.is_some_and(|place| beside.others.contains_key(place)) {
                 return Ok(());
             }
-            Err(Why::Together(name, word, elsewhere))
+            Err(Rejection::Together(name, word, elsewhere))
         }
     }
 }

@@ -1,13 +1,16 @@
 //! Filter for optional machine features: firmware and TPM need software installed on the node.
 
-use super::{Site, Why, Wish};
+use super::{CandidateNode, PlacementRequest, Rejection};
 
-pub(super) fn check<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a>> {
+pub(super) fn check<'a>(
+    site: &'a CandidateNode,
+    wish: &'a PlacementRequest<'a>,
+) -> Result<(), Rejection<'a>> {
     let missing = wish.parts.iter().find(|part| lacks(site, part));
-    missing.map_or(Ok(()), |part| Err(Why::Lacks(part)))
+    missing.map_or(Ok(()), |part| Err(Rejection::Lacks(part)))
 }
 
-pub(in crate::scheduler) fn lacks(site: &Site, part: &str) -> bool {
+pub(in crate::scheduler) fn lacks(site: &CandidateNode, part: &str) -> bool {
     let report = site.node.status.report.as_ref();
     let mut drivers = report.into_iter().flat_map(|report| &report.hypervisors);
     drivers.all(|driver| driver.lacks.iter().any(|each| each == part))

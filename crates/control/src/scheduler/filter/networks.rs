@@ -1,15 +1,20 @@
 //! Filter for bridge networks: rejects a node that lacks a bridge that other nodes have. If no node
 //! has it, the VM is placed anywhere and reports the error when it starts.
 
-use super::{Site, Why, Wish};
+use super::{CandidateNode, PlacementRequest, Rejection};
 
-pub(super) fn check<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a>> {
+pub(super) fn check<'a>(
+    site: &'a CandidateNode,
+    wish: &'a PlacementRequest<'a>,
+) -> Result<(), Rejection<'a>> {
     for network in &wish.ties.networks {
         let Some(here) = network.status.on(site.name.as_str()).filter(|here| !here.ready) else {
             continue;
         };
         if network.status.nodes.iter().any(|each| each.ready) {
-            return Err(Why::Said(here.reason.as_deref().unwrap_or("a network is missing there")));
+            return Err(Rejection::Said(
+                here.reason.as_deref().unwrap_or("a network is missing there"),
+            ));
         }
     }
     Ok(())

@@ -2,25 +2,31 @@
 
 use novacron_model::vm::CellShare;
 
-use super::{Site, Why, Wish};
-use crate::capacity::cells::{self, Lack};
+use super::{CandidateNode, PlacementRequest, Rejection};
+use crate::capacity::cells::{self, NumaMisfit};
 
 /// Passes if the node as a whole is too small, because the capacity filter reports that.
-pub(super) fn check<'a>(site: &'a Site, wish: &'a Wish<'a>) -> Result<(), Why<'a>> {
+pub(super) fn check<'a>(
+    site: &'a CandidateNode,
+    wish: &'a PlacementRequest<'a>,
+) -> Result<(), Rejection<'a>> {
     let (left, asked) = (site.left(wish), site.size(wish));
     if left.memory < asked.memory || left.cpu < asked.cpu {
         return Ok(());
     }
-    shares(site, wish).map(drop).map_err(Why::Cells)
+    shares(site, wish).map(drop).map_err(Rejection::Cells)
 }
 
 /// The allocation that the VM would get in the node's cells.
-pub(in crate::scheduler) fn shares(site: &Site, wish: &Wish<'_>) -> Result<Vec<CellShare>, Lack> {
+pub(in crate::scheduler) fn shares(
+    site: &CandidateNode,
+    wish: &PlacementRequest<'_>,
+) -> Result<Vec<CellShare>, NumaMisfit> {
     let is_own = wish.own.as_ref().is_some_and(|(name, _)| **name == site.name);
     if !is_own || wish.own_cells.is_empty() {
         return cells::fit(&site.rooms, &wish.size);
     }
     let mut rooms = site.rooms.clone();
-    cells::give_back(&mut rooms, wish.own_cells);
+    cells::release_cells(&mut rooms, wish.own_cells);
     cells::fit(&rooms, &wish.size)
 }

@@ -3,14 +3,14 @@
 
 use novacron_model::group::GroupPolicy;
 
-use super::{Site, Wish};
+use super::{CandidateNode, PlacementRequest};
 use crate::group::place_on;
-use crate::scheduler::wish::Beside;
+use crate::scheduler::request::GroupConstraint;
 
 pub(super) const MOST: u32 = 2000;
 
 /// The mean over the VM's groups.
-pub(super) fn points(site: &Site, wish: &Wish<'_>) -> u32 {
+pub(super) fn points(site: &CandidateNode, wish: &PlacementRequest<'_>) -> u32 {
     let preferred = wish.groups.iter().filter(|beside| beside.group.spec.preferred);
     let (sum, count) = preferred.fold((0_u64, 0_u64), |(sum, count), beside| {
         (sum + u64::from(MOST) * u64::from(kept(site, beside)) / 1000, count + 1)
@@ -19,7 +19,7 @@ pub(super) fn points(site: &Site, wish: &Wish<'_>) -> u32 {
 }
 
 /// How well the rule would be satisfied, in thousandths.
-fn kept(site: &Site, beside: &Beside<'_>) -> u32 {
+fn kept(site: &CandidateNode, beside: &GroupConstraint<'_>) -> u32 {
     let place = place_on(&site.node, beside.group.spec.over);
     let here = place.and_then(|place| beside.others.get(place)).map_or(0, |party| party.count);
     match beside.group.spec.policy {

@@ -2,14 +2,14 @@
 
 use novacron_model::vm::NumaPolicy;
 
-use super::{Site, Wish};
+use super::{CandidateNode, PlacementRequest};
 use crate::scheduler::filter::numa::shares;
 
 pub(super) const MOST: u32 = 500;
 
 /// Decreases with each cell that the VM spans, unless it asks for interleaving. Zero if no node has
 /// several cells.
-pub(super) fn points(site: &Site, wish: &Wish<'_>) -> u32 {
+pub(super) fn points(site: &CandidateNode, wish: &PlacementRequest<'_>) -> u32 {
     if !wish.cells {
         return 0;
     }

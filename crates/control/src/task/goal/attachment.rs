@@ -7,11 +7,16 @@ use novacron_model::{Code, Error, Object, Task, Vm, Volume, key};
 use novacron_store::{Snapshot as At, object};
 
 use super::Verdict;
-use crate::admission::Home;
+use crate::admission::ProjectRef;
 use crate::index::{self, OPEN, row};
 use crate::vm::is_live;
 
-pub(super) fn judge(at: &At, home: &Home, task: &Object<Task>, volume: &Object<Volume>) -> Verdict {
+pub(super) fn judge(
+    at: &At,
+    home: &ProjectRef,
+    task: &Object<Task>,
+    volume: &Object<Volume>,
+) -> Verdict {
     // The volume may be attached to another VM by now.
     let attachment = volume.status.attachment.as_ref();
     let attachment = attachment.filter(|attachment| is_about(at, home, task, attachment));
@@ -42,7 +47,7 @@ pub(super) fn judge(at: &At, home: &Home, task: &Object<Task>, volume: &Object<V
 }
 
 /// Whether the attachment is to the VM that the task watches.
-fn is_about(at: &At, home: &Home, task: &Object<Task>, attachment: &Attachment) -> bool {
+fn is_about(at: &At, home: &ProjectRef, task: &Object<Task>, attachment: &Attachment) -> bool {
     let vm = key::object::<Vm>(Some(home.uid), attachment.vm.as_str());
     let open = key::section(&key::object::<Task>(Some(home.uid), task.name()), OPEN);
     at.get(&open).is_some_and(|open| open.index.contains(&row(index::WAITS_ON, &vm)))
@@ -50,7 +55,7 @@ fn is_about(at: &At, home: &Home, task: &Object<Task>, attachment: &Attachment) 
 
 fn with_vm(
     at: &At,
-    home: &Home,
+    home: &ProjectRef,
     attachment: &Attachment,
     judge: impl Fn(&Object<Vm>) -> Verdict,
 ) -> Verdict {

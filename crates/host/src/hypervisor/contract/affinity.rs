@@ -5,29 +5,29 @@ use novacron_model::vm::NumaPolicy;
 use novacron_model::{Bytes, CpuSet};
 
 use super::{Fixture, end, history_with, start};
-use crate::hypervisor::{GuestCell, Machine, Seats};
+use crate::hypervisor::{CpuAffinity, GuestCell, Machine};
 
 pub async fn a_guests_threads_have_their_cpus(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let Some(affinity) = driver.affinity() else { return };
     let last = u32::from(std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1));
     let [first, last] = [0, last].map(CpuSet::one);
-    let crossed = Seats { cpus: vec![last.clone(), first.clone()], rest: first.clone() };
+    let crossed = CpuAffinity { cpus: vec![last.clone(), first.clone()], rest: first.clone() };
     let machine = Machine { cpus: 2, seats: Some(crossed.clone()), ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
-    let seated = affinity.seated(&handle).await.expect("a live guest tells");
+    let seated = affinity.vcpu_affinity(&handle).await.expect("a live guest tells");
     assert_eq!(seated, crossed.cpus, "from its start");
     drop(driver);
     let driver = fixture.driver().await;
     let affinity = driver.affinity().expect("the same power");
-    let straight = Seats { cpus: vec![first, last.clone()], rest: last };
+    let straight = CpuAffinity { cpus: vec![first, last.clone()], rest: last };
     for _ in 0..2 {
-        affinity.seat(&handle, &straight).await.expect("an adopted guest can be moved");
-        let seated = affinity.seated(&handle).await.expect("a live guest tells");
+        affinity.set_affinity(&handle, &straight).await.expect("an adopted guest can be moved");
+        let seated = affinity.vcpu_affinity(&handle).await.expect("a live guest tells");
         assert_eq!(seated, straight.cpus);
     }
     end(&*driver, &handle).await;
-    affinity.seat(&handle, &straight).await.expect_err("moved what is gone");
+    affinity.set_affinity(&handle, &straight).await.expect_err("moved what is gone");
 }
 
 pub async fn a_guests_memory_has_its_cells(fixture: &dyn Fixture) {

@@ -5,8 +5,8 @@ use futures::stream::StreamExt;
 use novacron_model::Code;
 use novacron_model::vm::NicModel;
 
-use super::{Fixture, PATIENCE, end, observe, phase, start};
-use crate::hypervisor::{Bridges, Handle, Machine, NicPort, Phase, Plug};
+use super::{Fixture, TIMEOUT, end, observe, phase, start};
+use crate::hypervisor::{Bridges, Handle, Machine, NicLink, NicPort, Phase};
 
 const BRIDGE: &str = "br-contract";
 
@@ -22,7 +22,7 @@ fn machine(fixture: &dyn Fixture) -> Machine {
     Machine { nics, ..fixture.machine() }
 }
 
-async fn plugs(bridges: &dyn Bridges, handle: &Handle, machine: &Machine) -> Vec<Plug> {
+async fn plugs(bridges: &dyn Bridges, handle: &Handle, machine: &Machine) -> Vec<NicLink> {
     bridges.plugs(handle, &machine.nics).await.expect("NICs can be looked at")
 }
 
@@ -49,23 +49,23 @@ pub async fn a_nic_follows_its_bridge(fixture: &dyn Fixture) {
     let Some(bridges) = driver.bridges() else { return };
     let machine = machine(fixture);
     let handle = start(&*driver, &machine).await;
-    assert_eq!(plugs(bridges, &handle, &machine).await, [Plug::In, Plug::In]);
+    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
 
     let mut changes = bridges.changes();
     fixture.bridge(BRIDGE, false).await;
-    let hint = tokio::time::timeout(PATIENCE, changes.next()).await;
+    let hint = tokio::time::timeout(TIMEOUT, changes.next()).await;
     assert_eq!(hint.expect("a hint that the bridge has gone"), Some(()));
     let gone = format!("bridge \"{BRIDGE}\" does not exist");
-    assert_eq!(plugs(bridges, &handle, &machine).await, [Plug::In, Plug::Cut(gone)]);
+    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::Cut(gone)]);
     assert!(bridges.plug(&handle, &machine.nics).await.is_err());
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
 
     fixture.bridge(BRIDGE, true).await;
-    assert_eq!(plugs(bridges, &handle, &machine).await, [Plug::In, Plug::Out]);
+    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::Out]);
     for _ in 0..2 {
         bridges.plug(&handle, &machine.nics).await.expect("the bridge is back");
     }
-    assert_eq!(plugs(bridges, &handle, &machine).await, [Plug::In, Plug::In]);
+    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
     end(&*driver, &handle).await;
 }
 
@@ -80,11 +80,11 @@ pub async fn an_adopted_guest_keeps_its_nics(fixture: &dyn Fixture) {
     drop(driver);
     let driver = fixture.driver().await;
     let bridges = driver.bridges().expect("the same rights");
-    assert_eq!(plugs(bridges, &handle, &machine).await, [Plug::In, Plug::In]);
+    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
     fixture.bridge(BRIDGE, false).await;
     fixture.bridge(BRIDGE, true).await;
     bridges.plug(&handle, &machine.nics).await.expect("adopted NICs can be plugged in");
-    assert_eq!(plugs(bridges, &handle, &machine).await, [Plug::In, Plug::In]);
+    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
     fixture.kill(&handle);
     phase(&*driver, &handle, Phase::Absent).await;
     // The killed process leaves nothing behind that blocks a restart.

@@ -23,7 +23,7 @@ fn another(fixture: &dyn Fixture, serial: &str) -> Drive {
 
 /// Whether the guest has a drive backed by this file. Only an attached drive can be resized.
 async fn has(driver: &dyn Hypervisor, handle: &Handle, path: &Path) -> bool {
-    let growth = driver.growth().expect("power growth");
+    let growth = driver.online_resize().expect("power growth");
     growth.grow(handle, path, Bytes(0)).await.expect("a live guest is asked").is_some()
 }
 

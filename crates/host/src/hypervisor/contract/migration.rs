@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, copy, copy_bidirectional, split};
 use uuid::Uuid;
 
 use super::super::{
-    Handle, Hypervisor, Machine, Migration, Mirror, Phase, Sending, Streams, TransferState,
+    Handle, Hypervisor, Machine, Migration, MigrationParams, Mirror, Phase, Streams, TransferState,
 };
 use super::{
     Fixture, control, end, eventually, history_with, observe, open, phase, read_until, serial,
@@ -51,7 +51,7 @@ pub async fn a_guest_goes_on_where_its_memory_went(fixture: &dyn Fixture) {
     assert!(transfer.passage.bytes.0 > 0, "{:?}", transfer.passage);
     let refused = control(&*source).resume(&handle).await.expect_err("resumed on both sides");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
-    serial(&*target).recall(machine.uid, history.as_bytes()).await.expect("recall");
+    serial(&*target).prepend_log(machine.uid, history.as_bytes()).await.expect("recall");
     source.destroy(&handle).await.expect("destroy");
     control(&*target).resume(&waiting).await.expect("it has all");
     phase(&*target, &waiting, Phase::Running).await;
@@ -80,7 +80,7 @@ pub async fn a_guest_that_comes_back_can_go_again(fixture: &dyn Fixture) {
             phase(&*source, &handle, Phase::Sent).await;
             target.destroy(&waiting).await.expect("destroy");
             for _ in 0..2 {
-                power(&*source).take_back(&handle, paused).await.expect("nobody else has it");
+                power(&*source).roll_back(&handle, paused).await.expect("nobody else has it");
             }
             let wanted = if paused { Phase::Paused } else { Phase::Running };
             phase(&*source, &handle, wanted).await;
@@ -90,7 +90,7 @@ pub async fn a_guest_that_comes_back_can_go_again(fixture: &dyn Fixture) {
     let waiting = waits(&*target, &machine).await;
     let out = power(&*source).send(&handle, &sending(Uuid::now_v7())).await.expect("send");
     power(&*target).receive(&waiting, MigrationMethod::default()).await.expect("receive");
-    let mut into = power(&*target).inlet(&waiting).await.expect("it listens");
+    let mut into = power(&*target).connect_incoming(&waiting).await.expect("it listens");
     into.write_all(b"QEVM").await.expect("the way in is open");
     drop((out, into));
     eventually("the end of the process that waited", || async {
@@ -119,10 +119,10 @@ pub async fn a_disk_comes_along_with_its_guest(fixture: &dyn Fixture) {
     // On the first attempt the connection breaks during the disk copy; the source keeps its disk.
     let waiting = waits(&*target, &away).await;
     let mirror = async |id| power(&*source).mirror(&handle, id, here).await.expect("mirror");
-    let lent = power(&*target).lend(&waiting, &into).await.expect("lend");
+    let lent = power(&*target).export_disk(&waiting, &into).await.expect("lend");
     drop((mirror(Uuid::now_v7()).await, lent));
     target.destroy(&waiting).await.expect("destroy");
-    power(&*source).take_back(&handle, false).await.expect("nobody else has it");
+    power(&*source).roll_back(&handle, false).await.expect("nobody else has it");
     let transfer = observe(&*source, &handle).await.transfer.expect("it was to be sent");
     assert_eq!(transfer.mirrors, 0, "{transfer:?}");
     phase(&*source, &handle, Phase::Running).await;
@@ -130,7 +130,7 @@ pub async fn a_disk_comes_along_with_its_guest(fixture: &dyn Fixture) {
     there.empty(&machine.drives[0]);
     let waiting = waits(&*target, &away).await;
     let id = Uuid::now_v7();
-    let mut lent = power(&*target).lend(&waiting, &into).await.expect("lend");
+    let mut lent = power(&*target).export_disk(&waiting, &into).await.expect("lend");
     let Mirror { mut line, begun } = mirror(id).await;
     let carried = async {
         let _ = copy_bidirectional(&mut line, &mut lent).await;
@@ -173,7 +173,8 @@ async fn carry(
 ) {
     let method = MigrationMethod { post_copy: false, channels: 3, compressed: true };
     power(target).receive(to, method).await.expect("receive");
-    let streams = power(source).send(from, &Sending { method, ..sending(id) }).await.expect("send");
+    let streams =
+        power(source).send(from, &MigrationParams { method, ..sending(id) }).await.expect("send");
     relay(streams, (target, to), &AtomicBool::new(true), phase(source, from, Phase::Sent)).await;
 }
 
@@ -185,8 +186,8 @@ pub(super) async fn relay(
     answers: &AtomicBool,
     work: impl Future,
 ) {
-    let pairs =
-        streams.then(|out| async { (out, power(target).inlet(to).await.expect("it listens")) });
+    let pairs = streams
+        .then(|out| async { (out, power(target).connect_incoming(to).await.expect("it listens")) });
     let carried = pairs.for_each_concurrent(None, |(out, into)| async {
         let ((mut from_out, mut to_out), (mut from_into, mut to_into)) = (split(out), split(into));
         let back = async {
@@ -205,10 +206,10 @@ pub(super) async fn relay(
     }
 }
 
-pub(super) fn sending(id: Uuid) -> Sending {
+pub(super) fn sending(id: Uuid) -> MigrationParams {
     let [pause, longest_pause] = [20, 300].map(Duration::from_millis);
     let method = MigrationMethod::default();
-    Sending { id, pause, longest_pause, slow_down: true, method, bandwidth: None }
+    MigrationParams { id, pause, longest_pause, slow_down: true, method, bandwidth: None }
 }
 
 pub(super) fn power(driver: &dyn Hypervisor) -> &dyn Migration {

@@ -7,7 +7,7 @@ use novacron_model::{Bytes, Code};
 use tokio::io::AsyncWriteExt;
 use uuid::Uuid;
 
-use super::super::{Handle, Hypervisor, Phase, Sending, Streams, TransferState};
+use super::super::{Handle, Hypervisor, MigrationParams, Phase, Streams, TransferState};
 use super::migration::{power, relay, sending, waits};
 use super::{
     Fixture, control, end, eventually, history_with, observe, open, phase, read_until, serial,
@@ -43,8 +43,8 @@ pub async fn a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_strea
     assert!(observe(&*target, &to).await.partial);
 
     let late = target.post_copy().expect("power post_copy");
-    eventually("a target that listens", || async { late.receive_again(&to).await.ok() }).await;
-    let streams = power(&*source).send_again(&from).await.expect("it waits for that");
+    eventually("a target that listens", || async { late.recover_post_copy(&to).await.ok() }).await;
+    let streams = power(&*source).resume_post_copy(&from).await.expect("it waits for that");
     let done = reaches(&*source, &from, |state| *state == TransferState::Done);
     relay(streams, (&*target, &to), &answers, done).await;
     source.destroy(&from).await.expect("destroy");
@@ -71,7 +71,7 @@ pub async fn a_source_never_goes_on_after_a_post_copy(fixture: &dyn Fixture) {
     relay(streams, (&*target, &to), &answers, whole).await;
     reaches(&*source, &from, |state| *state != TransferState::PostCopy { broken: false }).await;
     let resumed = control(&*source).resume(&from).await;
-    for refused in [resumed, power(&*source).take_back(&from, false).await] {
+    for refused in [resumed, power(&*source).roll_back(&from, false).await] {
         assert_eq!(refused.expect_err("it runs on both sides").code, Code::Conflict);
     }
     assert_eq!(observe(&*source, &from).await.phase, Phase::Serving);
@@ -87,7 +87,7 @@ async fn split(here: &dyn Fixture, there: &dyn Fixture) -> (Pair, Streams) {
     let to = waits(&*target, &machine).await;
     let method = MigrationMethod { post_copy: true, ..MigrationMethod::default() };
     power(&*target).receive(&to, method).await.expect("receive");
-    let sending = Sending { method, bandwidth: Some(SLOW), ..sending(Uuid::now_v7()) };
+    let sending = MigrationParams { method, bandwidth: Some(SLOW), ..sending(Uuid::now_v7()) };
     let streams = power(&*source).send(&from, &sending).await.expect("send");
     power(&*source).split(&from).await.expect("it is being sent");
     (Pair { source, from, target, to }, streams)

@@ -13,25 +13,25 @@ use rustix::process::Pid;
 use rustix::thread::{CpuSet as Mask, sched_getaffinity, sched_setaffinity};
 use serde_json::Value;
 
-use super::super::{Affinity, Handle, Seats};
+use super::super::{Affinity, CpuAffinity, Handle};
 use super::QemuHypervisor;
 use super::guest::Guest;
 
 #[async_trait]
 impl Affinity for QemuHypervisor {
-    async fn seat(&self, handle: &Handle, seats: &Seats) -> Result<()> {
-        self.guest(handle)?.seat(seats).await
+    async fn set_affinity(&self, handle: &Handle, seats: &CpuAffinity) -> Result<()> {
+        self.guest(handle)?.set_affinity(seats).await
     }
 
-    async fn seated(&self, handle: &Handle) -> Result<Vec<CpuSet>> {
+    async fn vcpu_affinity(&self, handle: &Handle) -> Result<Vec<CpuSet>> {
         let threads = self.guest(handle)?.cpu_threads().await?;
         let by_number: BTreeMap<_, _> = threads.into_iter().map(|(id, cpu)| (cpu, id)).collect();
-        by_number.into_values().map(seat_of).collect()
+        by_number.into_values().map(affinity_of).collect()
     }
 }
 
 impl Guest {
-    pub(super) async fn seat(&self, seats: &Seats) -> Result<()> {
+    pub(super) async fn set_affinity(&self, seats: &CpuAffinity) -> Result<()> {
         let own = self.cpu_threads().await?;
         // Threads that the main thread creates from now on inherit its affinity.
         move_to(self.process.pid, &seats.rest)?;
@@ -54,7 +54,7 @@ impl Guest {
 }
 
 /// The union of the host CPUs of all vCPUs.
-pub(super) fn of_all(seats: &Seats) -> Mask {
+pub(super) fn of_all(seats: &CpuAffinity) -> Mask {
     mask(&seats.cpus.iter().fold(CpuSet::new(), |all, cpus| all.or(cpus)))
 }
 
@@ -83,7 +83,7 @@ fn move_to(thread: u32, cpus: &CpuSet) -> Result<()> {
     }
 }
 
-fn seat_of(thread: u32) -> Result<CpuSet> {
+fn affinity_of(thread: u32) -> Result<CpuSet> {
     let mask = sched_getaffinity(pid(thread)).map_err(|error| {
         Error::unavailable(format!(
             "cannot read a thread's affinity: {}",

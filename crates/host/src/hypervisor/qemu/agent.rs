@@ -143,7 +143,7 @@ impl Guest {
         };
         match self.agent("guest-file-open", json!({"path": text, "mode": mode})).await {
             Ok(file) => file.as_u64().ok_or_else(agent_silent),
-            Err(QgaError::Refused(text)) if mode == "r" && tells_absent(&text) => {
+            Err(QgaError::Refused(text)) if mode == "r" && means_absent(&text) => {
                 Err(no_such_file(path))
             }
             Err(QgaError::Refused(text)) => Err(Error::invalid(
@@ -277,7 +277,7 @@ fn addresses(interfaces: &Value) -> Vec<String> {
 }
 
 /// Whether a Linux or Windows error message means that the file does not exist.
-fn tells_absent(refusal: &str) -> bool {
+fn means_absent(refusal: &str) -> bool {
     ["No such file", "cannot find the file", "cannot find the path"]
         .iter()
         .any(|words| refusal.contains(words))

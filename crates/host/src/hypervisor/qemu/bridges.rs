@@ -7,7 +7,7 @@ use futures::stream::BoxStream;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use super::super::{BRIDGES_NEED, Bridges, Handle, Machine, NicPort, Plug};
+use super::super::{BRIDGES_NEED, Bridges, Handle, Machine, NicLink, NicPort};
 use super::{QemuHypervisor, Shared};
 use crate::network::{Links, Port, Tap};
 
@@ -17,9 +17,9 @@ impl Bridges for QemuHypervisor {
         self.shared.links()?.check(bridge).await
     }
 
-    async fn plugs(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<Plug>> {
+    async fn plugs(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<NicLink>> {
         let links = self.shared.links()?;
-        let mut plugs = vec![Plug::In; nics.len()];
+        let mut plugs = vec![NicLink::In; nics.len()];
         for port in ports(handle.uid, nics) {
             plugs[port.index] = links.plugged(&port).await?;
         }

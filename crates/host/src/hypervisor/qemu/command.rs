@@ -45,7 +45,7 @@ const MTU: u32 = 1500;
 const SANDBOX: &str = "on,obsolete=deny,spawn=deny,resourcecontrol=deny";
 
 /// The host-specific inputs to the command line.
-pub(super) struct Place<'a> {
+pub(super) struct LaunchContext<'a> {
     pub accelerator: Accelerator,
     /// The user that QEMU switches to after startup; `None` keeps the daemon's user.
     pub user: Option<u32>,
@@ -63,8 +63,8 @@ pub(super) struct Place<'a> {
     pub taps: &'a BTreeMap<usize, Tap>,
 }
 
-pub(super) fn arguments(machine: &Machine, place: &Place<'_>) -> Result<Vec<OsString>> {
-    let mut line = Line::default();
+pub(super) fn arguments(machine: &Machine, place: &LaunchContext<'_>) -> Result<Vec<OsString>> {
+    let mut line = Args::default();
     line.identity(machine, place)?;
     line.memory(&machine.cells);
     line.channels(place)?;
@@ -88,7 +88,7 @@ pub(super) fn arguments(machine: &Machine, place: &Place<'_>) -> Result<Vec<OsSt
     }
     if machine.incoming {
         line.option("-incoming", "defer");
-        for (option, value) in super::rescue::OPTIONS {
+        for (option, value) in super::oob_monitor::OPTIONS {
             line.option(option, value);
         }
     }
@@ -96,14 +96,14 @@ pub(super) fn arguments(machine: &Machine, place: &Place<'_>) -> Result<Vec<OsSt
 }
 
 #[derive(Default)]
-struct Line {
+struct Args {
     words: Vec<OsString>,
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
     sata: usize,
 }
 
-impl Line {
+impl Args {
     fn word(&mut self, word: impl Into<OsString>) {
         self.words.push(word.into());
     }
@@ -118,7 +118,7 @@ impl Line {
         self.option(option, value.to_string());
     }
 
-    fn identity(&mut self, machine: &Machine, place: &Place<'_>) -> Result<()> {
+    fn identity(&mut self, machine: &Machine, place: &LaunchContext<'_>) -> Result<()> {
         let name = doubled(&printable(&machine.name));
         self.option("-name", format!("guest={name},process=vm-{name}"));
         self.option("-uuid", machine.uid.to_string());
@@ -177,7 +177,7 @@ impl Line {
         }
     }
 
-    fn channels(&mut self, place: &Place<'_>) -> Result<()> {
+    fn channels(&mut self, place: &LaunchContext<'_>) -> Result<()> {
         let socket = |id: &str, fd: i32| format!("socket,id={id},fd={fd},server=on,wait=off");
         self.option("-chardev", socket("qmp", place.qmp));
         self.option("-mon", "chardev=qmp,mode=control");

@@ -18,7 +18,7 @@ use super::qmp::Qmp;
 use crate::hardware::Accelerator;
 
 /// The timeout for a query that normally takes under 100 ms.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 /// The vendor whose CPUs use the [`INTEL_TELLS`] flags to report which mitigations they do not
 /// need.
 const INTEL: &str = "GenuineIntel";
@@ -127,8 +127,8 @@ pub(super) async fn offer(
         let told = qmp.call("query-cpu-model-expansion", most).await;
         told.map(|told| read(&told["model"]["props"])).map_err(|error| error.to_string())
     };
-    let late = |_| format!("QEMU did not answer within {} s", PATIENCE.as_secs());
-    tokio::time::timeout(PATIENCE, asked).await.map_err(late)?
+    let late = |_| format!("QEMU did not answer within {} s", TIMEOUT.as_secs());
+    tokio::time::timeout(TIMEOUT, asked).await.map_err(late)?
 }
 
 fn read(properties: &Value) -> Cpu {

@@ -19,16 +19,16 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use super::super::freeze::{
-    FREEZE_PATIENCE, HOLD_MAX, held_too_long, no_agent, paused, silent, thawed_early, too_slow,
+    FREEZE_TIMEOUT, HOLD_MAX, held_too_long, no_agent, paused, silent, thawed_early, too_slow,
 };
 use super::super::{Freeze, Frozen, Handle};
 use super::QemuHypervisor;
 use super::guest::Guest;
 use super::qga::{Qga, QgaError};
-use super::run_dir::Mark;
+use super::run_dir::Marker;
 
 /// How long the caller waits for the thaw. The thaw itself is retried indefinitely.
-const THAW_PATIENCE: Duration = Duration::from_secs(5);
+const THAW_TIMEOUT: Duration = Duration::from_secs(5);
 const PAUSE_FIRST: Duration = Duration::from_millis(200);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
@@ -62,7 +62,7 @@ impl Frozen for Hold {
         if self.release.send(tell).is_err() {
             return Err(held_too_long());
         }
-        match timeout(THAW_PATIENCE, told).await {
+        match timeout(THAW_TIMEOUT, told).await {
             Ok(told) => told.unwrap_or_else(|_| Err(silent())),
             Err(_) => Err(silent()),
         }
@@ -75,7 +75,7 @@ async fn keep(
     tell: oneshot::Sender<Result<()>>,
     released: oneshot::Receiver<Release>,
 ) {
-    let until = Instant::now() + FREEZE_PATIENCE;
+    let until = Instant::now() + FREEZE_TIMEOUT;
     let prepared = async {
         let mut slot = guest.qga.lock().await;
         guest.prepare(&mut slot).await.map(|()| slot)
@@ -102,7 +102,7 @@ async fn keep(
         });
     }
     match thawed {
-        Ok(_) => guest.run.remove_mark(Mark::Frozen),
+        Ok(_) => guest.run.remove_mark(Marker::Frozen),
         Err(_) => guest.thaw().await,
     }
 }
@@ -123,7 +123,7 @@ impl Guest {
     /// Checks that the agent responds, and writes the marker that outlives this process.
     async fn prepare(&self, slot: &mut Slot<'_>) -> Result<()> {
         self.synced(slot).await.map_err(|_| no_agent())?;
-        self.run.mark(Mark::Frozen)
+        self.run.mark(Marker::Frozen)
     }
 
     async fn ask_to_freeze(&self, slot: &mut Slot<'_>, until: Instant) -> Result<()> {
@@ -150,7 +150,7 @@ impl Guest {
     /// Tries to thaw once, and returns the number of thawed file systems.
     async fn thaw_once(&self, slot: &mut Slot<'_>) -> Result<u64, QgaError> {
         let qga = self.synced(slot).await?;
-        let thawed = timeout(FREEZE_PATIENCE, qga.call("guest-fsfreeze-thaw", Value::Null)).await;
+        let thawed = timeout(FREEZE_TIMEOUT, qga.call("guest-fsfreeze-thaw", Value::Null)).await;
         match thawed.unwrap_or(Err(QgaError::Silent)) {
             Ok(count) => Ok(count.as_u64().unwrap_or(0)),
             // An agent that does not know the command has frozen nothing.
@@ -174,7 +174,7 @@ impl Guest {
             }
             let mut slot = self.qga.lock().await;
             match self.thaw_once(&mut slot).await {
-                Ok(_) => return self.run.remove_mark(Mark::Frozen),
+                Ok(_) => return self.run.remove_mark(Marker::Frozen),
                 Err(error) => {
                     tracing::warn!(uid = %self.handle.uid, %error, "cannot thaw the guest yet");
                 }
@@ -185,7 +185,7 @@ impl Guest {
 
     /// Thaws a guest that an earlier daemon left frozen.
     pub fn thaw_if_marked(self: &Arc<Self>, stop: CancellationToken) {
-        if self.run.is_marked(Mark::Frozen) {
+        if self.run.is_marked(Marker::Frozen) {
             tracing::warn!(uid = %self.handle.uid, "a guest was left frozen; thawing it");
             let guest = Arc::clone(self);
             tokio::spawn(stop.run_until_cancelled_owned(async move { guest.thaw().await }));

@@ -17,17 +17,17 @@ use tokio::sync::{broadcast, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::super::{GuestEvent, Handle, Observed, Phase, not_running};
-use super::line::Line;
 use super::log::Log;
 use super::process::Process;
 use super::qga::Qga;
 use super::qmp::{Event, Qmp, QmpError};
-use super::run_dir::{Mark, QMP, RunDir};
+use super::run_dir::{Marker, QMP, RunDir};
+use super::serial::SerialHub;
 use super::{migration, status};
 
 /// How long a call waits for the QMP connection. QEMU serves it before the guest's first
 /// instruction; the long timeout is for overloaded hosts.
-const LINK_PATIENCE: Duration = Duration::from_secs(30);
+const LINK_TIMEOUT: Duration = Duration::from_secs(30);
 const REDIAL_FIRST: Duration = Duration::from_millis(50);
 const REDIAL_MAX: Duration = Duration::from_secs(5);
 /// A counter that makes the names of passed descriptors unique.
@@ -39,21 +39,21 @@ pub(super) struct Guest {
     pub handle: Handle,
     pub run: RunDir,
     pub serial_log: Log,
-    pub line: Line,
+    pub line: SerialHub,
     pub process: Process,
     pub qga: tokio::sync::Mutex<Option<Qga>>,
     /// Cancelled once the process has exited and has been removed from the registry.
     pub gone: CancellationToken,
     pub events: broadcast::Sender<GuestEvent>,
     pub link: watch::Sender<Option<Arc<Qmp>>>,
-    pub agent: Mutex<AgentNews>,
+    pub agent: Mutex<AgentCache>,
     /// Held while QEMU is queried for its counters.
     pub counting: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The cached state of the guest agent.
 #[derive(Default)]
-pub(super) struct AgentNews {
+pub(super) struct AgentCache {
     /// A program in the guest has the agent's port open.
     pub present: bool,
     pub told: Option<GuestAgent>,
@@ -97,9 +97,9 @@ impl Guest {
         let stream = stream.map_err(|error| {
             Error::unavailable(format!("cannot connect to QEMU's control channel: {error}"))
         })?;
-        let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.told(&error))?;
+        let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.qmp_error(&error))?;
         let answer = qmp.call("query-uuid", Value::Null).await;
-        let answer = answer.map_err(|error| self.told(&error))?;
+        let answer = answer.map_err(|error| self.qmp_error(&error))?;
         if answer["UUID"] != self.handle.uid.to_string() {
             return Err(Error::internal(format!(
                 "process {} identifies as guest {}, not {}",
@@ -119,7 +119,7 @@ impl Guest {
             tokio::select! {
                 event = events.recv() => match event {
                     Ok(event) => self.pass_on(&event),
-                    Err(broadcast::error::RecvError::Lagged(_)) => self.tell("LAGGED"),
+                    Err(broadcast::error::RecvError::Lagged(_)) => self.emit("LAGGED"),
                     Err(broadcast::error::RecvError::Closed) => return,
                 },
                 () = qmp.closed() => return,
@@ -131,11 +131,11 @@ impl Guest {
         if event.name == "VSERPORT_CHANGE" && event.data["id"] == "agent" {
             self.agent_port(event.data["open"] == true);
         } else if status::is_telling(&event.name) {
-            self.tell(&event.name);
+            self.emit(&event.name);
         }
     }
 
-    pub fn tell(&self, name: &str) {
+    pub fn emit(&self, name: &str) {
         // There may be no subscriber; events are only hints.
         let _ = self.events.send(GuestEvent { uid: self.handle.uid, name: name.to_owned() });
     }
@@ -143,11 +143,11 @@ impl Guest {
     /// Waits for the QMP connection and runs a command.
     pub async fn call(&self, command: &str, arguments: Value) -> Result<Value> {
         let qmp = self.qmp().await?;
-        qmp.call(command, arguments).await.map_err(|error| self.told(&error))
+        qmp.call(command, arguments).await.map_err(|error| self.qmp_error(&error))
     }
 
     pub async fn qmp(&self) -> Result<Arc<Qmp>> {
-        self.qmp_within(LINK_PATIENCE).await
+        self.qmp_within(LINK_TIMEOUT).await
     }
 
     pub async fn qmp_within(&self, patience: Duration) -> Result<Arc<Qmp>> {
@@ -171,7 +171,7 @@ impl Guest {
         }
     }
 
-    pub fn told(&self, error: &QmpError) -> Error {
+    pub fn qmp_error(&self, error: &QmpError) -> Error {
         let uid = self.handle.uid;
         match error {
             QmpError::Timeout { .. } => Error::new(Code::Timeout, format!("guest {uid}: {error}")),
@@ -195,7 +195,7 @@ impl Guest {
         let name = format!("{what}-{}", NEXT_SOCKET.fetch_add(1, Ordering::Relaxed));
         let qmp = self.qmp().await?;
         let passed = qmp.call_with_fd("getfd", json!({"fdname": name}), socket).await;
-        passed.map_err(|error| self.told(&error))?;
+        passed.map_err(|error| self.qmp_error(&error))?;
         Ok(name)
     }
 
@@ -217,12 +217,12 @@ impl Guest {
 
     /// Maps a QEMU run state to this guest's phase and an optional explanation.
     pub fn phase_of(&self, run_state: &str) -> (Phase, Option<&'static str>) {
-        let serves = run_state != "running" && self.run.is_marked(Mark::Serving);
+        let serves = run_state != "running" && self.run.is_marked(Marker::Serving);
         if serves { (Phase::Serving, None) } else { status::phase(run_state) }
     }
 
     pub async fn observe(self: &Arc<Self>) -> Result<Observed> {
-        if self.run.is_marked(Mark::Partial) {
+        if self.run.is_marked(Marker::Partial) {
             self.observe_partial().await
         } else {
             self.ask().await
@@ -250,10 +250,10 @@ impl Guest {
             reason = Some(status::io_error(&self.call("query-block", Value::Null).await?));
         }
         let started = self.run.started();
-        Ok(Observed { phase, started, reason, agent: self.agent_news(), transfer, partial: false })
+        Ok(Observed { phase, started, reason, agent: self.agent_cache(), transfer, partial: false })
     }
 
-    fn agent_news(self: &Arc<Self>) -> Option<GuestAgent> {
+    fn agent_cache(self: &Arc<Self>) -> Option<GuestAgent> {
         let mut news = self.lock_agent();
         if !news.present {
             return None;
@@ -277,12 +277,12 @@ impl Guest {
     /// A program in the guest opened or closed the agent's port.
     fn agent_port(self: &Arc<Self>, open: bool) {
         let mut news = self.lock_agent();
-        *news = AgentNews { present: open, told: None, asked: open.then(Instant::now) };
+        *news = AgentCache { present: open, told: None, asked: open.then(Instant::now) };
         drop(news);
         if open {
             self.ask_agent();
         } else {
-            self.tell("AGENT");
+            self.emit("AGENT");
         }
     }
 
@@ -299,7 +299,7 @@ impl Guest {
             news.told = told;
             drop(news);
             if changed {
-                guest.tell("AGENT");
+                guest.emit("AGENT");
             }
         });
     }
@@ -316,7 +316,7 @@ impl Guest {
         self.lock_agent().present
     }
 
-    fn lock_agent(&self) -> std::sync::MutexGuard<'_, AgentNews> {
+    fn lock_agent(&self) -> std::sync::MutexGuard<'_, AgentCache> {
         self.agent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -16,12 +16,12 @@ use tokio::time::{Instant, sleep};
 
 use super::super::{CdromDrive, Drive, Forward, Handle, Hotplug, PRIVILEGED_PORTS, no_such_device};
 use super::guest::Guest;
-use super::run_dir::Mark;
-use super::{QemuHypervisor, command, files, snapshots};
+use super::run_dir::Marker;
+use super::{QemuHypervisor, command, fdset, snapshots};
 
 /// How long a guest may take to release a disk or a CD-ROM medium.
 const LET_GO: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[async_trait]
 impl Hotplug for QemuHypervisor {
@@ -68,7 +68,7 @@ impl Guest {
             return Err(Error::unsupported(message));
         }
         if self.device_over(&drive.path).await?.is_none() {
-            self.run.mark(Mark::Rebuilt)?;
+            self.run.mark(Marker::Rebuilt)?;
             let node = self.open(drive).await?;
             if let Err(error) = self.plug_in(&node, drive).await {
                 // Report the first error. A leftover node is found by its path later.
@@ -107,7 +107,7 @@ impl Guest {
     async fn detach(&self, path: &Path) -> Result<()> {
         let asked = Instant::now();
         if let Some(device) = self.device_over(path).await? {
-            self.run.mark(Mark::Rebuilt)?;
+            self.run.mark(Marker::Rebuilt)?;
             self.ask_to_let_go(&device).await?;
             while self.device_over(path).await?.is_some() {
                 if asked.elapsed() > LET_GO {
@@ -115,14 +115,14 @@ impl Guest {
                     let hint = "unmount it in the guest, or stop the VM";
                     return Err(Error::new(Code::Timeout, message).hint(hint));
                 }
-                sleep(LOOK_AGAIN).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         while let Some(node) = self.node_at(path).await? {
             match self.call("blockdev-del", json!({"node-name": node})).await {
                 // QEMU finishes removing the device shortly after it stops listing it.
                 Err(error) if error.message.contains("in use") && asked.elapsed() <= LET_GO => {
-                    sleep(LOOK_AGAIN).await;
+                    sleep(POLL_INTERVAL).await;
                 }
                 done => drop(done?),
             }
@@ -162,7 +162,7 @@ impl Guest {
         let drive = self.drive_of(&id).await?;
         let wanted = cdrom.medium.as_deref();
         let lies = &drive["inserted"]["file"];
-        let is_wanted = wanted.map_or(lies.is_null(), |path| files::is_called(path, lies));
+        let is_wanted = wanted.map_or(lies.is_null(), |path| fdset::is_called(path, lies));
         if is_wanted && drive["tray_open"] != true {
             return Ok(());
         }
@@ -182,7 +182,7 @@ impl Guest {
                 let message = format!("the guest locks the medium in drive \"{}\"", cdrom.name);
                 return Err(Error::new(Code::Timeout, message).hint("eject it in the guest"));
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         self.call("blockdev-remove-medium", json!({"id": id})).await?;
         if let Some(new) = &new {
@@ -277,7 +277,7 @@ impl Guest {
 
     async fn begin_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
         let rule = command::forward_rule(forward)?;
-        let said = self.say(format!("hostfwd_add net{nic} {rule}")).await?;
+        let said = self.hmp(format!("hostfwd_add net{nic} {rule}")).await?;
         if said.is_empty() {
             return Ok(());
         }
@@ -289,7 +289,7 @@ impl Guest {
     async fn has_forward(&self, forward: &Forward) -> Result<bool> {
         let kind = format!("{:?}[HOST_FORWARD]", forward.protocol).to_uppercase();
         let ports = [forward.host, forward.guest].map(|port| port.to_string());
-        Ok(self.say("info usernet".to_owned()).await?.lines().any(|line| {
+        Ok(self.hmp("info usernet".to_owned()).await?.lines().any(|line| {
             let words: Vec<&str> = line.split_whitespace().collect();
             matches!(words[..], [is, _, _, host, _, guest, ..] if is == kind && ports == [host, guest])
         }))
@@ -299,11 +299,11 @@ impl Guest {
     async fn end_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
         let rule = command::forward_rule(forward)?;
         let from = rule.split_once('-').map_or(&*rule, |(from, _)| from);
-        self.say(format!("hostfwd_remove net{nic} {from}")).await.map(drop)
+        self.hmp(format!("hostfwd_remove net{nic} {from}")).await.map(drop)
     }
 
     /// Runs a human monitor (HMP) command. QMP has no commands for port forwards.
-    async fn say(&self, line: String) -> Result<String> {
+    async fn hmp(&self, line: String) -> Result<String> {
         let answer = self.call("human-monitor-command", json!({"command-line": line})).await?;
         Ok(answer.as_str().unwrap_or_default().trim().to_owned())
     }

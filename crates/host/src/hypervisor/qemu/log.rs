@@ -23,7 +23,7 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 /// The capacity of the live part, as a multiple of `keep`.
-const ROOM: u64 = 4;
+const MAX_BYTES: u64 = 4;
 
 #[derive(Debug, Clone)]
 pub(super) struct Log {
@@ -36,7 +36,7 @@ pub(super) struct Log {
 impl Log {
     /// `limit` is the file system's maximum file size, from [`largest_file`].
     pub fn new(dir: &Path, name: &str, keep: u64, limit: Option<u64>) -> Self {
-        let base = limit.and_then(|limit| limit.checked_sub(ROOM * keep)).unwrap_or(0);
+        let base = limit.and_then(|limit| limit.checked_sub(MAX_BYTES * keep)).unwrap_or(0);
         Self {
             kept: dir.join(format!("{name}.log")),
             live: dir.join(format!("{name}.live")),
@@ -56,7 +56,7 @@ impl Log {
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(&self.live)?;
         let length = file.metadata()?.len();
         // The file is new, or was moved here from another file system.
-        if length < self.base || length > self.base + ROOM * self.keep {
+        if length < self.base || length > self.base + MAX_BYTES * self.keep {
             file.set_len(self.base)?;
         }
         Ok(file)
@@ -111,7 +111,7 @@ impl Log {
 
     fn live_tail(&self, live: &File, limit: u64) -> io::Result<Vec<u8>> {
         let end = live.metadata()?.len().max(self.base);
-        let start = end.saturating_sub(limit.min(ROOM * self.keep)).max(self.base);
+        let start = end.saturating_sub(limit.min(MAX_BYTES * self.keep)).max(self.base);
         let mut tail = vec![0; usize::try_from(end - start).unwrap_or(0)];
         let mut filled = 0;
         while filled < tail.len() {
@@ -174,11 +174,11 @@ mod tests {
         let mut written = 0;
         while let Ok(n @ 1..) = file.write(&[b'x'; 1000]) {
             written += n as u64;
-            assert!(written <= ROOM * KEEP, "the flood goes on");
+            assert!(written <= MAX_BYTES * KEEP, "the flood goes on");
         }
-        assert_eq!(written, ROOM * KEEP);
+        assert_eq!(written, MAX_BYTES * KEEP);
         let blocks = std::os::unix::fs::MetadataExt::blocks(&file.metadata().unwrap());
-        assert!(blocks * 512 <= 2 * ROOM * KEEP, "{blocks} blocks");
+        assert!(blocks * 512 <= 2 * MAX_BYTES * KEEP, "{blocks} blocks");
     }
 
     #[test]
@@ -195,7 +195,11 @@ mod tests {
         let tail = String::from_utf8(log.tail(16).unwrap()).unwrap();
         assert_eq!(tail, "0001998\n0001999\n");
         let all = log.tail(u64::MAX).unwrap();
-        assert!(all.len() as u64 >= KEEP && all.len() as u64 <= (ROOM + 1) * KEEP, "{}", all.len());
+        assert!(
+            all.len() as u64 >= KEEP && all.len() as u64 <= (MAX_BYTES + 1) * KEEP,
+            "{}",
+            all.len()
+        );
         // There is no gap at the rotation boundary.
         let lines: Vec<u32> =
             String::from_utf8(all).unwrap().lines().flat_map(str::parse).collect();

@@ -18,17 +18,19 @@ use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
 use super::super::migration::halted_for_good;
-use super::super::{Duplex, Handle, Migration, Mirror, Sending, Streams, Transfer, TransferState};
+use super::super::{
+    Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Streams, TransferState,
+};
 use super::guest::Guest;
 use super::mirror::Job;
-use super::run_dir::{Mark, io_failed};
-use super::{QemuHypervisor, rescue};
+use super::run_dir::{Marker, io_failed};
+use super::{QemuHypervisor, oob_monitor};
 
 /// Effectively unlimited, in bytes per second. QEMU's default is meant for shared links.
 const BANDWIDTH: u64 = 100 << 30;
 /// How long a cancelled transfer may take to stop.
-pub(super) const CANCEL_PATIENCE: Duration = Duration::from_secs(30);
-pub(super) const LOOK_AGAIN: Duration = Duration::from_millis(10);
+pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// After this many pre-copy passes, the downtime limit is raised to its maximum.
 const SHORT_PASSES: u64 = 5;
 /// Pages sampled per GiB to measure the dirty rate (QEMU's maximum). Each is sampled twice.
@@ -37,7 +39,7 @@ const SAMPLES: u64 = 4096;
 /// because the guest may be dirtying the same pages repeatedly.
 const GLANCES: [u64; 2] = [50, 200];
 const WATCH: Duration = Duration::from_secs(1);
-const SAMPLE_PATIENCE: Duration = Duration::from_secs(10);
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sampling is unreliable for smaller guests; they are assumed to dirty all their memory.
 const SAMPLED_FROM: u64 = 128 << 20;
 
@@ -51,28 +53,28 @@ impl Migration for QemuHypervisor {
             return Ok(Bytes(size));
         }
         for glance in GLANCES.map(Duration::from_millis) {
-            let changes = guest.changes_within(glance).await?;
+            let changes = guest.measure_dirty_rate_within(glance).await?;
             if changes <= little {
                 return Ok(changes);
             }
         }
-        guest.changes_within(WATCH).await
+        guest.measure_dirty_rate_within(WATCH).await
     }
 
     async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
         self.guest(handle)?.mirror(id, path).await
     }
 
-    async fn lend(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
-        self.guest(handle)?.lend(path).await
+    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
+        self.guest(handle)?.export_disk(path).await
     }
 
-    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Streams> {
+    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams> {
         let guest = self.guest(handle)?;
         guest.check_as_started()?;
         guest.run.mark_sending(sending.id, true)?;
         let mirrors = guest.mirrors().await?;
-        guest.keep_alike(&mirrors).await;
+        guest.keep_in_sync(&mirrors).await;
         let with_disks = !mirrors.is_empty();
         let capabilities = [
             ("return-path", true),
@@ -90,7 +92,7 @@ impl Migration for QemuHypervisor {
         guest.set(sending.method, &capabilities, limits).await?;
         let streams = guest.migrate(false).await?;
         guest.run.mark_sending(sending.id, false)?;
-        let accompanied = guest.accompany(sending.longest_pause, with_disks);
+        let accompanied = guest.drive_migration(sending.longest_pause, with_disks);
         tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(accompanied));
         Ok(streams)
     }
@@ -99,13 +101,13 @@ impl Migration for QemuHypervisor {
         let guest = self.guest(handle)?;
         guest.set(method, &[("late-block-activate", true)], json!({})).await?;
         if method.post_copy {
-            guest.run.mark(Mark::Partial)?;
-            rescue::open(&guest.run)?;
+            guest.run.mark(Marker::Partial)?;
+            oob_monitor::open(&guest.run)?;
         }
         guest.call("migrate-incoming", json!({"uri": guest.run.memory_uri()})).await.map(drop)
     }
 
-    async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
         let guest = self.guest(handle)?;
         let failed = |error| io_failed("connect to QEMU in", guest.run.path(), &error);
         let stream = guest.run.connect(guest.run.memory()).await.map_err(failed)?;
@@ -124,13 +126,13 @@ impl Migration for QemuHypervisor {
         self.guest(handle)?.split().await
     }
 
-    async fn send_again(&self, handle: &Handle) -> Result<Streams> {
-        self.guest(handle)?.send_again().await
+    async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams> {
+        self.guest(handle)?.resume_post_copy().await
     }
 
-    async fn take_back(&self, handle: &Handle, paused: bool) -> Result<()> {
+    async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         let guest = self.guest(handle)?;
-        if guest.run.is_marked(Mark::Serving) {
+        if guest.run.is_marked(Marker::Serving) {
             return Err(halted_for_good(handle));
         }
         let asked = Instant::now();
@@ -148,12 +150,12 @@ impl Migration for QemuHypervisor {
                 }
                 return Ok(());
             }
-            if asked.elapsed() > CANCEL_PATIENCE {
+            if asked.elapsed() > CANCEL_TIMEOUT {
                 let message = format!("guest {} is still being migrated", handle.uid);
                 return Err(Error::new(Code::Timeout, message));
             }
             guest.call("migrate_cancel", Value::Null).await?;
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
@@ -174,8 +176,8 @@ impl Guest {
     }
 
     /// Drives a transfer to completion. A memory-only transfer also completes without this task.
-    async fn accompany(self: Arc<Self>, longest_pause: Duration, with_disks: bool) {
-        let Err(error) = self.try_accompany(longest_pause).await else { return };
+    async fn drive_migration(self: Arc<Self>, longest_pause: Duration, with_disks: bool) {
+        let Err(error) = self.try_drive_migration(longest_pause).await else { return };
         if !with_disks {
             return;
         }
@@ -185,7 +187,7 @@ impl Guest {
         }
     }
 
-    async fn try_accompany(&self, longest_pause: Duration) -> Result<()> {
+    async fn try_drive_migration(&self, longest_pause: Duration) -> Result<()> {
         let mut events = self.events.subscribe();
         let mut pauses_shortly = true;
         loop {
@@ -207,13 +209,13 @@ impl Guest {
                     pauses_shortly = false;
                 }
                 // An event signals the next step; the timeout covers a missed event.
-                Some(_) => drop(timeout(LOOK_AGAIN * 10, events.recv()).await),
+                Some(_) => drop(timeout(POLL_INTERVAL * 10, events.recv()).await),
             }
         }
     }
 
     /// Measures the dirty rate in bytes per second from two samples taken `time` apart.
-    async fn changes_within(&self, time: Duration) -> Result<Bytes> {
+    async fn measure_dirty_rate_within(&self, time: Duration) -> Result<Bytes> {
         let precise = json!({
             "calc-time": millis(time), "calc-time-unit": "millisecond", "sample-pages": SAMPLES,
         });
@@ -225,21 +227,21 @@ impl Guest {
         }
         let asked = Instant::now();
         sleep(time).await;
-        while asked.elapsed() < SAMPLE_PATIENCE {
+        while asked.elapsed() < SAMPLE_TIMEOUT {
             let told = self.call("query-dirty-rate", Value::Null).await?;
             if let (Some("measured"), Some(mebibytes)) =
                 (told["status"].as_str(), told["dirty-rate"].as_u64())
             {
                 return Ok(Bytes::mib(mebibytes));
             }
-            sleep(LOOK_AGAIN / 4).await;
+            sleep(POLL_INTERVAL / 4).await;
         }
         Err(Error::new(Code::Timeout, "QEMU did not report the guest's dirty rate"))
     }
 
     /// Fails if disks were hotplugged, because source and target need the same device layout.
     pub(super) fn check_as_started(&self) -> Result<()> {
-        if self.run.is_marked(Mark::Rebuilt) {
+        if self.run.is_marked(Marker::Rebuilt) {
             let message = "the guest's disks have changed since it was started";
             return Err(Error::unsupported(message).hint("restart the VM, then migrate it"));
         }
@@ -290,7 +292,7 @@ pub(super) fn transfer(
     told: &Value,
     run_state: &str,
     mirrors: &[Job],
-) -> Transfer {
+) -> MigrationProgress {
     let number = |value: &Value| value.as_u64().unwrap_or(0);
     let sum = |bytes: fn(&Job) -> Bytes| Bytes(mirrors.iter().map(|job| bytes(job).0).sum());
     let lost = mirrors.iter().find_map(|job| job.error.as_ref());
@@ -313,7 +315,7 @@ pub(super) fn transfer(
         let (bytes, total) = (sum(|job| job.done), sum(|job| job.total));
         let (passage, left) =
             (Passage { bytes, ..Passage::default() }, Bytes(total.0.saturating_sub(bytes.0)));
-        return Transfer { id, state, passage, left, mirrors: mirrors.len() };
+        return MigrationProgress { id, state, passage, left, mirrors: mirrors.len() };
     }
     let ram = &told["ram"];
     let passage = Passage {
@@ -322,7 +324,13 @@ pub(super) fn transfer(
         bytes: Bytes(number(&ram["transferred"])),
         passes: number(&ram["dirty-sync-count"]),
     };
-    Transfer { id, state, passage, left: Bytes(number(&ram["remaining"])), mirrors: mirrors.len() }
+    MigrationProgress {
+        id,
+        state,
+        passage,
+        left: Bytes(number(&ram["remaining"])),
+        mirrors: mirrors.len(),
+    }
 }
 
 #[cfg(test)]

@@ -21,13 +21,13 @@ use uuid::Uuid;
 
 use super::super::{Duplex, Mirror};
 use super::guest::Guest;
-use super::migration::{CANCEL_PATIENCE, LOOK_AGAIN};
+use super::migration::{CANCEL_TIMEOUT, POLL_INTERVAL};
 use super::run_dir::DISKS;
 
 /// The prefix of job ids and NBD node names; the disk's own node name follows it.
 const MIRROR: &str = "mirror-";
 /// How long the last writes may take to reach the target.
-const LAST_PATIENCE: std::time::Duration = std::time::Duration::from_secs(20);
+const LAST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 
 /// A job that copies a disk.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +72,7 @@ impl Guest {
     }
 
     /// Switches the mirrors to synchronous writes, if this QEMU supports it.
-    pub(super) async fn keep_alike(&self, mirrors: &[Job]) {
+    pub(super) async fn keep_in_sync(&self, mirrors: &[Job]) {
         for job in mirrors {
             let change = json!({"id": job.id, "type": "mirror", "copy-mode": "write-blocking"});
             if let Err(error) = self.call("block-job-change", change).await {
@@ -103,10 +103,10 @@ impl Guest {
             if jobs.iter().all(reached) {
                 return Ok(());
             }
-            if asked.elapsed() > LAST_PATIENCE {
+            if asked.elapsed() > LAST_TIMEOUT {
                 return Err(Error::new(Code::Timeout, "timed out mirroring the last writes"));
             }
-            sleep(LOOK_AGAIN / 10).await;
+            sleep(POLL_INTERVAL / 10).await;
         }
     }
 
@@ -123,11 +123,11 @@ impl Guest {
             if jobs.iter().all(|job| job.over) {
                 break;
             }
-            if asked.elapsed() > CANCEL_PATIENCE {
+            if asked.elapsed() > CANCEL_TIMEOUT {
                 let message = format!("disks of guest {} are still being copied", self.handle.uid);
                 return Err(Error::new(Code::Timeout, message));
             }
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         let nodes = self.block_nodes().await?;
         let names = nodes.iter().filter_map(|node| node["node-name"].as_str());
@@ -137,7 +137,7 @@ impl Guest {
         Ok(())
     }
 
-    pub(super) async fn lend(&self, path: &Path) -> Result<Box<dyn Duplex>> {
+    pub(super) async fn export_disk(&self, path: &Path) -> Result<Box<dyn Duplex>> {
         let node = self.disk_over(path).await?;
         if !self.run.has(DISKS) {
             let socket = self.run.listen(DISKS)?;
@@ -156,7 +156,7 @@ impl Guest {
     }
 
     /// Stops the NBD server, so that only the guest writes to its disks.
-    pub(super) async fn end_loan(&self) -> Result<()> {
+    pub(super) async fn stop_nbd_server(&self) -> Result<()> {
         if !self.run.has(DISKS) {
             return Ok(());
         }

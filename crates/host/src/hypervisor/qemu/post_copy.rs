@@ -2,7 +2,7 @@
 //! the guest and blocks on each missing page.
 //!
 //! Any thread of the target may block, including the one that serves QMP. While the stream is
-//! broken, the driver therefore does not wait for QMP, and uses [`rescue`] to make the target
+//! broken, the driver therefore does not wait for QMP, and uses [`oob_monitor`] to make the target
 //! listen for a new stream.
 
 use std::os::fd::{FromRawFd, OwnedFd, RawFd};
@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::{Handle, Observed, Phase, PostCopy, Streams};
 use super::guest::Guest;
-use super::migration::LOOK_AGAIN;
-use super::run_dir::Mark;
-use super::{QemuHypervisor, rescue};
+use super::migration::POLL_INTERVAL;
+use super::run_dir::Marker;
+use super::{QemuHypervisor, oob_monitor};
 
 /// A process that takes longer than this to respond is assumed to be blocked on a page.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -37,13 +37,13 @@ pub(super) fn is_allowed() -> bool {
 
 #[async_trait]
 impl PostCopy for QemuHypervisor {
-    async fn receive_again(&self, handle: &Handle) -> Result<()> {
+    async fn recover_post_copy(&self, handle: &Handle) -> Result<()> {
         let run = &self.guest(handle)?.run;
         run.remove_socket(run.memory())?;
-        rescue::order(run, "migrate-recover", &json!({"uri": run.memory_uri()}))?;
+        oob_monitor::order(run, "migrate-recover", &json!({"uri": run.memory_uri()}))?;
         let listens = async {
             while !run.has(run.memory()) {
-                sleep(LOOK_AGAIN).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
         let deaf =
@@ -68,7 +68,7 @@ impl Guest {
         }
         let marked = match told["status"].as_str() {
             Some("setup" | "active") => {
-                alike.and_then(|()| self.run.mark(Mark::Serving)).map(|()| true)
+                alike.and_then(|()| self.run.mark(Marker::Serving)).map(|()| true)
             }
             _ => Ok(false),
         };
@@ -80,13 +80,13 @@ impl Guest {
         marked.map(drop)
     }
 
-    pub(super) async fn send_again(&self) -> Result<Streams> {
+    pub(super) async fn resume_post_copy(&self) -> Result<Streams> {
         let (streams, asked) = (self.migrate(true).await?, Instant::now());
         // Before 9.1, QEMU reports the streams as broken until it has opened the first one.
         while asked.elapsed() < ANSWER
             && self.call("query-migrate", Value::Null).await?["status"] == "postcopy-paused"
         {
-            sleep(LOOK_AGAIN).await;
+            sleep(POLL_INTERVAL).await;
         }
         Ok(streams)
     }
@@ -97,7 +97,7 @@ impl Guest {
             let partial = self.call("query-migrate", Value::Null).await?["status"] != "completed";
             let observed = Observed { partial, ..self.ask().await? };
             if !partial {
-                self.run.remove_mark(Mark::Partial);
+                self.run.remove_mark(Marker::Partial);
             }
             Ok(observed)
         };

@@ -15,8 +15,8 @@ use uuid::Uuid;
 use super::qmp::take_line;
 
 /// An agent that runs answers a sync in milliseconds.
-const SYNC_PATIENCE: Duration = Duration::from_secs(5);
-const CALL_PATIENCE: Duration = Duration::from_secs(30);
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The agent keeps up to 16 MiB each of stdout and stderr, which base64 and JSON expand.
 const LINE_MAX: usize = 64 << 20;
 
@@ -38,7 +38,7 @@ pub(super) struct Qga {
 
 impl Qga {
     pub fn new(stream: UnixStream) -> Self {
-        Self { stream, buffer: BytesMut::new(), sync_patience: SYNC_PATIENCE }
+        Self { stream, buffer: BytesMut::new(), sync_patience: SYNC_TIMEOUT }
     }
 
     /// Synchronizes with the agent on where the next response starts.
@@ -66,9 +66,9 @@ impl Qga {
     /// unusable.
     pub async fn call(&mut self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         self.send(command, arguments).await?;
-        let answer = tokio::time::timeout(CALL_PATIENCE, self.line());
+        let answer = tokio::time::timeout(CALL_TIMEOUT, self.line());
         let line = answer.await.unwrap_or(Err(QgaError::Silent))?;
-        read_answer(command, &line)
+        read_response(command, &line)
     }
 
     /// Sends a command that has a response only on failure.
@@ -78,7 +78,7 @@ impl Qga {
             message["arguments"] = arguments;
         }
         let line = format!("{message}\n");
-        let written = tokio::time::timeout(CALL_PATIENCE, self.stream.write_all(line.as_bytes()));
+        let written = tokio::time::timeout(CALL_TIMEOUT, self.stream.write_all(line.as_bytes()));
         match written.await {
             Ok(Ok(())) => Ok(()),
             _ => Err(QgaError::Silent),
@@ -107,7 +107,7 @@ fn number() -> u64 {
     Uuid::now_v7().as_u64_pair().1 & ((1 << 53) - 1)
 }
 
-fn read_answer(command: &str, line: &[u8]) -> Result<Value, QgaError> {
+fn read_response(command: &str, line: &[u8]) -> Result<Value, QgaError> {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(line) else {
         return Err(QgaError::Silent);
     };

@@ -38,8 +38,8 @@ pub(super) enum QmpError {
     Refused { command: String, text: String },
 }
 
-type Answer = Result<Value, String>;
-type Pending = Mutex<BTreeMap<u64, oneshot::Sender<Answer>>>;
+type QmpResult = Result<Value, String>;
+type Pending = Mutex<BTreeMap<u64, oneshot::Sender<QmpResult>>>;
 
 pub(super) struct Qmp {
     stream: Arc<UnixStream>,
@@ -189,7 +189,7 @@ impl Drop for Forget<'_> {
     }
 }
 
-fn lock(pending: &Pending) -> std::sync::MutexGuard<'_, BTreeMap<u64, oneshot::Sender<Answer>>> {
+fn lock(pending: &Pending) -> std::sync::MutexGuard<'_, BTreeMap<u64, oneshot::Sender<QmpResult>>> {
     pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -38,7 +38,7 @@ const NOT_YET: &str = " not yet";
 /// A marker file for guest state that a restarted daemon needs and QEMU does not report. It need
 /// not survive a host crash, because the guest does not either.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Mark {
+pub(super) enum Marker {
     /// The guest's file systems may be frozen.
     Frozen,
     /// The guest's disks or their slots have changed since it started.
@@ -49,7 +49,7 @@ pub(super) enum Mark {
     Partial,
 }
 
-impl Mark {
+impl Marker {
     const ALL: [Self; 4] = [Self::Frozen, Self::Rebuilt, Self::Serving, Self::Partial];
 
     fn name(self) -> &'static str {
@@ -187,15 +187,15 @@ impl RunDir {
         Ok(listener)
     }
 
-    pub fn mark(&self, mark: Mark) -> Result<()> {
+    pub fn mark(&self, mark: Marker) -> Result<()> {
         fs::write(self.path.join(mark.name()), "").map_err(|error| self.failed("write to", &error))
     }
 
-    pub fn is_marked(&self, mark: Mark) -> bool {
+    pub fn is_marked(&self, mark: Marker) -> bool {
         self.has(mark.name())
     }
 
-    pub fn remove_mark(&self, mark: Mark) {
+    pub fn remove_mark(&self, mark: Marker) {
         if let Err(error) = remove_if_there(&self.path.join(mark.name())) {
             // A stale marker is harmless: it causes only a redundant thaw or query.
             tracing::warn!(path = %self.path.display(), %error, "cannot remove a marker file");
@@ -225,11 +225,11 @@ impl RunDir {
     /// Removes all markers and temporary files of a guest.
     pub fn unmark(&self) -> Result<()> {
         self.remove_tree(&self.path.join(HOME))?;
-        let names = Mark::ALL
-            .map(Mark::name)
+        let names = Marker::ALL
+            .map(Marker::name)
             .into_iter()
             .chain([DISKS, MEMORY, super::user::OWN_DEVICE])
-            .chain(super::rescue::FILES);
+            .chain(super::oob_monitor::FILES);
         let mut files = names.map(|name| self.path.join(name)).chain([self.sending_file()]);
         files
             .try_for_each(|file| remove_if_there(&file))

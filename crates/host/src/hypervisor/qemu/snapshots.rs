@@ -15,10 +15,10 @@ use uuid::Uuid;
 
 use super::super::{Drive, Handle, Snapshots, snapshot_missing, snapshot_of_raw};
 use super::QemuHypervisor;
-use super::files::is_called;
+use super::fdset::is_called;
 use super::guest::Guest;
 use crate::storage::qemu_img::die_with;
-use crate::storage::{fault, layers, qcow2};
+use crate::storage::{io_error, layers, qcow2};
 
 #[async_trait]
 impl Snapshots for QemuHypervisor {
@@ -130,7 +130,7 @@ impl Guest {
         }
         let taken = self.call("transaction", json!({"actions": actions})).await;
         taken.map(drop).map_err(|error| match drives.first() {
-            Some(drive) if fault::tells_full(&error.message) => fault::full(&drive.path),
+            Some(drive) if io_error::is_no_space(&error.message) => io_error::full(&drive.path),
             _ => error,
         })
     }
@@ -226,8 +226,8 @@ impl QemuHypervisor {
             return Ok(output.stdout);
         }
         let said = String::from_utf8_lossy(&output.stderr);
-        if fault::tells_full(&said) {
-            return Err(fault::full(&drive.path));
+        if io_error::is_no_space(&said) {
+            return Err(io_error::full(&drive.path));
         }
         let said = said.trim().trim_start_matches("qemu-img: ");
         Err(Error::unavailable(format!("disk \"{}\": {said}", drive.serial)))

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use novacron_model::{Error, Result};
 
 use super::super::{Handle, Machine};
-use super::keep::Keep;
 use super::run_dir::{AGENT, QMP, RunDir, SERIAL, io_failed};
 use super::spawn::Launch;
+use super::vm_state::VmStateDir;
 use super::{
-    LOG_MARK, Shared, affinity, command, failure, handle_of, lock, qemu_log, qemu_output, rescue,
-    tpm, user,
+    LOG_MARK, Shared, affinity, command, failure, handle_of, lock, oob_monitor, qemu_log,
+    qemu_output, tpm, user,
 };
 use crate::network::Tap;
 use crate::storage::qcow2;
@@ -25,7 +25,7 @@ impl Shared {
         if !machine.tpm {
             return self.start_guest(machine).await;
         }
-        let state = Keep::new(&self.config.data_dir, machine.uid).tpm_path();
+        let state = VmStateDir::new(&self.config.data_dir, machine.uid).tpm_path();
         tpm::end(&state).await?;
         let started = self.start_guest(machine).await;
         if started.is_err() {
@@ -54,7 +54,7 @@ impl Shared {
         let answers = async {
             guest.qmp().await?;
             if let Some(seats) = &machine.seats {
-                guest.seat(seats).await?;
+                guest.set_affinity(seats).await?;
             }
             guest.limit_all(&machine.drives).await
         };
@@ -87,17 +87,17 @@ impl Shared {
         let own_device = machine.incoming
             && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {
-            rescue::make(run)?;
+            oob_monitor::make(run)?;
         }
         let sockets = [run.listen(QMP)?, run.listen(SERIAL)?, run.listen(AGENT)?];
         let [qmp, serial, agent] = sockets.each_ref().map(AsRawFd::as_raw_fd);
         let in_run = |error| io_failed("write the logs in", run.path(), &error);
         let serial_log = self.serial_log(run);
         serial_log.prepare().map_err(in_run)?;
-        let keep = Keep::new(&self.config.data_dir, machine.uid);
+        let keep = VmStateDir::new(&self.config.data_dir, machine.uid);
         let firmware = keep.firmware(machine.firmware)?;
         let tpm = if machine.tpm { Some(tpm::start(&keep.tpm()?)?) } else { None };
-        let place = command::Place {
+        let place = command::LaunchContext {
             accelerator: self.accelerator,
             user,
             firmware,

@@ -20,8 +20,8 @@ use super::spawn;
 
 const PROGRAM: &str = "swtpm";
 /// How long the previous run's swtpm may take to notice that its guest has exited.
-const PATIENCE: Duration = Duration::from_secs(1);
-const LOOK: Duration = Duration::from_millis(20);
+const TIMEOUT: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Whether swtpm is installed on this host.
 pub(super) fn is_installed() -> bool {
@@ -74,19 +74,19 @@ pub(super) async fn end(state: &Path) -> Result<()> {
         if left.is_empty() {
             return Ok(());
         }
-        if began.elapsed() > 2 * PATIENCE {
+        if began.elapsed() > 2 * TIMEOUT {
             return Err(Error::unavailable(format!(
                 "TPM process {} from an earlier start does not exit",
                 left[0]
             )));
         }
-        if began.elapsed() > PATIENCE {
+        if began.elapsed() > TIMEOUT {
             left.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())).for_each(|pid| {
                 // If this fails, the process has most likely just exited.
                 let _ = kill_process(pid, Signal::KILL);
             });
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::sleep;
 use uuid::Uuid;
 
-use super::super::{Duplex, Handle, Mirror, Phase, Transfer, TransferState};
+use super::super::{Duplex, Handle, MigrationProgress, Mirror, Phase, TransferState};
 use super::SimWorld;
 use super::world::Guest;
 
@@ -57,7 +57,7 @@ impl SimWorld {
             state.disks.entry(path).or_default().written = number;
         }
         drop(state);
-        self.tell_mirrors();
+        self.notify_mirrors();
         true
     }
 
@@ -78,7 +78,7 @@ impl SimWorld {
         };
     }
 
-    fn tell_mirrors(&self) {
+    fn notify_mirrors(&self) {
         self.written.send_modify(|changes| *changes += 1);
     }
 
@@ -93,7 +93,7 @@ impl SimWorld {
             guest.mirrors.insert(path.to_owned(), (id, Followed::Copying));
             let (state, left) = (TransferState::Disks { alike: false }, Bytes(0));
             let passage = Passage::default();
-            guest.transfer = Some(Transfer { id, state, passage, left, mirrors: 0 });
+            guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
             Ok(())
         })?;
         let (ours, theirs) = tokio::io::duplex(PIPE);
@@ -169,7 +169,7 @@ impl SimWorld {
             if mirrors.iter().all(is_alike) {
                 return self.drop_mirrors(handle);
             }
-            self.tell_mirrors();
+            self.notify_mirrors();
             // The sender lives as long as `self`.
             let _ = followed.changed().await;
         }
@@ -180,11 +180,11 @@ impl SimWorld {
             guest.mirrors.clear();
             Ok(())
         })?;
-        self.tell_mirrors();
+        self.notify_mirrors();
         Ok(())
     }
 
-    pub(super) fn lend(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
+    pub(super) fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
         self.change_quietly(handle, |guest| match guest.phase {
             Phase::Arriving if guest.drives.contains_key(path) => Ok(()),
             _ => Err(guest.halted("cannot export this disk")),
@@ -211,7 +211,7 @@ impl SimWorld {
 
 impl Guest {
     /// The progress of the guest's outgoing migration.
-    pub fn transfer(&self) -> Option<Transfer> {
+    pub fn transfer(&self) -> Option<MigrationProgress> {
         let mut transfer = self.transfer.clone()?;
         transfer.mirrors = self.mirrors.len();
         if let TransferState::Disks { alike } = &mut transfer.state {

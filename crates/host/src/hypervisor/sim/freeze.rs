@@ -6,7 +6,7 @@ use tokio::sync::oneshot;
 use tokio::time::{sleep, timeout};
 
 use super::super::freeze::{
-    FREEZE_PATIENCE, HOLD_MAX, held_too_long, paused, thawed_early, too_slow,
+    FREEZE_TIMEOUT, HOLD_MAX, held_too_long, paused, thawed_early, too_slow,
 };
 use super::super::{Freeze, Frozen, Handle, Phase};
 use super::{SimHypervisor, SimWorld};
@@ -23,7 +23,7 @@ impl Freeze for SimHypervisor {
             _ => Err(paused()),
         })?;
         if !frozen {
-            sleep(FREEZE_PATIENCE).await;
+            sleep(FREEZE_TIMEOUT).await;
             return Err(too_slow());
         }
         let (release, released) = oneshot::channel();

@@ -15,7 +15,8 @@ use uuid::Uuid;
 
 use super::super::migration::halted_for_good;
 use super::super::{
-    Duplex, Handle, Migration, Mirror, Phase, PostCopy, Sending, Streams, Transfer, TransferState,
+    Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Phase, PostCopy,
+    Streams, TransferState,
 };
 use super::{SimHypervisor, SimWorld};
 
@@ -35,13 +36,13 @@ enum Piece {
     /// Represents a part of the memory.
     Part,
     /// Post-copy: the guest state, sent ahead so that the guest can run while more parts follow.
-    Early(Luggage),
+    Early(GuestState),
     /// The final message, with the guest state unless it was sent ahead.
-    Last(Option<Luggage>),
+    Last(Option<GuestState>),
 }
 
 /// An outgoing migration.
-struct Leaving {
+struct Outgoing {
     world: SimWorld,
     handle: Handle,
     id: Uuid,
@@ -52,7 +53,7 @@ struct Leaving {
 
 /// The guest state that a migration transfers.
 #[derive(Serialize, Deserialize)]
-struct Luggage {
+struct GuestState {
     booted: bool,
     typed: Vec<u8>,
     files: Vec<(PathBuf, Vec<u8>)>,
@@ -71,25 +72,25 @@ impl Migration for SimHypervisor {
         self.world.mirror(handle, id, path)
     }
 
-    async fn lend(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
+    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
         self.latency().await;
-        self.world.lend(handle, path)
+        self.world.export_disk(handle, path)
     }
 
-    async fn send(&self, handle: &Handle, sending: &Sending) -> Result<Streams> {
+    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams> {
         self.latency().await;
-        let Sending { id, bandwidth, .. } = *sending;
+        let MigrationParams { id, bandwidth, .. } = *sending;
         let was = self.world.change_quietly(handle, |guest| {
             if !matches!(guest.phase, Phase::Running | Phase::Paused) {
                 return Err(guest.halted("cannot be migrated"));
             }
             let (state, left) = (TransferState::Active, guest.memory);
             let passage = Passage { passes: 1, ..Passage::default() };
-            guest.transfer = Some(Transfer { id, state, passage, left, mirrors: 0 });
+            guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
             Ok(guest.phase)
         })?;
         let (world, handle) = (self.world.clone(), handle.clone());
-        Ok(Leaving { world, handle, id, was, bandwidth }.begin())
+        Ok(Outgoing { world, handle, id, was, bandwidth }.begin())
     }
 
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
@@ -103,7 +104,7 @@ impl Migration for SimHypervisor {
         })
     }
 
-    async fn inlet(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
         self.world.check_lacks(handle)?;
         let (ours, theirs) = tokio::io::duplex(PIPE);
         let (world, handle) = (self.world.clone(), handle.clone());
@@ -119,7 +120,8 @@ impl Migration for SimHypervisor {
     async fn split(&self, handle: &Handle) -> Result<()> {
         self.latency().await;
         self.world.change(handle, "STOP", |guest| {
-            let goes = |it: &Transfer| it.state == TransferState::Active && it.left > Bytes(0);
+            let goes =
+                |it: &MigrationProgress| it.state == TransferState::Active && it.left > Bytes(0);
             let halts = guest.transfer.as_ref().is_some_and(goes);
             if halts {
                 guest.phase = Phase::Serving;
@@ -128,20 +130,22 @@ impl Migration for SimHypervisor {
         })
     }
 
-    async fn send_again(&self, handle: &Handle) -> Result<Streams> {
+    async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams> {
         self.latency().await;
         let id = self.world.change_quietly(handle, |guest| match &mut guest.transfer {
-            Some(Transfer { id, state: TransferState::PostCopy { broken }, .. }) if *broken => {
+            Some(MigrationProgress { id, state: TransferState::PostCopy { broken }, .. })
+                if *broken =>
+            {
                 *broken = false;
                 Ok(*id)
             }
             _ => Err(Error::conflict("no stream has broken")),
         })?;
         let (world, handle) = (self.world.clone(), handle.clone());
-        Ok(Leaving { world, handle, id, was: Phase::Serving, bandwidth: None }.begin())
+        Ok(Outgoing { world, handle, id, was: Phase::Serving, bandwidth: None }.begin())
     }
 
-    async fn take_back(&self, handle: &Handle, paused: bool) -> Result<()> {
+    async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         self.latency().await;
         self.world.drop_mirrors(handle)?;
         self.world.change(handle, "RESUME", |guest| {
@@ -163,7 +167,7 @@ impl Migration for SimHypervisor {
 
 #[async_trait]
 impl PostCopy for SimHypervisor {
-    async fn receive_again(&self, handle: &Handle) -> Result<()> {
+    async fn recover_post_copy(&self, handle: &Handle) -> Result<()> {
         self.latency().await;
         self.world.check_lacks(handle)
     }
@@ -184,7 +188,7 @@ impl Piece {
     }
 }
 
-impl Leaving {
+impl Outgoing {
     fn begin(self) -> Streams {
         let (ours, theirs) = tokio::io::duplex(PIPE);
         tokio::spawn(async move {
@@ -221,7 +225,7 @@ impl Leaving {
     }
 
     /// Pauses the guest and captures its state, unless the state was already sent.
-    async fn pack(&self) -> Result<Option<Luggage>> {
+    async fn pack(&self) -> Result<Option<GuestState>> {
         let is_here = self.change(|phase, transfer| {
             if *phase == Phase::Running {
                 *phase = Phase::Paused;
@@ -236,7 +240,7 @@ impl Leaving {
         world.end_mirrors(handle).await?;
         let files = world.with_files(handle.uid, |files| files.clone().into_iter().collect());
         world.change_quietly(handle, |guest| {
-            Ok(Some(Luggage { booted: guest.booted, typed: guest.typed.clone(), files }))
+            Ok(Some(GuestState { booted: guest.booted, typed: guest.typed.clone(), files }))
         })
     }
 
@@ -261,7 +265,7 @@ impl Leaving {
 
     /// Updates this transfer. Fails once the guest is gone or the migration was rolled back; a new
     /// migration may be running by then.
-    fn change<T>(&self, change: impl FnOnce(&mut Phase, &mut Transfer) -> T) -> Result<T> {
+    fn change<T>(&self, change: impl FnOnce(&mut Phase, &mut MigrationProgress) -> T) -> Result<T> {
         self.world.change_quietly(&self.handle, |guest| match &mut guest.transfer {
             Some(it) if it.id == self.id && !matches!(it.state, TransferState::Failed(_)) => {
                 Ok(change(&mut guest.phase, it))
@@ -295,8 +299,8 @@ impl SimWorld {
         }
     }
 
-    fn unpack(&self, handle: &Handle, luggage: &Luggage) -> Result<()> {
-        let Luggage { booted, typed, files } = luggage;
+    fn unpack(&self, handle: &Handle, luggage: &GuestState) -> Result<()> {
+        let GuestState { booted, typed, files } = luggage;
         self.with_files(handle.uid, |had| had.extend(files.iter().cloned()));
         let hasty = self.lock().hasty;
         self.change(handle, "MIGRATION", |guest| {

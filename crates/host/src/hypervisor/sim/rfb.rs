@@ -67,7 +67,7 @@ type Io<T> = std::io::Result<T>;
 
 impl Session {
     async fn run(&mut self) -> Io<()> {
-        self.shake_hands().await?;
+        self.handshake().await?;
         loop {
             match self.stream.read_u8().await? {
                 0 => self.set_pixel_format().await?,
@@ -97,7 +97,7 @@ impl Session {
         }
     }
 
-    async fn shake_hands(&mut self) -> Io<()> {
+    async fn handshake(&mut self) -> Io<()> {
         self.stream.write_all(b"RFB 003.008\n").await?;
         self.skip(12).await?;
         // One security type: none.

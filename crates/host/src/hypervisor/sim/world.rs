@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
-use novacron_model::figures::Totals;
+use novacron_model::metrics::Counters;
 use novacron_model::units::{Bytes as Size, Time};
 use novacron_model::vm::Cpu;
 use novacron_model::volume::IoLimits;
@@ -17,13 +17,13 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::super::{
-    CdromDrive, Drive, Forward, GuestCell, GuestEvent, Handle, Machine, Observed, Phase, Plug,
-    Seats, Transfer,
+    CdromDrive, CpuAffinity, Drive, Forward, GuestCell, GuestEvent, Handle, Machine,
+    MigrationProgress, NicLink, Observed, Phase,
 };
 use super::DRIVER;
 use super::disks::{Disks, Mirrors};
-use super::load::{self, Awake};
-use crate::load::Load;
+use super::metrics::{self, Awake};
+use crate::metrics::Load;
 
 /// Serial history kept per guest, in bytes.
 const HISTORY: usize = 64 << 10;
@@ -47,7 +47,7 @@ pub(super) struct State {
     boot: u64,
     booted: Instant,
     /// The accumulated usage of guests that have exited since this boot.
-    spent: Totals,
+    spent: Counters,
     processes: u32,
     random: u64,
     latency_max: Duration,
@@ -80,12 +80,12 @@ pub(super) struct Guest {
     cpus: u32,
     pub memory: Size,
     /// The outgoing migration to another world.
-    pub transfer: Option<Transfer>,
+    pub transfer: Option<MigrationProgress>,
     pub mirrors: Mirrors,
     /// Post-copy: some of the guest's memory is still in another world.
     pub partial: bool,
     pub cells: Vec<GuestCell>,
-    pub seats: Option<Seats>,
+    pub seats: Option<CpuAffinity>,
     awake: Awake,
     /// Drives, keyed by file path.
     pub drives: BTreeMap<PathBuf, SimDrive>,
@@ -148,7 +148,7 @@ impl SimWorld {
     /// Kills the guest's process without warning.
     pub fn crash(&self, uid: Uuid) {
         let mut state = self.lock();
-        if state.bury(uid) {
+        if state.reap(uid) {
             state.last_words.insert(uid, "killed by the simulated world".to_owned());
             self.tell(uid, "EXITED");
         }
@@ -188,7 +188,7 @@ impl SimWorld {
     }
 
     /// Makes the guest ignore its power button.
-    pub fn deafen(&self, uid: Uuid) {
+    pub fn ignore_power_button(&self, uid: Uuid) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             guest.deaf = true;
         }
@@ -202,7 +202,7 @@ impl SimWorld {
     }
 
     /// While `clings` is true, the guest refuses to release devices.
-    pub fn cling(&self, uid: Uuid, clings: bool) {
+    pub fn refuse_unplug(&self, uid: Uuid, clings: bool) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             guest.clings = clings;
         }
@@ -228,7 +228,7 @@ impl SimWorld {
     }
 
     /// The NUMA placement and CPU affinity of a live guest.
-    pub fn seats(&self, uid: Uuid) -> Option<(Vec<GuestCell>, Option<Seats>)> {
+    pub fn seats(&self, uid: Uuid) -> Option<(Vec<GuestCell>, Option<CpuAffinity>)> {
         self.lock().guests.get(&uid).map(|guest| (guest.cells.clone(), guest.seats.clone()))
     }
 
@@ -302,13 +302,13 @@ impl SimWorld {
         self.bridged.subscribe()
     }
 
-    pub(super) fn plugs(&self, handle: &Handle) -> Result<Vec<Plug>> {
+    pub(super) fn plugs(&self, handle: &Handle) -> Result<Vec<NicLink>> {
         let ports = self.change_quietly(handle, |guest| Ok(guest.ports.clone()))?;
         let plug = |(bridge, pulled): &(Option<String>, bool)| match bridge {
             Some(bridge) if *pulled => self
                 .check_bridge(bridge)
-                .map_or_else(|error| Plug::Cut(error.message), |()| Plug::Out),
-            _ => Plug::In,
+                .map_or_else(|error| NicLink::Cut(error.message), |()| NicLink::Out),
+            _ => NicLink::In,
         };
         Ok(ports.iter().map(plug).collect())
     }
@@ -328,7 +328,7 @@ impl SimWorld {
     pub fn reboot(&self) {
         let mut state = self.lock();
         state.boot += 1;
-        (state.booted, state.spent) = (Instant::now(), Totals::default());
+        (state.booted, state.spent) = (Instant::now(), Counters::default());
         for uid in std::mem::take(&mut state.guests).into_keys() {
             self.tell(uid, "EXITED");
         }
@@ -451,7 +451,7 @@ impl SimWorld {
         }
     }
 
-    pub(super) fn guest_totals(&self, handle: &Handle) -> Option<Totals> {
+    pub(super) fn guest_totals(&self, handle: &Handle) -> Option<Counters> {
         let state = self.lock();
         let guest = state.guests.get(&handle.uid).filter(|guest| guest.handle == *handle);
         guest.map(Guest::totals)
@@ -477,7 +477,7 @@ impl SimWorld {
     pub(super) fn destroy(&self, handle: &Handle) {
         let mut state = self.lock();
         if state.guests.get(&handle.uid).is_some_and(|guest| guest.handle == *handle) {
-            state.bury(handle.uid);
+            state.reap(handle.uid);
             self.tell(handle.uid, "EXITED");
         }
     }
@@ -529,7 +529,7 @@ impl SimWorld {
         newest(state.histories.get(&uid).map_or(&[][..], Vec::as_slice), limit)
     }
 
-    pub(super) fn recall(&self, uid: Uuid, before: &[u8]) {
+    pub(super) fn prepend_log(&self, uid: Uuid, before: &[u8]) {
         let mut state = self.lock();
         let history = state.histories.entry(uid).or_default();
         history.splice(0..0, before.iter().copied());
@@ -570,10 +570,10 @@ fn newest(bytes: &[u8], limit: u64) -> Vec<u8> {
 
 /// The usage of the whole host: its guests plus a small base load.
 impl Load for SimWorld {
-    fn totals(&self) -> Totals {
+    fn totals(&self) -> Counters {
         let state = self.lock();
-        let own = load::sum(load::of_host(state.booted.elapsed()), state.spent);
-        state.guests.values().map(Guest::totals).fold(own, load::sum)
+        let own = metrics::sum(metrics::of_host(state.booted.elapsed()), state.spent);
+        state.guests.values().map(Guest::totals).fold(own, metrics::sum)
     }
 }
 
@@ -582,7 +582,7 @@ impl State {
         Self {
             boot: 0,
             booted: Instant::now(),
-            spent: Totals::default(),
+            spent: Counters::default(),
             processes: 0,
             random: 0,
             latency_max: Duration::ZERO,
@@ -624,9 +624,9 @@ impl State {
     }
 
     /// Removes a guest and returns whether it existed.
-    fn bury(&mut self, uid: Uuid) -> bool {
+    fn reap(&mut self, uid: Uuid) -> bool {
         let Some(guest) = self.guests.remove(&uid) else { return false };
-        self.spent = load::sum(self.spent, Totals { memory: None, ..guest.totals() });
+        self.spent = metrics::sum(self.spent, Counters { memory: None, ..guest.totals() });
         true
     }
 
@@ -648,8 +648,8 @@ impl State {
 }
 
 impl Guest {
-    fn totals(&self) -> Totals {
-        load::of_guest(self.handle.uid, self.cpus, self.memory, self.awake.time())
+    fn totals(&self) -> Counters {
+        metrics::of_guest(self.handle.uid, self.cpus, self.memory, self.awake.time())
     }
 
     /// Boots the guest if it has not booted yet. The banner ends with `guest is up` and a prompt.

@@ -6,7 +6,7 @@ use novacron_model::volume::DiskFormat::{Qcow2, Raw};
 use std::path::PathBuf;
 use uuid::Uuid;
 
-use super::super::{Original, Pool, VolumeWanted};
+use super::super::{CopySource, Pool, VolumeRequest};
 use super::{Fixture, empty, ensure, overwrite, read};
 
 pub async fn a_copy_is_independent_of_its_original(fixture: &dyn Fixture) {
@@ -46,10 +46,10 @@ pub async fn a_volume_copied_twice_is_copied_once(fixture: &dyn Fixture) {
 pub async fn a_copy_may_be_larger_and_is_never_smaller(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
-        let original = VolumeWanted { size: Bytes::mib(8), ..empty(format) };
+        let original = VolumeRequest { size: Bytes::mib(8), ..empty(format) };
         ensure(&*pool, &original).await;
         for (asked, has) in [(1, 8), (8, 8), (20, 20)] {
-            let copy = VolumeWanted { size: Bytes::mib(asked), ..empty(format) };
+            let copy = VolumeRequest { size: Bytes::mib(asked), ..empty(format) };
             copied(&*pool, &copy, original.uid).await;
             let size = pool.grow_volume(copy.uid, format, Bytes(0)).await;
             assert_eq!(size, Ok(Bytes::mib(has)), "{asked} MiB of {format:?}");
@@ -61,7 +61,7 @@ pub async fn a_copy_of_what_is_lost_is_refused_and_leaves_nothing(fixture: &dyn 
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let copy = empty(format);
-        let original = Original { uid: Uuid::now_v7(), snapshot: None };
+        let original = CopySource { uid: Uuid::now_v7(), snapshot: None };
         let refused = pool.ensure_copy(&copy, &original, &mut |_| ()).await;
         assert_eq!(refused.expect_err("it never was").code, Code::Unavailable);
         assert!(pool.volume(copy.uid, format).await.is_err());
@@ -69,7 +69,7 @@ pub async fn a_copy_of_what_is_lost_is_refused_and_leaves_nothing(fixture: &dyn 
     }
 }
 
-async fn copied(pool: &dyn Pool, copy: &VolumeWanted, of: Uuid) -> PathBuf {
-    let original = Original { uid: of, snapshot: None };
+async fn copied(pool: &dyn Pool, copy: &VolumeRequest, of: Uuid) -> PathBuf {
+    let original = CopySource { uid: of, snapshot: None };
     pool.ensure_copy(copy, &original, &mut |_| ()).await.expect("a copy")
 }

@@ -19,7 +19,7 @@ use novacron_model::{Error, Result};
 use uuid::Uuid;
 
 use super::files::{remove_any, sync_dir};
-use crate::storage::{Claim, fault};
+use crate::storage::{Claim, io_error};
 
 const FOLDER: &str = "epochs";
 
@@ -40,7 +40,7 @@ pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
     match written {
         // Succeed on a full disk: the guest must be able to start in order to free space.
         Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
-        written => written.map_err(fault::at(&own, "write"))?,
+        written => written.map_err(io_error::at(&own, "write"))?,
     }
     others(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
 }
@@ -100,10 +100,10 @@ fn others(folder: &Path, claim: &Claim) -> Result<Vec<PathBuf>> {
 fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
     let entries = match fs::read_dir(folder) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
-        entries => entries.map_err(fault::at(folder, "read"))?,
+        entries => entries.map_err(io_error::at(folder, "read"))?,
     };
     let paths = entries.map(|entry| entry.map(|entry| entry.path()));
-    paths.collect::<std::io::Result<_>>().map_err(fault::at(folder, "read"))
+    paths.collect::<std::io::Result<_>>().map_err(io_error::at(folder, "read"))
 }
 
 fn name(claim: &Claim) -> String {

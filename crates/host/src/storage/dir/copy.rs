@@ -13,30 +13,32 @@ use novacron_model::volume::DiskFormat;
 use rustix::io::Errno;
 
 use super::super::qemu_img::Copy;
-use super::super::{Adopt, Base, Original, Percent, Pool, Shipped, VolumeWanted, fault, qcow2};
+use super::super::{
+    Adopt, BackingImage, CopySource, Percent, Pool, Shipped, VolumeRequest, io_error, qcow2,
+};
 use super::files::remove_any;
 use super::{DirPool, FORMATS, blocking, disk_size, relative};
-use crate::image::ship;
+use crate::image::transfer;
 
 impl DirPool {
     /// Fills the file at `path`, which does not exist.
     pub(super) async fn copy_volume(
         &self,
-        wanted: &VolumeWanted,
-        original: &Original,
+        wanted: &VolumeRequest,
+        original: &CopySource,
         path: &Path,
         progress: Percent<'_>,
     ) -> Result<()> {
         let format = wanted.format;
-        let from = Base { path: self.volume(original.uid, format).await?, format };
+        let from = BackingImage { path: self.volume(original.uid, format).await?, format };
         let held = disk_size(&from).await?;
         let size = wanted.size.max(held);
         if original.snapshot.is_none() && share(&from, path).await? {
-            return self.enlarge(&Base { path: path.to_owned(), format }, size).await;
+            return self.enlarge(&BackingImage { path: path.to_owned(), format }, size).await;
         }
         // A raw volume already contains its image's content.
         let image = wanted.base.clone().filter(|_| format == DiskFormat::Qcow2);
-        let empty = VolumeWanted { size, base: image.clone(), ..wanted.clone() };
+        let empty = VolumeRequest { size, base: image.clone(), ..wanted.clone() };
         self.make_volume(&empty, path).await?;
         let copy = Copy {
             from: &from.path,
@@ -49,40 +51,40 @@ impl DirPool {
         self.inner.qemu_img.copy(&copy, progress).await?;
         let path = path.to_owned();
         blocking(move || {
-            let file = File::open(&path).map_err(fault::at(&path, "open"))?;
-            file.sync_all().map_err(fault::at(&path, "write"))
+            let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
+            file.sync_all().map_err(io_error::at(&path, "write"))
         })
         .await
     }
 }
 
 impl DirPool {
-    /// See [`Pool::adopt_volume`].
+    /// See [`Pool::receive_volume`].
     pub(super) async fn adopt(
         &self,
-        wanted: &VolumeWanted,
+        wanted: &VolumeRequest,
         file: Shipped,
         keep: Adopt,
     ) -> Result<PathBuf> {
         let making = self.begin(wanted.uid)?;
-        ship::take(&making.0, wanted.size, file, &|_| ()).await?;
+        transfer::take(&making.0, wanted.size, file, &|_| ()).await?;
         if keep == Adopt::Snapshots {
             let path = making.file();
             blocking(move || qcow2::blank(&path)).await?;
         }
-        if let Some(base) = self.beneath(wanted) {
+        if let Some(base) = self.backing_of(wanted) {
             // The header still names the base's path on the other host.
             let name = relative(&self.inner.path.join("volumes"), &base.path)?;
             self.inner.qemu_img.rebase(&making.file(), (&name, base.format)).await?;
         }
         if keep == Adopt::Snapshots {
-            self.inner.qemu_img.recount(&making.file(), self.beneath(wanted)).await?;
+            self.inner.qemu_img.recount(&making.file(), self.backing_of(wanted)).await?;
         }
         let path = making.file();
         let former = FORMATS.map(|format| self.volume_path(wanted.uid, format));
         blocking(move || {
-            let file = File::open(&path).map_err(fault::at(&path, "open"))?;
-            file.sync_all().map_err(fault::at(&path, "write"))?;
+            let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
+            file.sync_all().map_err(io_error::at(&path, "write"))?;
             // Remove only the old files; the volume's claims and migration record stay.
             former.iter().try_for_each(|path| remove_any(path))
         })
@@ -92,24 +94,24 @@ impl DirPool {
 }
 
 /// Creates `to` as a reflink of `from`. Returns `false`, leaving no file, if that is not possible.
-async fn share(from: &Base, to: &Path) -> Result<bool> {
+async fn share(from: &BackingImage, to: &Path) -> Result<bool> {
     let (from, to) = (from.clone(), to.to_owned());
     blocking(move || {
-        let source = File::open(&from.path).map_err(fault::at(&from.path, "read"))?;
+        let source = File::open(&from.path).map_err(io_error::at(&from.path, "read"))?;
         if from.format == DiskFormat::Qcow2 && qcow2::Header::read(&source)?.snapshots > 0 {
             // The copy would contain internal snapshots that do not belong to its VM.
             return Ok(false);
         }
         let mut options = OpenOptions::new();
         let file = options.write(true).create_new(true).mode(0o600).open(&to);
-        let file = file.map_err(fault::at(&to, "make"))?;
+        let file = file.map_err(io_error::at(&to, "make"))?;
         match rustix::fs::ioctl_ficlone(&file, &source) {
-            Ok(()) => file.sync_all().map(|()| true).map_err(fault::at(&to, "write")),
+            Ok(()) => file.sync_all().map(|()| true).map_err(io_error::at(&to, "write")),
             Err(Errno::OPNOTSUPP | Errno::NOTTY | Errno::XDEV | Errno::INVAL) => {
-                std::fs::remove_file(&to).map_err(fault::at(&to, "remove"))?;
+                std::fs::remove_file(&to).map_err(io_error::at(&to, "remove"))?;
                 Ok(false)
             }
-            Err(error) => Err(fault::from_io(&to, "write", &error.into())),
+            Err(error) => Err(io_error::from_io(&to, "write", &error.into())),
         }
     })
     .await

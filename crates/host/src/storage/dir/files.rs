@@ -7,7 +7,7 @@ use std::path::Path;
 
 use novacron_model::Result;
 
-use super::super::fault;
+use super::super::io_error;
 
 /// Attempts to remove a tree that another process is still writing to.
 const REMOVALS: u32 = 5;
@@ -25,7 +25,7 @@ pub fn remove_any(path: &Path) -> Result<()> {
     }
     match removed {
         Err(error) if error.kind() != ErrorKind::NotFound => {
-            Err(fault::from_io(path, "remove", &error))
+            Err(io_error::from_io(path, "remove", &error))
         }
         _ => Ok(()),
     }
@@ -43,37 +43,37 @@ pub fn remove_large(path: &Path) -> Result<()> {
 
 /// Gives a complete file its final name, unless that name exists. If two nodes create the same
 /// volume, the first wins, because a guest may already be writing to it.
-pub fn give_name(from: &Path, to: &Path) -> Result<()> {
+pub fn link_once(from: &Path, to: &Path) -> Result<()> {
     let named = match fs::hard_link(from, to) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         // The file system does not support hard links.
         Err(_) if !to.exists() => fs::rename(from, to),
         linked => linked,
     };
-    named.map_err(fault::at(to, "make"))?;
+    named.map_err(io_error::at(to, "make"))?;
     sync_dir(to.parent().unwrap_or(to))
 }
 
 pub fn sync_dir(path: &Path) -> Result<()> {
-    File::open(path).and_then(|dir| dir.sync_all()).map_err(fault::at(path, "sync"))
+    File::open(path).and_then(|dir| dir.sync_all()).map_err(io_error::at(path, "sync"))
 }
 
 /// Syncs the files of a flat folder and the folder.
 pub fn sync_tree(path: &Path) -> Result<()> {
-    for entry in fs::read_dir(path).map_err(fault::at(path, "read"))? {
-        let file = entry.map_err(fault::at(path, "read"))?.path();
-        File::open(&file).and_then(|file| file.sync_all()).map_err(fault::at(&file, "sync"))?;
+    for entry in fs::read_dir(path).map_err(io_error::at(path, "read"))? {
+        let file = entry.map_err(io_error::at(path, "read"))?.path();
+        File::open(&file).and_then(|file| file.sync_all()).map_err(io_error::at(&file, "sync"))?;
     }
     sync_dir(path)
 }
 
 /// Makes the files of a flat directory read-only.
 pub fn make_read_only(path: &Path) -> Result<()> {
-    for entry in fs::read_dir(path).map_err(fault::at(path, "read"))? {
-        let file = entry.map_err(fault::at(path, "read"))?.path();
+    for entry in fs::read_dir(path).map_err(io_error::at(path, "read"))? {
+        let file = entry.map_err(io_error::at(path, "read"))?.path();
         let done = fs::set_permissions(&file, Permissions::from_mode(0o444));
-        done.map_err(fault::at(&file, "change"))?;
+        done.map_err(io_error::at(&file, "change"))?;
     }
     let done = fs::set_permissions(path, Permissions::from_mode(0o755));
-    done.map_err(fault::at(path, "change"))
+    done.map_err(io_error::at(path, "change"))
 }

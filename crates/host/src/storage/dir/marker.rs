@@ -12,8 +12,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::claims;
-use super::files::{give_name, remove_any, sync_dir};
-use crate::storage::fault;
+use super::files::{link_once, remove_any, sync_dir};
+use crate::storage::io_error;
 
 const MARKER: &str = "novacron-pool";
 /// The file that names the owner of a node-local pool that other nodes might mount too.
@@ -26,13 +26,13 @@ const LOCK_PAUSE: Duration = Duration::from_millis(20);
 
 /// One node's membership in a shared pool.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Share {
+pub struct SharedPoolMember {
     pub pool: Uuid,
     /// The node's name, which is also its staging subdirectory. Other nodes never touch that.
     pub node: String,
 }
 
-impl Share {
+impl SharedPoolMember {
     pub fn incoming(&self, path: &Path) -> PathBuf {
         path.join("incoming").join(&self.node)
     }
@@ -53,7 +53,7 @@ pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
         let message = format!("\"{}\" is not an absolute path", path.display());
         return Err(Error::invalid("spec.path", message));
     }
-    fs::create_dir_all(path).map_err(fault::at(path, "make"))?;
+    fs::create_dir_all(path).map_err(io_error::at(path, "make"))?;
     match read(path)? {
         None => {
             refuse_foreign(path)?;
@@ -67,14 +67,14 @@ pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
     let marker = path.join(MARKER);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(false).open(&marker);
-    let mut file = file.map_err(fault::at(&marker, "open"))?;
+    let mut file = file.map_err(io_error::at(&marker, "open"))?;
     if file.metadata().is_ok_and(|meta| meta.len() == 0) {
         // This doubles as a write test. On a full disk, existing data must remain usable.
         let text = text(&Marker { format: FORMAT, pool: None })?;
         let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
         match written {
             Err(error) if error.kind() != ErrorKind::StorageFull => {
-                return Err(fault::from_io(&marker, "write", &error));
+                return Err(io_error::from_io(&marker, "write", &error));
             }
             _ => (),
         }
@@ -87,8 +87,8 @@ pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
 /// Records this node as the owner of a new pool. If two nodes race, the first wins.
 fn take(path: &Path, node: &str) -> Result<()> {
     let part = path.join(format!("{OWNER}.{node}"));
-    fs::write(&part, node).map_err(fault::at(&part, "write"))?;
-    give_name(&part, &path.join(OWNER))?;
+    fs::write(&part, node).map_err(io_error::at(&part, "write"))?;
+    link_once(&part, &path.join(OWNER))?;
     remove_any(&part)
 }
 
@@ -98,7 +98,7 @@ fn check_owner(path: &Path, node: &str) -> Result<()> {
     let owner = path.join(OWNER);
     let name = match fs::read_to_string(&owner) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        name => name.map_err(fault::at(&owner, "read"))?,
+        name => name.map_err(io_error::at(&owner, "read"))?,
     };
     if name == node {
         return Ok(());
@@ -125,7 +125,7 @@ pub fn alone(marker: &File) -> bool {
 
 /// Checks that a directory can become a shared pool: it exists, is writable and is empty. A
 /// directory that already has this pool's marker also passes.
-pub fn check_vacant(path: &Path, share: &Share) -> Result<()> {
+pub fn check_vacant(path: &Path, share: &SharedPoolMember) -> Result<()> {
     check_there(path)?;
     match read(path)? {
         Some(marker) if marker.pool == Some(share.pool) => Ok(()),
@@ -134,30 +134,30 @@ pub fn check_vacant(path: &Path, share: &Share) -> Result<()> {
             refuse_foreign(path)?;
             let test = part(path, share);
             let written = File::create(&test).and_then(|file| file.sync_all());
-            written.map_err(fault::at(&test, "write"))?;
+            written.map_err(io_error::at(&test, "write"))?;
             remove_any(&test)
         }
     }
 }
 
 /// The temporary path of a marker that is being written.
-fn part(path: &Path, share: &Share) -> PathBuf {
+fn part(path: &Path, share: &SharedPoolMember) -> PathBuf {
     path.join(format!("{MARKER}.{}", share.node))
 }
 
 /// Marks an empty directory as the shared pool. Idempotent.
-pub fn mark(path: &Path, share: &Share) -> Result<()> {
+pub fn mark(path: &Path, share: &SharedPoolMember) -> Result<()> {
     check_vacant(path, share)?;
     let (marker, part) = (path.join(MARKER), part(path, share));
     let text = text(&Marker { format: FORMAT, pool: Some(share.pool) })?;
     let sync = |path: &Path| File::open(path).and_then(|file| file.sync_all());
     let written = fs::write(&part, text).and_then(|()| sync(&part));
-    written.and_then(|()| fs::rename(&part, &marker)).map_err(fault::at(&marker, "write"))?;
+    written.and_then(|()| fs::rename(&part, &marker)).map_err(io_error::at(&marker, "write"))?;
     sync_dir(path)
 }
 
 /// Verifies that this node can use the shared pool, by reading its marker and writing a probe file.
-pub fn prove(path: &Path, share: &Share) -> Result<()> {
+pub fn verify_mount(path: &Path, share: &SharedPoolMember) -> Result<()> {
     check_there(path)?;
     match read(path)? {
         Some(marker) if marker.pool == Some(share.pool) => {}
@@ -176,14 +176,14 @@ pub fn prove(path: &Path, share: &Share) -> Result<()> {
     let proof = share.incoming(path).with_extension("here");
     match fs::write(&proof, &share.node) {
         Err(error) if error.kind() != ErrorKind::StorageFull => {
-            Err(fault::from_io(&proof, "write", &error))
+            Err(io_error::from_io(&proof, "write", &error))
         }
         _ => Ok(()),
     }
 }
 
 /// Releases the directory of a deleted pool for reuse, unless it still holds volumes or images.
-pub fn clear(path: &Path, share: &Share) -> Result<()> {
+pub fn clear(path: &Path, share: &SharedPoolMember) -> Result<()> {
     if read(path)?.is_none_or(|marker| marker.pool != Some(share.pool)) {
         return Ok(());
     }
@@ -220,7 +220,7 @@ fn read(path: &Path) -> Result<Option<Marker>> {
     match fs::read_to_string(&marker) {
         Ok(text) => Ok(Some(toml::from_str(&text).unwrap_or_default())),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(fault::from_io(&marker, "read", &error)),
+        Err(error) => Err(io_error::from_io(&marker, "read", &error)),
     }
 }
 
@@ -234,12 +234,12 @@ fn make_folders(path: &Path) -> Result<()> {
 
 fn make_folder(path: &Path) -> Result<()> {
     let made = fs::DirBuilder::new().mode(0o711).recursive(true).create(path);
-    made.map_err(fault::at(path, "make"))
+    made.map_err(io_error::at(path, "make"))
 }
 
 fn refuse_foreign(path: &Path) -> Result<()> {
-    for entry in fs::read_dir(path).map_err(fault::at(path, "read"))? {
-        let name = entry.map_err(fault::at(path, "read"))?.file_name();
+    for entry in fs::read_dir(path).map_err(io_error::at(path, "read"))? {
+        let name = entry.map_err(io_error::at(path, "read"))?.file_name();
         let begun = name.to_string_lossy().starts_with(MARKER);
         if name != "lost+found" && !begun {
             let message = format!(

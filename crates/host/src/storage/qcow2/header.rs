@@ -9,7 +9,7 @@ use novacron_model::units::Bytes;
 use novacron_model::volume::DiskFormat;
 use novacron_model::{Error, Result};
 
-use super::super::fault;
+use super::super::io_error;
 use super::extension;
 
 pub const MAGIC: [u8; 4] = *b"QFI\xfb";
@@ -57,25 +57,28 @@ pub enum Extension {
 impl Header {
     /// Reads the header. Rejects one that QEMU would not accept or that points outside the file.
     pub fn read(file: &File) -> Result<Self> {
-        let length = file.metadata().map_err(|error| fault::unreadable(&error))?.len();
+        let length = file.metadata().map_err(|error| io_error::unreadable(&error))?.len();
         let mut bytes = [0; VERSION_3 as usize];
-        let read = read_up_to(file, &mut bytes, 0).map_err(|error| fault::unreadable(&error))?;
+        let read = read_up_to(file, &mut bytes, 0).map_err(|error| io_error::unreadable(&error))?;
         if read < COMMON || bytes[..4] != MAGIC {
-            return Err(lie("it is too short for one"));
+            return Err(damaged_header("it is too short for one"));
         }
         let fields = Fields(&bytes);
         let version = fields.u32(4);
         if !(2..=3).contains(&version) {
-            return Err(lie(&format!("version {version} is unknown")));
+            return Err(damaged_header(&format!("version {version} is unknown")));
         }
         if version == 3 && read < bytes.len() {
-            return Err(lie("it is too short for version 3"));
+            return Err(damaged_header("it is too short for version 3"));
         }
         fields.check_layout(version, length)?;
         let incompatible = if version == 3 { fields.u64(72) } else { 0 };
         let known = DIRTY | CORRUPT | DATA_FILE | COMPRESSION | EXTENDED_L2;
         if incompatible & !known != 0 {
-            return Err(lie(&format!("feature bits {:#x} are unknown", incompatible & !known)));
+            return Err(damaged_header(&format!(
+                "feature bits {:#x} are unknown",
+                incompatible & !known
+            )));
         }
         let mut extensions = fields.extensions(incompatible);
         let start = if version == 3 { u64::from(fields.u32(100)) } else { COMMON as u64 };
@@ -138,28 +141,30 @@ impl Fields<'_> {
     fn check_layout(&self, version: u32, length: u64) -> Result<()> {
         let cluster_bits = self.u32(20);
         if !(9..=21).contains(&cluster_bits) {
-            return Err(lie(&format!("clusters of 2^{cluster_bits} bytes are impossible")));
+            return Err(damaged_header(&format!(
+                "clusters of 2^{cluster_bits} bytes are impossible"
+            )));
         }
         let cluster = 1_u64 << cluster_bits;
         let header_length = if version == 3 { self.u32(100) } else { VERSION_3 };
         if !(VERSION_3..=4096).contains(&header_length) || u64::from(header_length) > cluster {
-            return Err(lie(&format!("its length of {header_length} is invalid")));
+            return Err(damaged_header(&format!("its length of {header_length} is invalid")));
         }
         if version == 3 && self.u32(96) > 6 {
-            return Err(lie("its reference counts are too wide"));
+            return Err(damaged_header("its reference counts are too wide"));
         }
         if self.u64(24) == 0 {
-            return Err(lie("the disk is empty"));
+            return Err(damaged_header("the disk is empty"));
         }
         if self.u32(60) > SNAPSHOTS_MAX {
-            return Err(lie("it has too many snapshots"));
+            return Err(damaged_header("it has too many snapshots"));
         }
         let l1_bytes = u64::from(self.u32(36)) * 8;
         let extended = version == 3 && self.u64(72) & EXTENDED_L2 != 0;
         let l2_entries = cluster / if extended { 16 } else { 8 };
         let covered = (l1_bytes / 8).saturating_mul(l2_entries).saturating_mul(cluster);
         if covered < self.u64(24) {
-            return Err(lie("its L1 table is too small for the disk"));
+            return Err(damaged_header("its L1 table is too small for the disk"));
         }
         let refcount_bytes = u64::from(self.u32(56)) * cluster;
         table("L1 table", self.u64(40), l1_bytes, L1_BYTES_MAX, cluster, length)?;
@@ -180,7 +185,7 @@ impl Fields<'_> {
 fn table(name: &str, at: u64, bytes: u64, max: u64, cluster: u64, length: u64) -> Result<()> {
     let inside = at.checked_add(bytes).is_some_and(|end| end <= length);
     if bytes == 0 || bytes > max || at == 0 || !at.is_multiple_of(cluster) || !inside {
-        return Err(lie(&format!("its {name} is not where it should be")));
+        return Err(damaged_header(&format!("its {name} is not where it should be")));
     }
     Ok(())
 }
@@ -189,7 +194,7 @@ fn table(name: &str, at: u64, bytes: u64, max: u64, cluster: u64, length: u64) -
 fn scan(file: &File, mut at: u64, cluster: u64, found: &mut Vec<Extension>) -> Result<()> {
     while at + 8 <= cluster {
         let mut bytes = [0; 8];
-        if read_up_to(file, &mut bytes, at).map_err(|error| fault::unreadable(&error))? < 8 {
+        if read_up_to(file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))? < 8 {
             break;
         }
         let both = u64::from_be_bytes(bytes);
@@ -204,7 +209,7 @@ fn scan(file: &File, mut at: u64, cluster: u64, found: &mut Vec<Extension>) -> R
         found.extend(what.filter(|what| !found.contains(what)));
         at += 8 + length.next_multiple_of(8);
         if at > cluster {
-            return Err(lie("its extensions leave the first cluster"));
+            return Err(damaged_header("its extensions leave the first cluster"));
         }
     }
     Ok(())
@@ -221,7 +226,7 @@ fn read_up_to(file: &File, buffer: &mut [u8], at: u64) -> io::Result<usize> {
     Ok(done)
 }
 
-fn lie(what: &str) -> Error {
+fn damaged_header(what: &str) -> Error {
     Error::invalid("spec.source", format!("the image's qcow2 header is damaged: {what}"))
         .hint("check the file with `qemu-img check` where it was made")
 }

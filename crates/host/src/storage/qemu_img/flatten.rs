@@ -7,14 +7,14 @@ use novacron_model::units::Bytes;
 use novacron_model::{Error, Result};
 use uuid::Uuid;
 
-use super::{Format, Limits, QemuImg, room_for, time_for};
-use crate::storage::{Base, fault, layers, qcow2};
+use super::{Format, Limits, QemuImg, max_file_size, time_for};
+use crate::storage::{BackingImage, io_error, layers, qcow2};
 
 /// A disk and its backing image.
 #[derive(Debug, Clone, Copy)]
 pub struct Layers<'a> {
-    pub top: &'a Base,
-    pub backing: Option<&'a Base>,
+    pub top: &'a BackingImage,
+    pub backing: Option<&'a BackingImage>,
     /// The tag of a snapshot in `top` to read instead of the current content.
     pub snapshot: Option<Uuid>,
 }
@@ -25,7 +25,7 @@ impl QemuImg {
     /// running.
     pub async fn flatten(&self, from: Layers<'_>, to: (&Path, Format), size: Bytes) -> Result<()> {
         qcow2::check_names((&from.top.path, from.top.format), from.backing.is_some())?;
-        let limits = Limits { output: room_for(size), time: time_for(size.0) };
+        let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
         // Skip locking (`-U`): a guest may hold the file while its snapshot is read, and a killed
         // `qemu-img` would briefly keep its lock and prevent a guest from starting.
         let mut args: Vec<OsString> =
@@ -40,8 +40,8 @@ impl QemuImg {
         args.extend([layers.into(), to.0.into()]);
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
         let ended = self.run(&args, limits, &mut |_| ()).await?;
-        if fault::tells_full(&ended.stderr) {
-            return Err(fault::full(to.0));
+        if io_error::is_no_space(&ended.stderr) {
+            return Err(io_error::full(to.0));
         }
         if from.snapshot.is_some() && ended.stderr.contains("Can't find snapshot") {
             return Err(Error::conflict("the snapshot is not in this disk")

@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::cluster::membership::{server, three, token};
 use crate::cluster::partitions::leader;
 use crate::support::cluster::Ground;
-use crate::support::daemon::{Daemon, PATIENCE, alive, eventually, pid_of, processes, signal};
+use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, pid_of, processes, signal};
 
 /// A VM that may move, and one on each node that may not.
 fn launch(on: &Daemon) -> Value {
@@ -122,7 +122,7 @@ fn a_deposed_leader_keeps_no_guest_alive_on_the_worker_beside_it() {
     ground.lab().add("w").unwrap();
     ground.lab().start_with("w", &["--join".to_owned(), joining]).unwrap();
     ground.lab().ready("w").unwrap();
-    a.succeeds(PATIENCE, &["node", "set", "w", "--zone", "far"]);
+    a.succeeds(TIMEOUT, &["node", "set", "w", "--zone", "far"]);
     a.run(&[
         "vm",
         "create",

@@ -7,7 +7,7 @@ use std::thread::JoinHandle;
 use serde_json::Value;
 
 use crate::support::cluster::{Ground, Watch, read};
-use crate::support::daemon::{Daemon, PATIENCE, alive, eventually, listed, pid_of, state_of};
+use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, listed, pid_of, state_of};
 
 /// Creates one project after the other through a node, and knows which were acknowledged.
 pub struct Writer {
@@ -163,7 +163,7 @@ fn a_shared_pool_is_one_directory_on_all_nodes() {
     ground.mount("c", &["umount", place]);
     ground.lab().kill(&node).unwrap();
     let left = ground.node("c");
-    left.succeeds(PATIENCE, &["cluster", "remove", &node, "--yes", "--force"]);
+    left.succeeds(TIMEOUT, &["cluster", "remove", &node, "--yes", "--force"]);
     left.until(&["cluster", "status"], "led by the one of two that votes", |status| {
         let leads = |member: &Value| member["leader"] == true && member["voter"] == true;
         status["voters"] == 1 && status["members"].as_array().unwrap().iter().any(leads)
@@ -203,10 +203,10 @@ fn a_cluster_goes_on_from_one_node_when_the_others_are_lost() {
     assert!(status["summary"].as_str().unwrap().contains("no VM starts until"), "{status}");
 
     ground.lab().start(&on).unwrap();
-    node.succeeds(PATIENCE, &["node", "fence", dead, "--yes"]);
+    node.succeeds(TIMEOUT, &["node", "fence", dead, "--yes"]);
     node.vm_until("late", "started", |vm| state_of(vm) == "running");
     node.run(&["cluster", "remove", dead, "--yes", "--force"]);
-    node.succeeds(PATIENCE, &["exec", "web", "--", "true"]);
+    node.succeeds(TIMEOUT, &["exec", "web", "--", "true"]);
     assert!(alive(pid) && pid_of(&node.vm("web")) == pid, "the guest has run all the time");
     let status = node.until(&["cluster", "status"], "one cluster", |status| {
         status["members"].as_array().unwrap().iter().all(|member| member["reachable"] == true)

@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use crate::support::daemon::{
-    Daemon, PATIENCE, eventually, free_port, host, novacron, pid_of, signal, state_of,
+    Daemon, TIMEOUT, eventually, free_port, host, novacron, pid_of, signal, state_of,
 };
 
 const NODES: [&str; 3] = ["a", "b", "c"];
@@ -64,7 +64,7 @@ fn start(daemon: &Daemon, name: &str, port: u16, more: &str) {
 
 fn nova(daemon: &Daemon, name: &str, words: &str) -> String {
     let line = format!("{PLACE}/nova {words} || {{ tail -n 20 {PLACE}/log >&2; exit 1; }}");
-    daemon.succeeds(5 * PATIENCE, &["exec", name, "--timeout", "60s", "--", "sh", "-c", &line])
+    daemon.succeeds(5 * TIMEOUT, &["exec", name, "--timeout", "60s", "--", "sh", "-c", &line])
 }
 
 /// What a node has been told is done, as its serial line has it.

@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::cluster::membership::{server, three, token};
 use crate::support::cluster::{Watch, curl};
-use crate::support::daemon::{Daemon, PATIENCE, alive, eventually, pid_of, state_of};
+use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, pid_of, state_of};
 
 /// The CLI on the worker's machine, as a user whom the cluster knows.
 fn signed(worker: &Daemon, token: &str, args: &[&str]) -> Output {
@@ -59,7 +59,7 @@ fn a_worker_runs_guests_without_a_copy_of_the_state_and_outlives_its_voter() {
     voters[fed].kill();
     let other = &voters[(fed + 1) % 3];
     eventually("another voter", || fed_by(&worker) != fed);
-    other.succeeds(PATIENCE, &["stop", "web", "--force", "--timeout", "1s"]);
+    other.succeeds(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
     until_vm(other, "stopped");
     assert!(!alive(pid_of(&web)));
     other.run(&["start", "web"]);
@@ -93,7 +93,7 @@ fn a_watch_through_a_worker_is_taken_up_where_it_ended_with_its_voter() {
     let fed = fed_by(&worker);
     voters[fed].kill();
     let heard = first.ended();
-    voters[(fed + 1) % 3].succeeds(PATIENCE, &["project", "delete", "brief", "--yes"]);
+    voters[(fed + 1) % 3].succeeds(TIMEOUT, &["project", "delete", "brief", "--yes"]);
 
     let second = watch(heard.lines().rev().find_map(|line| line.strip_prefix("id:")).unwrap());
     eventually("what has gone meanwhile", || second.heard().contains("event: gone"));
@@ -118,11 +118,11 @@ fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_has_missed_that() {
     a.run(&["cluster", "promote", "c"]);
     c.stop();
 
-    a.succeeds(PATIENCE, &["cluster", "promote", "w"]);
+    a.succeeds(TIMEOUT, &["cluster", "promote", "w"]);
     a.until(&["cluster", "status"], "its vote", |status| {
         votes(status, "w") && status["voters"] == 3
     });
-    worker.succeeds(PATIENCE, &["project", "create", "own"]);
+    worker.succeeds(TIMEOUT, &["project", "create", "own"]);
     assert_eq!(pid_of(&until_vm(&worker, "running")), pid_of(&web));
 
     // Of the two that are left, one knows the other as a worker, and lacks too much to lead.
@@ -130,7 +130,7 @@ fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_has_missed_that() {
     b.kill();
     c.up();
     c.run(&["project", "show", "own"]);
-    worker.succeeds(PATIENCE, &["stop", "web", "--force", "--timeout", "1s"]);
+    worker.succeeds(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
     assert!(!alive(pid_of(&web)));
     // It opens the password by itself.
     worker.run(&["start", "web"]);
@@ -169,7 +169,7 @@ fn the_eighth_node_takes_the_place_of_a_removed_voter() {
     fs::rename(&membership, &aside).unwrap();
     fs::create_dir(&membership).unwrap();
     b.kill();
-    a.succeeds(PATIENCE, &["cluster", "remove", "b", "--yes"]);
+    a.succeeds(TIMEOUT, &["cluster", "remove", "b", "--yes"]);
     eventually("the keys", || key.exists());
     eighth.kill();
     fs::remove_dir(&membership).unwrap();

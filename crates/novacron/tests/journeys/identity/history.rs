@@ -6,7 +6,7 @@ use std::process::Stdio;
 use novacron_lab::Postgres;
 
 use crate::cluster::membership::three;
-use crate::support::daemon::{Daemon, PATIENCE, eventually, host};
+use crate::support::daemon::{Daemon, TIMEOUT, eventually, host};
 
 #[test]
 fn postgres_gets_everything_although_it_and_the_leader_are_lost() {
@@ -19,7 +19,7 @@ fn postgres_gets_everything_although_it_and_the_leader_are_lost() {
         node.up();
     }
     let made = "SELECT name FROM history WHERE action = 'project.create' ORDER BY sequence";
-    nodes[0].succeeds(PATIENCE, &["project", "create", "one"]);
+    nodes[0].succeeds(TIMEOUT, &["project", "create", "one"]);
     eventually("the first", || postgres.sql(made).is_ok_and(|names| names == "one"));
 
     postgres.kill().unwrap();
@@ -35,7 +35,7 @@ fn postgres_gets_everything_although_it_and_the_leader_are_lost() {
     let other = &nodes[(leader + 1) % 3];
     let proof = other.run(&["audit", "verify"]);
     let verify = ["db", "verify", "--url", &url, "--head", proof.lines().last().unwrap()];
-    other.succeeds(PATIENCE, &verify);
+    other.succeeds(TIMEOUT, &verify);
     postgres
         .sql("UPDATE entries SET entry = replace(entry, 'root', 'eve') WHERE name = 'one'")
         .unwrap();

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::cluster::membership::{server, three, token};
 use crate::identity::tenants::{accept, call, fed, words};
-use crate::support::daemon::{Daemon, PATIENCE};
+use crate::support::daemon::{Daemon, TIMEOUT};
 
 /// Part of every secret that the test chooses.
 const MARK: &str = "xq7marked";
@@ -107,7 +107,7 @@ fn the_data_key_changes_on_all_nodes_or_on_none() {
     assert!(a.refused(4, &rotate).contains(r#"node "c" did not accept"#));
     assert_eq!(a.json(&show), old);
     c.up();
-    b.succeeds(PATIENCE, &rotate);
+    b.succeeds(TIMEOUT, &rotate);
     let new = b.json(&show);
     assert_ne!(new["id"], old["id"]);
     assert_eq!((&new["secrets"], &new["stale"]), (&json!(1), &json!(0)));
@@ -121,8 +121,8 @@ fn the_data_key_changes_on_all_nodes_or_on_none() {
         node.up();
         assert_eq!(node.json(&show), new);
     }
-    a.succeeds(PATIENCE, &["start", "web"]);
-    a.succeeds(PATIENCE, &rotate);
+    a.succeeds(TIMEOUT, &["start", "web"]);
+    a.succeeds(TIMEOUT, &rotate);
     let mut d = server(dir.path(), "d", &["--join", &token(&a, &[])]);
     d.up();
     assert_eq!(d.json(&show), a.json(&show));

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::daemon::{Daemon, PATIENCE, alive, eventually, host, pid_of, signal, state_of};
+use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, host, pid_of, signal, state_of};
 
 const MEMORY: [&str; 2] = ["--memory", "256MiB"];
 
@@ -296,7 +296,7 @@ fn typed(daemon: &Daemon, vm: &str, line: &str, end: &str) -> String {
     let mut keys = console.stdin.take().unwrap();
     keys.write_all(format!("\n{line}\n").as_bytes()).unwrap();
     let mut shown = console.stdout.take().unwrap();
-    let deadline = std::time::Instant::now() + PATIENCE;
+    let deadline = std::time::Instant::now() + TIMEOUT;
     let (mut text, mut buffer) = (String::new(), [0; 4096]);
     while !text.contains(end) {
         let n = shown.read(&mut buffer).unwrap();

@@ -4,7 +4,7 @@ use std::net::TcpListener;
 use std::time::Duration;
 
 use crate::support::cluster::Ground;
-use crate::support::daemon::{Daemon, PATIENCE, eventually, free_port, pid_of, state_of};
+use crate::support::daemon::{Daemon, TIMEOUT, eventually, free_port, pid_of, state_of};
 
 #[test]
 fn a_forwarded_port_reaches_the_guests_server() {
@@ -43,7 +43,7 @@ fn a_port_that_another_program_uses_is_named() {
 
     // The other program ends: the policy, or the user, tries again.
     drop(taken);
-    daemon.succeeds(PATIENCE, &["start", "web"]);
+    daemon.succeeds(TIMEOUT, &["start", "web"]);
     assert_eq!(state_of(&daemon.vm("web")), "running");
 }
 

@@ -6,7 +6,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::daemon::{Daemon, PATIENCE, alive, eventually, host, listed, pid_of, state_of};
+use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, host, listed, pid_of, state_of};
 
 #[test]
 fn a_full_data_directory_takes_deletions_and_loses_nothing() {
@@ -44,7 +44,7 @@ fn a_full_data_directory_takes_deletions_and_loses_nothing() {
     assert_eq!(pid_of(&daemon.vm("web")), pid, "a daemon starts on a full disk");
 
     disk.make_room();
-    daemon.succeeds(PATIENCE, &["project", "create", "again"]);
+    daemon.succeeds(TIMEOUT, &["project", "create", "again"]);
     daemon.kill();
     daemon.up();
     daemon.run(&["project", "show", "again"]);

@@ -12,7 +12,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::storage::images::{nothing_is_left, request};
-use crate::support::daemon::{Daemon, PATIENCE, eventually, host, listed, novacron, signal};
+use crate::support::daemon::{Daemon, TIMEOUT, eventually, host, listed, novacron, signal};
 
 const MIB: usize = 1 << 20;
 
@@ -126,7 +126,7 @@ fn no_image(daemon: &Daemon) {
 /// An import that is caught while the daemon copies the file. Until it is caught it is tried again.
 fn caught(daemon: &Daemon, file: &Path, args: &[&str]) -> Child {
     let size = fs::metadata(file).unwrap().len();
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let mut command = daemon.command();
         command.args(["image", "import", text(file), "--name", "big"]).args(args);

@@ -10,7 +10,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 /// Shared test machines are slow; a condition that takes longer than this will never hold.
-pub const PATIENCE: Duration = Duration::from_mins(2);
+pub const TIMEOUT: Duration = Duration::from_mins(2);
 
 pub struct Daemon {
     data: PathBuf,
@@ -110,7 +110,7 @@ impl Daemon {
 
     pub fn ready(&mut self) {
         let mut exited = None;
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while !self.cli(&["project", "list"]).status.success() {
             exited = exited.or(self.process.as_mut().and_then(|it| it.try_wait().unwrap()));
             assert!(exited.is_none() && Instant::now() < deadline, "{}", self.log());
@@ -144,7 +144,7 @@ impl Daemon {
 
     /// Waits until the daemon ends by itself, without success or with; returns what it has logged.
     pub fn ended(&mut self) -> String {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         let process = self.process.as_mut().unwrap();
         while process.try_wait().unwrap().is_none() {
             assert!(Instant::now() < deadline, "the daemon does not end");
@@ -237,7 +237,7 @@ impl Daemon {
 
     /// Waits until the object or list that a command shows satisfies the condition.
     pub fn until(&self, args: &[&str], what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let shown = self.json(args);
             if holds(&shown) {
@@ -264,7 +264,7 @@ impl Daemon {
 
     /// Runs a line of shell in the guest once its agent answers; returns what it printed.
     pub fn sh(&self, vm: &str, line: &str) -> String {
-        self.succeeds(PATIENCE, &["exec", vm, "--", "true"]);
+        self.succeeds(TIMEOUT, &["exec", vm, "--", "true"]);
         self.run(&["exec", vm, "--", "sh", "-c", line])
     }
 
@@ -274,7 +274,7 @@ impl Daemon {
 
     /// Waits until the serial log contains the text `times` times.
     pub fn serial_says(&self, vm: &str, text: &str, times: usize) {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let log = self.run(&["logs", vm]);
             if log.matches(text).count() >= times {
@@ -352,7 +352,7 @@ pub fn guest(name: &str) -> PathBuf {
 
 /// Waits until the condition holds.
 pub fn eventually(what: &str, holds: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while !holds() {
         assert!(Instant::now() < deadline, "never {what}");
         std::thread::sleep(Duration::from_millis(50));

@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 
 use serde_json::{Value, json};
 
-use crate::support::daemon::{Daemon, PATIENCE};
+use crate::support::daemon::{Daemon, TIMEOUT};
 
 pub struct Qmp(BufReader<UnixStream>);
 
@@ -14,7 +14,7 @@ impl Qmp {
     pub fn of(daemon: &Daemon, vm: &Value) -> Self {
         let run = daemon.data().join("run").join(vm["meta"]["uid"].as_str().unwrap());
         let stream = UnixStream::connect(run.join("qmp.sock")).unwrap();
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         let mut qmp = Self(BufReader::new(stream));
         qmp.call("qmp_capabilities", &json!({}));
         qmp

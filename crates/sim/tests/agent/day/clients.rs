@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_raft::RaftStore;
-use novacron_raft_sim::Chance;
+use novacron_raft_sim::Rng;
 use novacron_store::txn::Append;
 use novacron_store::{CommitError, CounterAdd, Put, Snapshot, Store, Txn};
 use serde_json::value::{RawValue, to_raw_value};
@@ -25,13 +25,13 @@ const CLIENTS: u64 = 4;
 /// More than the ids that a client needs on a day.
 const A_LOT: u64 = 1_000_000;
 /// How long a client waits for an answer.
-const PATIENCE: Duration = Duration::from_secs(4);
+const TIMEOUT: Duration = Duration::from_secs(4);
 
-pub fn begin(lab: &Lab, oracle: &Arc<Oracle>, chance: &mut Chance, busy: &mut JoinSet<()>) {
+pub fn begin(lab: &Lab, oracle: &Arc<Oracle>, chance: &mut Rng, busy: &mut JoinSet<()>) {
     let stale = lab.planted == Some(Planted::StaleReads);
     for client in 1..=CLIENTS {
         let (board, oracle) = (lab.board.clone(), oracle.clone());
-        let (mut chance, mut id) = (Chance::new(chance.below(u64::MAX)), client * A_LOT);
+        let (mut chance, mut id) = (Rng::new(chance.below(u64::MAX)), client * A_LOT);
         busy.spawn(async move {
             loop {
                 let longest = chance.pick(&[10, 10, 1000]);
@@ -40,8 +40,8 @@ pub fn begin(lab: &Lab, oracle: &Arc<Oracle>, chance: &mut Chance, busy: &mut Jo
                 id += 1 + chance.below(3);
                 // What is not answered stays open.
                 let _ = match chance.below(2) {
-                    0 => timeout(PATIENCE, read(&oracle, &store, stale)).await,
-                    _ => timeout(PATIENCE, write(&oracle, &store, id)).await,
+                    0 => timeout(TIMEOUT, read(&oracle, &store, stale)).await,
+                    _ => timeout(TIMEOUT, write(&oracle, &store, id)).await,
                 };
             }
         });

@@ -8,7 +8,7 @@ use std::time::Duration;
 use novacron_control::capacity;
 use novacron_model::chain::Hash;
 use novacron_model::{Event, Node, event};
-use novacron_raft_sim::Switchboard;
+use novacron_raft_sim::SimNetwork;
 use novacron_store::{Revision, Snapshot, Store, object};
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +16,7 @@ use super::clients::{self, ORDER};
 use super::history::History;
 use crate::lab::{Lab, Lookout, Overview};
 
-const LOOK: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Promise {
@@ -45,7 +45,7 @@ pub type Tally = BTreeMap<String, usize>;
 type Entries = BTreeMap<(&'static str, u64), (Revision, Hash)>;
 
 pub struct Oracle {
-    board: Switchboard,
+    board: SimNetwork,
     store: Arc<Overview>,
     lookout: Lookout,
     begun: Instant,
@@ -111,7 +111,7 @@ impl Oracle {
     pub async fn watch(&self, until: Option<Promise>) {
         let mut told = 0;
         while !until.is_some_and(|promise| self.is_broken(promise)) {
-            sleep(LOOK).await;
+            sleep(POLL_INTERVAL).await;
             let at = self.store.snapshot();
             for event in events(&at, told) {
                 self.note(&format!("  {}", event.text));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_raft::RaftStore;
-use novacron_raft_sim::{Chance, Switchboard};
+use novacron_raft_sim::{Rng, SimNetwork};
 use novacron_store::{Change, Compacted, Revision, Selection, Snapshot, Store};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -15,17 +15,17 @@ use super::clients::{MARK, ORDER, id, order};
 use super::oracle::{Oracle, Promise};
 use crate::lab::Lab;
 
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What each has been told.
 pub struct Watches(Vec<watch::Receiver<Vec<u64>>>);
 
-pub fn begin(lab: &Lab, oracle: &Arc<Oracle>, chance: &mut Chance) -> Watches {
+pub fn begin(lab: &Lab, oracle: &Arc<Oracle>, chance: &mut Rng) -> Watches {
     let (order, marks) = (Selection::Stream(ORDER.to_owned()), Selection::Prefix(MARK.to_owned()));
     let seated = (1..=lab.hosts).map(|own| (order.clone(), Some(own)));
     let all = seated.chain([(order.clone(), None), (marks, None)]).map(|(what, seat)| {
         let (told, hears) = watch::channel(Vec::new());
-        let chance = Chance::new(chance.below(u64::MAX));
+        let chance = Rng::new(chance.below(u64::MAX));
         let following = Watcher { what, seat, chance, from: 0, told }.follow(lab.board.clone());
         let oracle = oracle.clone();
         tokio::spawn(async move { oracle.hold(Promise::Watches, following.await) });
@@ -39,7 +39,7 @@ impl Watches {
     pub async fn check(self, lab: &Lab) -> Result<(), String> {
         for mut told in self.0 {
             let all = told.wait_for(|told| *told == order(&lab.store.snapshot()));
-            if !matches!(timeout(PATIENCE, all).await, Ok(Ok(_))) {
+            if !matches!(timeout(TIMEOUT, all).await, Ok(Ok(_))) {
                 let (told, all) = (told.borrow().len(), order(&lab.store.snapshot()).len());
                 return Err(format!(
                     "a watch was told {told} writes, and not the {all} that there are"
@@ -53,14 +53,14 @@ impl Watches {
 struct Watcher {
     what: Selection,
     seat: Option<u64>,
-    chance: Chance,
+    chance: Rng,
     /// What was told last.
     from: Revision,
     told: watch::Sender<Vec<u64>>,
 }
 
 impl Watcher {
-    async fn follow(mut self, board: Switchboard) -> Result<(), String> {
+    async fn follow(mut self, board: SimNetwork) -> Result<(), String> {
         loop {
             let member = match self.seat {
                 Some(member) => board.member(member),

@@ -35,7 +35,7 @@ impl Clock for OwnClock {
 }
 
 impl Clocks for OwnClock {
-    fn steady(&self) -> Duration {
+    fn monotonic(&self) -> Duration {
         self.born.elapsed().mul_f64(self.rate)
     }
 }

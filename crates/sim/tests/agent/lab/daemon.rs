@@ -3,21 +3,21 @@
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use novacron_agent::lease::Leasing;
+use novacron_agent::lease::LeaseConfig;
 use novacron_agent::{Agent, AgentConfig, AgentHandle};
 use novacron_leader::{Leases, lead};
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::ways::{ToLeader, ToNeighbours, ToStore};
-use super::{Lab, name, planted};
-use crate::witness::{Gate, Witness};
+use super::connections::{ToLeader, ToNeighbours, ToStore};
+use super::{Lab, injected_bugs, name};
+use crate::recording_driver::{Gate, Witness};
 
 /// Pause before a leader is looked for again.
 const LEADER_PAUSE: Duration = Duration::from_millis(200);
 /// After so long a daemon that was asked to end is killed.
-const LEAVE_PATIENCE: Duration = Duration::from_secs(5);
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Daemon {
     pub gate: Gate,
@@ -31,7 +31,7 @@ impl Daemon {
     pub fn start(lab: &Lab, own: u64) -> Self {
         let (store, line) = (lab.board.member(own).unwrap(), lab.board.line(own));
         let (gate, end) = (Gate::default(), CancellationToken::new());
-        let leases = Leases::new(name(own), planted::clocks(lab, own));
+        let leases = Leases::new(name(own), injected_bugs::clocks(lab, own));
         lab.lessors.lock().unwrap().insert(own, leases.clone());
         let config = (own <= lab.hosts).then(|| config(lab, own, &gate));
         let to_store = Arc::new(ToStore { store: store.clone(), gate: gate.clone() });
@@ -65,7 +65,7 @@ impl Daemon {
     pub async fn take_leave(&self) {
         if let Some(agent) = self.agent.get() {
             // Without a leader it may wait for ever.
-            let _ = timeout(LEAVE_PATIENCE, agent.shutdown()).await;
+            let _ = timeout(LEAVE_TIMEOUT, agent.shutdown()).await;
         }
     }
 
@@ -79,11 +79,11 @@ fn config(lab: &Lab, own: u64, gate: &Gate) -> AgentConfig {
     let node = &lab.machines[&own].node;
     let mut witness = Witness::new(node.world.clone(), node.pools.clone());
     witness.gate = gate.clone();
-    let lessor = planted::lessor(lab, ToLeader::of(lab, own));
+    let lessor = injected_bugs::lessor(lab, ToLeader::of(lab, own));
     AgentConfig {
         hypervisor: Arc::new(witness),
         neighbours: Arc::new(ToNeighbours::of(lab, own)),
-        leasing: Some(Leasing { lessor, keeper: planted::keeper(lab, own) }),
+        leasing: Some(LeaseConfig { lessor, keeper: injected_bugs::keeper(lab, own) }),
         ..node.config()
     }
 }

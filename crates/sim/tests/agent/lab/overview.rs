@@ -10,19 +10,19 @@ use novacron_control::member::{Candidate, voters};
 use novacron_model::Member;
 use novacron_model::member::MemberSpec;
 use novacron_raft::RaftStore;
-use novacron_raft_sim::Switchboard;
+use novacron_raft_sim::SimNetwork;
 use novacron_store::{CommitError, Revision, Selection, Snapshot, Store, Txn, Watch, object};
 use tokio::time::timeout;
 
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 
 pub struct Overview {
-    board: Switchboard,
+    board: SimNetwork,
     newest: Mutex<Snapshot>,
 }
 
 impl Overview {
-    pub fn of(board: Switchboard) -> Self {
+    pub fn of(board: SimNetwork) -> Self {
         Self { board, newest: Mutex::new(Snapshot::new(Arc::default())) }
     }
 
@@ -85,7 +85,7 @@ impl Store for Overview {
     fn commit(&self, txn: Txn) -> BoxFuture<'_, Result<Revision, CommitError>> {
         async move {
             let leader = self.leader().ok_or(CommitError::NoLeader)?;
-            let done = timeout(PATIENCE, leader.commit_leading(txn)).await;
+            let done = timeout(TIMEOUT, leader.commit_leading(txn)).await;
             done.map_err(|late| CommitError::Unknown(late.to_string()))?
                 .ok_or(CommitError::NoLeader)?
         }

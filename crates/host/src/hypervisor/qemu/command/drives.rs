@@ -8,7 +8,7 @@ use novacron_model::{Error, Result};
 use serde_json::{Value, json};
 
 use super::super::super::{CdromDrive, Drive};
-use super::{Line, SPARE_PORTS, SPARE_SLOT, root_port, text};
+use super::{Args, SPARE_PORTS, SPARE_SLOT, root_port, text};
 
 /// Disks beyond this share one SCSI controller: each virtio-blk disk takes a PCI slot.
 const BLK_DISKS: usize = 12;
@@ -17,7 +17,7 @@ const FUNCTIONS: usize = 8;
 /// Ports per AHCI controller; q35 has one controller built in.
 const SATA_PORTS: usize = 6;
 
-impl Line {
+impl Args {
     pub(super) fn drive(&mut self, index: usize, drive: &Drive) -> Result<()> {
         let node = format!("disk{index}");
         self.json("-blockdev", disk_block(&node, drive)?);

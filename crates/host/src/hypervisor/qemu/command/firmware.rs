@@ -7,7 +7,7 @@ use novacron_model::vm::Firmware;
 use serde_json::json;
 
 use super::super::super::Machine;
-use super::{Line, text};
+use super::{Args, text};
 
 /// UEFI code, shared and read-only, and the machine's own variables.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,7 +16,7 @@ pub(in super::super) struct FirmwareFiles {
     pub variables: PathBuf,
 }
 
-impl Line {
+impl Args {
     pub(super) fn firmware(
         &mut self,
         machine: &Machine,

@@ -48,7 +48,7 @@ fn words(machine: &Machine) -> Vec<String> {
 }
 
 fn words_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
-    let place = Place {
+    let place = LaunchContext {
         accelerator: Accelerator::Tcg,
         user: None,
         pid_file: Path::new("/data/run/7/pid"),
@@ -155,7 +155,7 @@ fn forwards_are_written_as_slirp_reads_them() {
     let devices = json_of(&words, "-device");
     assert!(devices.iter().any(|device| device["mac"] == "02:00:00:ab:00:01"));
     machine.nics[0].forwards[0].address = "::1".parse().unwrap();
-    let place = Place {
+    let place = LaunchContext {
         accelerator: Accelerator::Kvm,
         user: None,
         pid_file: Path::new("/p"),
@@ -204,7 +204,7 @@ fn secure_firmware_guards_its_variables() {
     let mut machine = machine();
     machine.firmware = Firmware::UefiSecure;
     let files = FirmwareFiles { code: "/code.fd".into(), variables: "/vars.fd".into() };
-    let place = Place {
+    let place = LaunchContext {
         accelerator: Accelerator::Tcg,
         user: None,
         pid_file: Path::new("/p"),

@@ -1,0 +1,97 @@
+//! Closes streams when their token is revoked or expires, or the server shuts down.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_control::token::is_valid;
+use novacron_model::{Token, User, key};
+use novacron_store::{Change, Revision, Selection, object};
+
+use super::{Caller, Credential, TokenRef};
+use crate::authz;
+use crate::entropy;
+use crate::state::Api;
+
+/// Why the server closes a stream.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Ended {
+    Closing,
+    Expired,
+    Revoked,
+    /// The caller's permissions changed; the client may reconnect.
+    Changed,
+}
+
+/// Returns when the caller's streams must end.
+pub async fn ended(api: Arc<Api>, caller: Caller) -> Ended {
+    let token = match &caller.credential {
+        Credential::Peer => {
+            api.closing.cancelled().await;
+            return Ended::Closing;
+        }
+        Credential::Token(token) => token,
+    };
+    tokio::select! {
+        () = api.closing.cancelled() => Ended::Closing,
+        () = expired(token) => Ended::Expired,
+        () = authz::changed(&api, &caller), if api.config.upwards.is_none() => Ended::Changed,
+        // A worker has no tokens; the member that forwarded the request watches for revocation.
+        () = revoked(&api, token), if api.config.upwards.is_none() => Ended::Revoked,
+    }
+}
+
+async fn expired(token: &TokenRef) {
+    let Some(expires) = token.expires else { return std::future::pending().await };
+    loop {
+        let left = expires.since(entropy::now());
+        if left == 0 {
+            return;
+        }
+        // The clock may jump, so check at least every minute.
+        tokio::time::sleep(Duration::from_millis(left.min(60_000))).await;
+    }
+}
+
+/// Returns when the token is deleted or its user is no longer allowed to sign in.
+async fn revoked(api: &Api, token: &TokenRef) {
+    let family = key::object::<Token>(None, &token.name);
+    loop {
+        let at = api.store.snapshot();
+        let held = object::by_key::<Token>(&at, &family).ok().flatten();
+        let held = held.filter(|held| held.meta.uid == token.uid);
+        let Some(held) = held.filter(|held| is_valid(&at, entropy::now(), held)) else { return };
+        let user = held.spec.user.map(|user| key::object::<User>(None, user.name.as_str()));
+        let user_changed = async {
+            match user {
+                Some(user) => changed(api, &user, at.revision()).await,
+                None => std::future::pending().await,
+            }
+        };
+        let going = tokio::select! {
+            going = changed(api, &family, at.revision()) => going,
+            going = user_changed => going,
+        };
+        if !going {
+            return;
+        }
+    }
+}
+
+/// Returns when an object may have changed; `false` if the store is closing.
+async fn changed(api: &Api, family: &str, from: Revision) -> bool {
+    let mut watch = api.store.watch(Selection::Prefix(family.to_owned()), from);
+    let about_it = |change: &Change| match change {
+        Change::Family { family: changed, .. } | Change::Gone { family: changed, .. } => {
+            changed.as_str() == family
+        }
+        Change::Entry { .. } => false,
+    };
+    loop {
+        match watch.next().await {
+            None => return false,
+            Some(Err(_)) => return true,
+            Some(Ok(changes)) if changes.iter().any(about_it) => return true,
+            Some(Ok(_)) => {}
+        }
+    }
+}

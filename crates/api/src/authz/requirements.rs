@@ -1,0 +1,206 @@
+//! The permission required by each REST route and GraphQL field.
+//!
+//! Requirements for resource kinds are derived from the route table; the rest are listed here. An
+//! unlisted operation is denied to all restricted callers.
+
+use std::collections::HashMap;
+use std::sync::OnceLock;
+
+use axum::http::Method;
+use novacron_access::Permission;
+use novacron_model::history::Stream;
+use novacron_model::{Grant, Kind, Organization, Pool, Project, Role, Scope, Token, User};
+
+use crate::graphql::camel;
+use crate::openapi::schemas::object_name;
+use crate::route_table::{self, Row};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Requirement {
+    /// Authentication only. Visibility and changes are then checked per object.
+    Nothing,
+    /// A permission in the named project, or system-wide if no project is named.
+    In(Permission),
+    System(Permission),
+}
+
+/// An operation outside the route table: route, GraphQL field, scope and permission. A dash means
+/// that it has no route or no field.
+type ExtraCheck = (&'static str, &'static str, RequirementScope, &'static str);
+
+#[derive(Clone, Copy)]
+enum RequirementScope {
+    Anywhere,
+    Here,
+    System,
+}
+
+use RequirementScope::{Anywhere, Here, System};
+
+#[rustfmt::skip]
+const FURTHER: &[ExtraCheck] = &[
+    ("POST /v1/projects/{project}/vms/{name}/exec", "execVm", Here, "vm:exec"),
+    ("GET /v1/projects/{project}/vms/{name}/files", "-", Here, "vm:files"),
+    ("PUT /v1/projects/{project}/vms/{name}/files", "-", Here, "vm:files"),
+    ("GET /v1/projects/{project}/vms/{name}/logs", "-", Here, "vm:read"),
+    ("GET /v1/projects/{project}/vms/{name}/metrics", "vmMetrics", Here, "vm:read"),
+    ("GET /v1/projects/{project}/vms/{name}/figures", "vmFigures", Here, "vm:read"),
+    ("GET /v1/projects/{project}/vm-metrics", "vmsMetrics", Here, "vm:read"),
+    ("GET /v1/projects/{project}/figures", "vmsFigures", Here, "vm:read"),
+    ("POST /v1/projects/{project}/vms/{name}/tickets", "createTicket", Here, "vm:console"),
+    ("GET /v1/projects/{project}/vms/{name}/serial", "-", Here, "vm:console"),
+    ("GET /v1/projects/{project}/vms/{name}/screen", "-", Here, "vm:console"),
+    ("GET /v1/projects/{project}/vms/{name}/export", "-", Here, "vm:export"),
+    ("GET /v1/projects/{project}/volumes/{name}/export", "-", Here, "volume:export"),
+    ("GET /v1/projects/{project}/images/{name}/content", "-", Here, "image:read"),
+    ("PUT /v1/projects/{project}/images/{name}/content", "-", Here, "image:create"),
+    ("GET /v1/projects/{project}/events", "events", Here, "event:read"),
+    ("GET /v1/events", "-", System, "event:read"),
+    ("GET /v1/projects/{project}/usage", "usage", Here, "history:read"),
+    ("GET /v1/usage", "-", System, "history:read"),
+    ("-", "progress", Here, "task:read"),
+    // The response reveals nodes and their free capacity.
+    ("GET /v1/projects/{project}/vms/{name}/explain", "explainVm", System, "node:read"),
+    ("GET /v1/node-metrics", "nodesMetrics", System, "node:read"),
+    ("GET /v1/figures", "nodesFigures", System, "node:read"),
+    ("GET /v1/nodes/{name}/metrics", "nodeMetrics", System, "node:read"),
+    ("GET /v1/nodes/{name}/figures", "nodeFigures", System, "node:read"),
+    ("GET /v1/nodes/{name}/logs", "-", System, "node:read"),
+    ("GET /v1/nodes/{name}/what-if-down", "whatIfNodeDown", System, "node:read"),
+    ("GET /v1/nodes/{name}/what-if-drained", "whatIfNodeDrained", System, "node:read"),
+    ("GET /v1/cluster", "cluster", System, "cluster:read"),
+    ("POST /v1/cluster/activate", "activateCluster", System, "cluster:activate"),
+    ("GET /v1/cluster/balance", "balance", System, "cluster:read"),
+    ("POST /v1/cluster/balance", "applyBalance", System, "cluster:balance"),
+    ("GET /v1/cluster/key", "dataKey", System, "cluster:read"),
+    ("POST /v1/cluster/key/rotate", "rotateDataKey", System, "system:rotate-key"),
+    ("GET /v1/system/backup", "-", System, "system:backup"),
+    ("GET /metrics", "-", System, "system:metrics"),
+    ("GET /v1/watch", "-", Anywhere, ""),
+    ("GET /v1/system", "system", Anywhere, ""),
+    ("GET /v1/catalogue", "catalogue", Anywhere, ""),
+    ("GET /v1/session", "session", Anywhere, ""),
+    ("POST /v1/session", "-", Anywhere, ""),
+    ("DELETE /v1/session", "-", Anywhere, ""),
+    ("POST /v1/session/refresh", "-", Anywhere, ""),
+    ("GET /v1/session/providers", "-", Anywhere, ""),
+    ("POST /v1/session/attempts", "-", Anywhere, ""),
+    ("POST /v1/session/password", "changePassword", Anywhere, ""),
+    ("GET /v1/session/second-factor", "secondFactorOffer", Anywhere, ""),
+    ("PUT /v1/session/second-factor", "chooseSecondFactor", Anywhere, ""),
+    ("POST /v1/sign-in-links", "createSignInLink", Anywhere, ""),
+    ("GET /v1/openapi.json", "-", Anywhere, ""),
+    ("GET /healthz", "-", Anywhere, ""),
+    ("GET /readyz", "-", Anywhere, ""),
+    ("GET /ca.pem", "-", Anywhere, ""),
+    ("GET /graphql", "-", Anywhere, ""),
+    ("POST /graphql", "-", Anywhere, ""),
+];
+
+/// Catch-all routes, which return 404 to every caller.
+const NOWHERE: [&str; 2] = ["/v1", "/v1/{*rest}"];
+
+/// Tenant-owned kinds outside projects; [`super::visibility`] authorizes them per object.
+pub(crate) const OF_TENANTS: [&str; 5] =
+    [Organization::KIND, Project::KIND, User::KIND, Grant::KIND, Token::KIND];
+
+/// Cluster-scoped kinds that every caller may read.
+const FOR_ALL: [&str; 2] = [Role::KIND, Pool::KIND];
+
+struct Requirements {
+    /// By method and path.
+    routes: HashMap<String, Requirement>,
+    fields: HashMap<String, Requirement>,
+}
+
+pub fn of_route(method: &Method, route: &str) -> Option<Requirement> {
+    // HEAD needs the same permission as GET.
+    let method = if method == Method::HEAD { &Method::GET } else { method };
+    let known = all().routes.get(&format!("{method} {route}")).copied();
+    known.or_else(|| NOWHERE.contains(&route).then_some(Requirement::Nothing))
+}
+
+/// The requirement of a root field of a query, mutation or subscription.
+pub fn of_field(field: &str) -> Option<Requirement> {
+    all().fields.get(field).copied()
+}
+
+fn all() -> &'static Requirements {
+    static NEEDS: OnceLock<Requirements> = OnceLock::new();
+    NEEDS.get_or_init(|| {
+        let mut needs = Requirements { routes: HashMap::new(), fields: HashMap::new() };
+        for row in route_table::rows() {
+            needs.add_kind(&row);
+        }
+        for stream in Stream::ALL {
+            needs.add_history(stream.name());
+        }
+        for (route, field, place, permission) in FURTHER {
+            let need = match place {
+                Anywhere => Some(Requirement::Nothing),
+                Here => find(permission).map(Requirement::In),
+                System => find(permission).map(Requirement::System),
+            };
+            needs.add(route, field, need);
+        }
+        needs
+    })
+}
+
+fn find(text: &str) -> Option<Permission> {
+    let (kind, verb) = text.split_once(':')?;
+    Permission::find(kind, verb)
+}
+
+impl Requirements {
+    fn add(&mut self, route: &str, field: &str, need: Option<Requirement>) {
+        // An operation with an unknown permission stays limited to unrestricted callers.
+        let Some(need) = need else { return };
+        self.routes.insert(route.to_owned(), need);
+        self.fields.insert(field.to_owned(), need);
+    }
+
+    fn add_history(&mut self, stream: &str) {
+        let (reads, all) = (find("history:read"), format!("GET /v1/history/{stream}"));
+        let (here, system) = (reads.map(Requirement::In), reads.map(Requirement::System));
+        self.add(
+            &format!("GET /v1/projects/{{project}}/history/{stream}"),
+            &format!("{stream}History"),
+            here,
+        );
+        self.add(&all, "-", system);
+        self.add(&format!("{all}/verification"), &format!("{stream}Verification"), system);
+        self.add(&format!("{all}/export"), "-", system);
+    }
+
+    fn add_kind(&mut self, row: &Row) {
+        let all = match row.scope {
+            Scope::Cluster => format!("/v1/{}", row.plural),
+            Scope::Project => format!("/v1/projects/{{project}}/{}", row.plural),
+        };
+        let (one, object) = (format!("{all}/{{name}}"), object_name(row.kind));
+        let reads = of_kind(row, "read");
+        self.add(&format!("GET {all}"), &camel(row.plural), reads);
+        self.add(&format!("GET {one}"), &camel(row.kind), reads);
+        self.add(&format!("POST {all}"), &format!("create{object}"), of_kind(row, "create"));
+        self.add(&format!("PATCH {one}"), &format!("patch{object}"), of_kind(row, "update"));
+        let deletes = of_kind(row, "delete");
+        self.add(&format!("DELETE {one}"), &format!("delete{object}"), deletes);
+        self.add("-", &format!("previewDelete{object}"), deletes);
+        for verb in row.verbs {
+            let field = camel(&format!("{}{object}", verb.name));
+            self.add(&format!("POST {one}/{}", verb.name), &field, of_kind(row, verb.name));
+        }
+    }
+}
+
+/// The requirement of a verb on a kind from the route table.
+pub(super) fn of_kind(row: &Row, verb: &str) -> Option<Requirement> {
+    let permission = Permission::find(row.kind, verb)?;
+    Some(match row.scope {
+        Scope::Project => Requirement::In(permission),
+        Scope::Cluster if OF_TENANTS.contains(&row.kind) => Requirement::Nothing,
+        Scope::Cluster if FOR_ALL.contains(&row.kind) && verb == "read" => Requirement::Nothing,
+        Scope::Cluster => Requirement::System(permission),
+    })
+}

@@ -1,0 +1,45 @@
+//! Resource descriptors for the CLI: a kind's API path, display name and table columns.
+
+use novacron_model::key::display_kind;
+use novacron_model::{Kind, Scope};
+
+use crate::client::segment;
+use crate::table::Column;
+
+/// Describes one resource kind. Each kind's module declares its own.
+pub struct ResourceKind {
+    /// `vm`
+    pub kind: &'static str,
+    plural: &'static str,
+    scope: Scope,
+    pub columns: &'static [Column],
+}
+
+impl ResourceKind {
+    pub const fn of<K: Kind>(columns: &'static [Column]) -> Self {
+        Self { kind: K::KIND, plural: K::PLURAL, scope: K::SCOPE, columns }
+    }
+
+    /// `/v1/projects/default/vms`
+    pub fn collection(&self, project: &str) -> String {
+        match self.scope {
+            Scope::Cluster => format!("/v1/{}", self.plural),
+            Scope::Project => format!("/v1/projects/{}/{}", segment(project), self.plural),
+        }
+    }
+
+    /// `/v1/projects/default/vms/web`
+    pub fn path(&self, project: &str, name: &str) -> String {
+        format!("{}/{}", self.collection(project), segment(name))
+    }
+
+    /// `VM "web"`
+    pub fn display_name(&self, name: &str) -> String {
+        format!("{} \"{name}\"", display_kind(self.kind))
+    }
+
+    /// `VMs`
+    pub fn many(&self) -> String {
+        format!("{}s", display_kind(self.kind))
+    }
+}

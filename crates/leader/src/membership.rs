@@ -1,0 +1,103 @@
+//! The membership reconciler: moves Raft's membership towards the members in the store. `control`
+//! chooses the voters.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_control::commit_error;
+use novacron_control::member::{Candidate, add_learner, voters, was_given};
+use novacron_model::{Member, Name, Node, Object, Result, Time};
+use novacron_raft::{DesiredMembership, Member as Seen, RaftStore};
+use novacron_store::{Snapshot, Store, object};
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use crate::leases::Clocks;
+
+/// How often the membership is reconciled.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Timeout for one membership change; a quorum may be unreachable.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Whether this member accepts Raft messages from replica `number`. It accepts them from every
+/// member that it does not know to be removed: a member that joined or became a replica while this
+/// one was offline may be the leader now, and only that leader can report the change.
+pub fn accepts_raft_from(store: &RaftStore, number: u64) -> bool {
+    if store.may_be_member(number) {
+        return true;
+    }
+    let at = store.snapshot();
+    let is_it = |member: &Object<Member>| member.spec.number == number;
+    !was_given(&at, number) || object::list::<Member>(&at, None).iter().any(is_it)
+}
+
+/// Reconciles Raft members and voters, one step at a time.
+pub async fn reconcile_membership(
+    store: Arc<RaftStore>,
+    clocks: Arc<dyn Clocks>,
+    term: CancellationToken,
+) {
+    while term.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
+        let step = tokio::time::timeout(CHANGE_TIMEOUT, step(&store, clocks.now()));
+        match term.run_until_cancelled(step).await {
+            None | Some(Ok(Ok(_))) => {}
+            Some(Ok(Err(why))) => warn!(%why, "cannot change the Raft membership"),
+            Some(Err(_)) => {
+                warn!("membership change timed out; check that a quorum is reachable");
+            }
+        }
+    }
+}
+
+async fn step(store: &RaftStore, now: Time) -> std::result::Result<bool, String> {
+    let seen = store.members().await;
+    let at = store.snapshot();
+    let members = object::list::<Member>(&at, None);
+    match add_missing_learner(store, &at, now, &members).await {
+        Ok(true) => return Ok(true),
+        Ok(false) => {}
+        Err(error) => warn!(%error, "cannot add a future voter as a replica"),
+    }
+    store.step_towards(&wanted(&at, &seen, members)).await
+}
+
+/// Makes one future voter a replica, if any needs it. Returns whether it did.
+async fn add_missing_learner(
+    store: &RaftStore,
+    at: &Snapshot,
+    now: Time,
+    members: &[Object<Member>],
+) -> Result<bool> {
+    let txn = add_learner(at, now, members)?;
+    if txn.is_empty() {
+        return Ok(false);
+    }
+    store.commit_leading(txn).await.transpose().map(|_| true).map_err(|error| commit_error(&error))
+}
+
+fn wanted(at: &Snapshot, seen: &[Seen], mut members: Vec<Object<Member>>) -> DesiredMembership {
+    // Members without a replica have no Raft log.
+    members.retain(|member| member.spec.replica);
+    let current: BTreeSet<u64> =
+        seen.iter().filter(|member| member.voter).map(|member| member.number).collect();
+    let zones: Vec<Option<Name>> = members.iter().map(|member| zone(at, member)).collect();
+    let candidates = members.iter().zip(&zones).map(|(member, zone)| {
+        let number = member.spec.number;
+        let reachable = seen.iter().any(|seen| seen.number == number && seen.reachable);
+        Candidate {
+            number,
+            role: member.spec.role,
+            zone: zone.as_ref().map(Name::as_str),
+            reachable,
+        }
+    });
+    let voters = voters(&candidates.collect::<Vec<_>>(), &current);
+    let address = |member: &Object<Member>| (member.spec.number, member.spec.address.clone());
+    DesiredMembership { members: members.iter().map(address).collect(), voters }
+}
+
+fn zone(at: &Snapshot, member: &Object<Member>) -> Option<Name> {
+    let node = object::get::<Node>(at, None, member.name()).ok().flatten()?;
+    node.spec.zone
+}

@@ -1,0 +1,208 @@
+//! The RPC handler of a replica's cluster port. It serves Raft traffic for members, the worker RPCs
+//! in `tending`, and join requests from unauthenticated nodes.
+
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::BoxFuture;
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::{Method, Request, Response, StatusCode};
+use novacron_api::{audit, auth};
+use novacron_control::catalogue::Published;
+use novacron_control::member::{self, Joined, Joining};
+use novacron_control::{Admitted, Request as Admitting, commit_error};
+use novacron_model::{Code, Error, Member as Listed, Name, Result};
+use novacron_pki::PublicKey;
+use novacron_raft::RaftStore;
+use novacron_raft::transport::{Body, Caller, Handler, full, refuse};
+use novacron_store::{CommitError, Store};
+use tracing::info;
+
+use super::images::IMAGES;
+use super::keys::{self, KEY};
+use super::leases::{self, LEASE};
+use super::messages::{Admission, JOIN, JoinRequest, to_bytes};
+use super::services::PeerCaller;
+use super::{Member, worker_rpc};
+use crate::{clock, identity};
+
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+pub struct ReplicaRpcHandler {
+    pub member: Arc<Member>,
+}
+
+impl Handler for ReplicaRpcHandler {
+    fn handle(
+        self: Arc<Self>,
+        caller: Caller,
+        request: Request<Incoming>,
+    ) -> BoxFuture<'static, Response<Body>> {
+        async move {
+            let path = request.uri().path();
+            if let (&Method::POST, JOIN) = (request.method(), path) {
+                return self.join(request).await;
+            }
+            let Caller::Member(number) = caller else {
+                return refuse(StatusCode::FORBIDDEN, "members only");
+            };
+            match (request.method(), path) {
+                (&Method::POST, LEASE) => self.lease(number, request).await,
+                (&Method::POST, KEY) => self.key(number, request).await,
+                (&Method::CONNECT, _) => match self.peer_caller(number) {
+                    Ok(visitor) => self.member.inside.tunnel(visitor, request),
+                    Err(refused) => *refused,
+                },
+                (&Method::GET, path) if path.starts_with(IMAGES) => {
+                    match self.peer_caller(number) {
+                        Ok(_) => self.member.inside.image(path.trim_start_matches(IMAGES)).await,
+                        Err(refused) => *refused,
+                    }
+                }
+                (&Method::POST, _) => {
+                    worker_rpc::handle_request(&self.member, number, request).await
+                }
+                _ => refuse(StatusCode::NOT_FOUND, "no such endpoint"),
+            }
+        }
+        .boxed()
+    }
+
+    fn store(&self, member: u64) -> Option<Arc<RaftStore>> {
+        self.member
+            .store()
+            .ok()
+            .filter(|store| novacron_leader::accepts_raft_from(store, member))
+            .cloned()
+    }
+}
+
+impl ReplicaRpcHandler {
+    /// Handles a member's request to renew its node's lease.
+    async fn lease(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
+        let Ok(store) = self.member.store() else {
+            return refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
+        };
+        let Some(node) = leases::asking(store, number, request.into_body()).await else {
+            return refuse(StatusCode::FORBIDDEN, "the node belongs to another member");
+        };
+        let told = self.member.leases.answer(store, &node).await;
+        match serde_json::to_vec(&told) {
+            Ok(answer) => Response::new(full(answer)),
+            Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+        }
+    }
+
+    /// Receives a new data key from another member.
+    async fn key(&self, number: u64, request: Request<Incoming>) -> Response<Body> {
+        if !self.member.around.member(number).is_some_and(|giver| giver.spec.replica) {
+            return refuse(StatusCode::FORBIDDEN, "only a replica may distribute a data key");
+        }
+        match keys::take(&self.member, request.into_body()).await {
+            Ok(()) => Response::new(full(Vec::new())),
+            Err(error) => {
+                tracing::warn!(%error, "failed to store a new data key");
+                refuse(StatusCode::SERVICE_UNAVAILABLE, error.to_string())
+            }
+        }
+    }
+
+    /// Identifies the calling member and rejects one that has been removed.
+    fn peer_caller(&self, number: u64) -> std::result::Result<PeerCaller, Box<Response<Body>>> {
+        let Ok(store) = self.member.store() else {
+            let starting = refuse(StatusCode::SERVICE_UNAVAILABLE, "this member is starting");
+            return Err(Box::new(starting));
+        };
+        let listed = self.member.around.member(number);
+        let node = listed.as_ref().and_then(|listed| Name::new(listed.name()).ok());
+        let replica = listed.as_ref().is_none_or(|listed| listed.spec.replica);
+        if replica && !store.may_be_member(number) {
+            return Err(Box::new(refuse(StatusCode::FORBIDDEN, "no longer a member")));
+        }
+        Ok(PeerCaller { node, replica })
+    }
+
+    async fn join(&self, request: Request<Incoming>) -> Response<Body> {
+        match self.admit(request).await {
+            Ok(admission) => match serde_json::to_vec(&admission) {
+                Ok(answer) => Response::new(full(answer)),
+                Err(error) => refuse(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()),
+            },
+            Err(error) => {
+                let status = match error.code {
+                    Code::Unauthenticated => StatusCode::UNAUTHORIZED,
+                    Code::Unavailable => StatusCode::SERVICE_UNAVAILABLE,
+                    _ => StatusCode::CONFLICT,
+                };
+                let hint = error.hint.as_ref().map(|hint| format!(" ({hint})"));
+                refuse(status, format!("{}{}", error.message, hint.unwrap_or_default()))
+            }
+        }
+    }
+
+    async fn admit(&self, request: Request<Incoming>) -> Result<Admission> {
+        let unreadable = |error: &dyn std::fmt::Display| {
+            Error::invalid("body", format!("invalid join request: {error}"))
+        };
+        let body = Limited::new(request.into_body(), REQUEST_BYTES_MAX).collect().await;
+        let body = body.map_err(|error| unreadable(&error))?.to_bytes();
+        let asked: JoinRequest =
+            serde_json::from_slice(&body).map_err(|error| unreadable(&error))?;
+        let key = to_bytes(&asked.key).ok_or_else(|| unreadable(&"the key is not base64"))?;
+        let key = PublicKey::new(&key)?;
+        let joining = Joining {
+            name: asked.name.clone(),
+            address: asked.address.clone(),
+            key: key.fingerprint(),
+            remote: asked.remote,
+        };
+        let joined = self.add_member(&asked.secret, &joining, asked.knows).await?;
+        info!(name = %asked.name, number = joined.number, version = %asked.version, "node joined");
+        let worker = || worker_rpc::credentials(&self.member, &key, joined.number);
+        Ok(Admission {
+            name: asked.name,
+            number: joined.number,
+            role: joined.role,
+            ca: self.member.authority.pem().to_owned(),
+            keys: joined.replica.then(|| keys::all(&self.member)),
+            worker: (!joined.replica).then(worker).transpose()?,
+        })
+    }
+
+    /// Adds the node as a member. The join is planned again if the state changes before the commit.
+    async fn add_member(&self, secret: &str, joining: &Joining, knows: u32) -> Result<Joined> {
+        let store = self.member.store()?;
+        let hash = novacron_api::sha256_hex(secret);
+        let _turn = self.member.enlisting.lock().await;
+        loop {
+            let at = store.snapshot();
+            let mut fresh_uid = identity::fresh_uid;
+            let mut request = Admitting {
+                at: &at,
+                now: clock::now(),
+                actor: "join token",
+                owner: "join token",
+                fresh_uid: &mut fresh_uid,
+                seal: &|secret| Ok(secret.clone()),
+                project: None,
+                published: Published::default(),
+            };
+            let joined = member::join(&mut request, &hash, joining)?;
+            member::version::check(&at, &joining.name, knows)?;
+            if joined.txn.is_empty() {
+                return Ok(joined);
+            }
+            let mut admitted = Admitted { txn: joined.txn.clone(), task: None };
+            let (node, by) =
+                (self.member.name.as_str(), auth::Caller::of_node(joining.name.as_str()));
+            let deed = audit::AuditedAction::on::<Listed>("join", joining.name.as_str());
+            audit::append(node, &by, deed, &request, &mut admitted)?;
+            match store.commit(admitted.txn).await {
+                Ok(_) => return Ok(joined),
+                Err(CommitError::Precondition { .. }) => {}
+                Err(error) => return Err(commit_error(&error)),
+            }
+        }
+    }
+}

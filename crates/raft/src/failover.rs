@@ -1,0 +1,71 @@
+//! Fast failover when the leader's process has exited. There is then no need to wait for the
+//! election timeout, which is meant for busy machines and network partitions.
+//!
+//! All other voters start an election at once. That releases each of them from the previous leader,
+//! and among those with the longest log the highest member number wins. If a higher number lacks
+//! entries, nobody wins; they then retry one at a time, in a different order each round.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use openraft::BasicNode;
+use openraft::metrics::RaftServerMetrics;
+
+use crate::peers::{Peer, Peers};
+use crate::types::Raft;
+
+/// Delay between two elections; both sides must be able to sync a vote within this time.
+const PAUSE: Duration = Duration::from_millis(150);
+/// After this many attempts, the normal election timeouts take over.
+const ELECTIONS: usize = 4;
+
+type News = RaftServerMetrics<u64, BasicNode>;
+
+/// Watches the leader's process for as long as the store is open.
+pub async fn take_over_leadership(raft: Raft, peers: Arc<dyn Peers>) {
+    let mut news = raft.server_metrics();
+    loop {
+        let leader = other_leader(&news.borrow_and_update());
+        let ended = async {
+            match &leader {
+                Some(leader) => peers.ended(leader).await,
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            changed = news.changed() => if changed.is_err() { return },
+            () = ended => {
+                campaign(&raft, leader.as_ref()).await;
+                // Wait for the outcome, which shows as a change of the metrics.
+                if news.changed().await.is_err() {
+                    return;
+                }
+            }
+        }
+    }
+}
+
+fn other_leader(now: &News) -> Option<Peer> {
+    let number = now.current_leader.filter(|leader| *leader != now.id)?;
+    let node = now.membership_config.membership().get_node(&number)?;
+    Some(Peer { number, address: node.addr.clone() })
+}
+
+async fn campaign(raft: &Raft, former: Option<&Peer>) {
+    let former = former.map(|peer| peer.number);
+    for election in 0..ELECTIONS {
+        let (leader, place, voters) = {
+            let metrics = raft.server_metrics();
+            let now = metrics.borrow();
+            let voters: Vec<u64> = now.membership_config.membership().voter_ids().collect();
+            let place = voters.iter().position(|voter| *voter == now.id);
+            (now.current_leader, place, voters.len())
+        };
+        let Some(place) = place.filter(|_| leader.is_none() || leader == former) else { return };
+        if raft.trigger().elect().await.is_err() {
+            return;
+        }
+        let turns = u32::try_from(1 + (place + election) % voters).unwrap_or(1);
+        tokio::time::sleep(PAUSE * turns).await;
+    }
+}

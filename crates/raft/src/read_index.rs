@@ -1,0 +1,147 @@
+//! Leadership confirmation for linearizable reads. One round of requests to the other voters serves
+//! all callers that are waiting.
+//!
+//! ```text
+//!  confirm ─▶ waiting ──round──▶ "do you still hold my vote?" ─▶ quorum ─▶ all waiting callers
+//!               ▲                                                  │
+//!               └───────────────── the next round ─────────────────┘
+//! ```
+//!
+//! A voter responds from the vote in its log, bypassing the Raft core; it grants a vote only after
+//! the log has stored it. So while a majority holds the leader's vote, no other leader was elected,
+//! and this member's applied state is the newest (Ongaro, 2014, section 6.4).
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::BasicNode;
+use tokio::sync::oneshot;
+
+use crate::log::Durable;
+use crate::message::{ConfirmResponse, Request, decode, encode};
+use crate::network::LastContact;
+use crate::peers::{Peer, Peers};
+use crate::types::{Raft, Vote};
+
+/// Timeout for a voter's response.
+const TIMEOUT: Duration = Duration::from_millis(350);
+/// At first only enough voters for a quorum are asked; the rest are asked after this delay.
+const FEW_TIMEOUT: Duration = Duration::from_millis(10);
+/// Voters that have responded to anything within this time are asked first.
+const RECENT: Duration = Duration::from_secs(2);
+
+pub struct Reads {
+    raft: Raft,
+    log: Durable,
+    peers: Arc<dyn Peers>,
+    heard: Arc<LastContact>,
+    waiting: Mutex<Waiting>,
+}
+
+#[derive(Default)]
+struct Waiting {
+    /// Callers that arrived since the last round began.
+    next: Vec<oneshot::Sender<Option<Vote>>>,
+    asking: bool,
+}
+
+impl Reads {
+    pub fn new(
+        raft: Raft,
+        log: Durable,
+        peers: Arc<dyn Peers>,
+        heard: Arc<LastContact>,
+    ) -> Arc<Self> {
+        Arc::new(Self { raft, log, peers, heard, waiting: Mutex::default() })
+    }
+
+    /// This member's leader vote, confirmed by a majority after the call began.
+    pub async fn confirm(self: &Arc<Self>) -> Option<Vote> {
+        let (answer, answered) = oneshot::channel();
+        let first = {
+            let mut waiting = self.lock();
+            waiting.next.push(answer);
+            !std::mem::replace(&mut waiting.asking, true)
+        };
+        if first {
+            // Use a separate task, because the first caller may be cancelled.
+            tokio::spawn(self.clone().ask());
+        }
+        answered.await.ok().flatten()
+    }
+
+    /// Runs rounds while callers are waiting.
+    async fn ask(self: Arc<Self>) {
+        loop {
+            let asked = {
+                let mut waiting = self.lock();
+                waiting.asking = !waiting.next.is_empty();
+                std::mem::take(&mut waiting.next)
+            };
+            if asked.is_empty() {
+                return;
+            }
+            let confirmed = self.round().await;
+            for answer in asked {
+                let _ = answer.send(confirmed);
+            }
+        }
+    }
+
+    async fn round(&self) -> Option<Vote> {
+        let vote = self.log.leading()?;
+        let (voters, mut peers) = self.voters();
+        peers.sort_by_key(|peer| !self.heard.within(peer.number, RECENT));
+        let mut granted = BTreeSet::from([vote.leader_id.node_id]);
+        let question = encode(&Request::Confirm(vote), &[]).ok()?;
+        let few = voters.iter().map(|voters| voters.len() / 2).sum::<usize>().min(peers.len());
+        let (few, mut others) = peers.split_at(few);
+        let mut answers: FuturesUnordered<_> =
+            few.iter().map(|peer| self.has(peer, &question)).collect();
+        let mut patience = std::pin::pin!(tokio::time::sleep(FEW_TIMEOUT));
+        while !is_quorum(&voters, &granted) {
+            let answer = tokio::select! {
+                Some(answer) = answers.next() => answer,
+                () = &mut patience, if !others.is_empty() => None,
+                else => return None,
+            };
+            if answer.is_none() {
+                let all = std::mem::take(&mut others).iter();
+                answers.extend(all.map(|peer| self.has(peer, &question)));
+            }
+            granted.extend(answer);
+        }
+        Some(vote)
+    }
+
+    /// The voter's number, if it still holds the vote.
+    async fn has(&self, peer: &Peer, question: &[u8]) -> Option<u64> {
+        let answer = self.peers.call(peer, question.to_vec(), TIMEOUT).await.ok()?;
+        let (has, _) = decode::<ConfirmResponse>(&answer).ok()?;
+        has.then_some(peer.number)
+    }
+
+    /// The voter sets that each need a majority, and all their members except this one.
+    fn voters(&self) -> (Vec<BTreeSet<u64>>, Vec<Peer>) {
+        let metrics = self.raft.metrics();
+        let now = metrics.borrow();
+        let membership = now.membership_config.membership();
+        let others = membership.voter_ids().filter(|number| *number != now.id);
+        let peer = |number| {
+            let node: &BasicNode = membership.get_node(&number)?;
+            Some(Peer { number, address: node.addr.clone() })
+        };
+        (membership.get_joint_config().clone(), others.filter_map(peer).collect())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Waiting> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn is_quorum(voters: &[BTreeSet<u64>], granted: &BTreeSet<u64>) -> bool {
+    voters.iter().all(|voters| voters.intersection(granted).count() * 2 > voters.len())
+}

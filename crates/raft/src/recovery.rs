@@ -1,0 +1,120 @@
+//! Recovery from a permanent loss of quorum: reads one surviving member's store and creates a new
+//! store in which that member is the only voter.
+//!
+//! ```text
+//!  snapshot | log, to its last entry ─▶ state ─▶ snapshot of a new store, far ahead of the old one
+//! ```
+//!
+//! Entries that the lost members may never have seen are applied too: the lost leader may have
+//! acknowledged them to a writer, and nobody is left to ask. The new store's terms, log indexes and
+//! revisions start beyond those of any former member. So members that return find themselves behind
+//! and take the whole state from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use novacron_store::{Snapshot, State, Txn};
+use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
+
+use crate::disk::{Disk, RealDisk};
+use crate::log::{self, META, Meta};
+use crate::snapshot::{self, Loaded, SNAPSHOT};
+use crate::types::{LogId, Membership, SnapshotMeta, Vote};
+use crate::{OpenError, Options};
+
+/// The jump in terms and log indexes: more than any member can reach between the loss and the
+/// recovery.
+const TERMS: u64 = 1_000_000;
+const ENTRIES: u64 = 1_000_000_000;
+
+/// The content of a surviving member's store, read while no process has it open.
+pub struct Survivor {
+    state: State,
+    last: LogId,
+    term: u64,
+    voters: BTreeSet<u64>,
+    addresses: BTreeMap<u64, BasicNode>,
+}
+
+impl Survivor {
+    pub fn read(dir: &Path) -> Result<Self, OpenError> {
+        let disk = RealDisk::open(dir)?;
+        let read = Self::read_on(&disk);
+        disk.unlock();
+        read
+    }
+
+    fn read_on(disk: &RealDisk) -> Result<Self, OpenError> {
+        // Check first, or `recover` would create an empty store.
+        if Meta::read(disk)?.is_none() {
+            return Err(OpenError::Missing { file: disk.path(META) });
+        }
+        let found = log::recover(disk, &Options::default(), snapshot::exists(disk))?;
+        let loaded = snapshot::read(disk, SNAPSHOT)?;
+        let (mut state, mut last, mut members) = match loaded {
+            None => (State::default(), None, Membership::default()),
+            Some(Loaded { meta, state, .. }) => (state, meta.last_log_id, meta.last_membership),
+        };
+        let next = last.map_or(0, |last| last.index + 1);
+        let places = found.index.find(next, u64::MAX).on_disk;
+        let entries = log::read_entries(disk, &places);
+        for entry in entries.map_err(|error| OpenError::io(disk.path(""), error))? {
+            last = Some(entry.log_id);
+            match entry.payload {
+                EntryPayload::Blank => {}
+                EntryPayload::Membership(new) => members = Membership::new(last, new),
+                EntryPayload::Normal(batch) => {
+                    for proposal in &*batch.txns {
+                        // A transaction that was rejected originally is rejected again.
+                        let _ = state.apply(&proposal.txn);
+                    }
+                }
+            }
+        }
+        let last = last.ok_or(OpenError::Missing { file: disk.path(META) })?;
+        let voted = found.meta.vote.map_or(0, |vote| vote.leader_id().term);
+        let members = members.membership();
+        Ok(Self {
+            state,
+            last,
+            term: voted.max(last.leader_id.term),
+            voters: members.voter_ids().collect(),
+            addresses: members.nodes().map(|(number, node)| (*number, node.clone())).collect(),
+        })
+    }
+
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot::new(Arc::new(self.state.clone()))
+    }
+
+    /// The member numbers of the former voters.
+    pub fn voters(&self) -> &BTreeSet<u64> {
+        &self.voters
+    }
+
+    /// Creates the new store in a directory that has none, after applying `first` to the state.
+    pub fn create_store(self, dir: &Path, options: &Options, first: &Txn) -> Result<(), OpenError> {
+        let refused = |error: &dyn std::fmt::Display| OpenError::Raft(error.to_string());
+        let revision = self.state.revision() + crate::backup::LEAP;
+        let mut state = State::load(revision, self.state.dump());
+        state.apply(first).map_err(|error| refused(&error))?;
+        let (node, term) = (options.node, self.term + TERMS);
+        let last = LogId::new(CommittedLeaderId::new(term, node), self.last.index + ENTRIES);
+        let own = self.addresses.get(&node).cloned().unwrap_or_default();
+        let nodes = BTreeMap::from([(node, own)]);
+        let members = openraft::Membership::new(vec![BTreeSet::from([node])], nodes);
+        let meta = SnapshotMeta {
+            last_log_id: Some(last),
+            last_membership: Membership::new(Some(last), members),
+            snapshot_id: last.to_string(),
+        };
+        let disk = RealDisk::open(dir)?;
+        let failed = |error| OpenError::io(disk.path(""), error);
+        snapshot::write(&disk, &meta, &state).map_err(failed)?;
+        let vote = Vote::new_committed(term, node);
+        log::continue_from(&disk, options, vote, last).map_err(failed)?;
+        disk.unlock();
+        Ok(())
+    }
+}

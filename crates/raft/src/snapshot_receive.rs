@@ -1,0 +1,95 @@
+//! Receives a snapshot in parts, into a temporary file in the store's directory.
+
+use std::io;
+use std::sync::Arc;
+
+use openraft::Snapshot;
+
+use crate::disk::{Disk, DiskFile};
+use crate::message::{PartResponse, SnapshotPart};
+use crate::snapshot::{self, StoredSnapshot};
+use crate::types::Raft;
+
+/// The snapshot transfer in progress; a new transfer replaces it.
+#[derive(Default)]
+pub struct Incoming(tokio::sync::Mutex<Option<Transfer>>);
+
+struct Transfer {
+    id: String,
+    file: Arc<dyn DiskFile>,
+    /// Bytes received so far.
+    len: u64,
+}
+
+impl Incoming {
+    /// Receives a part. After the last one, the snapshot is installed before the response is sent.
+    pub async fn take(
+        &self,
+        raft: &Raft,
+        disk: &Arc<dyn Disk>,
+        part: SnapshotPart,
+        body: Vec<u8>,
+    ) -> PartResponse {
+        let mut transfer = self.0.lock().await;
+        let (vote, last) = (part.vote, part.last);
+        let written = {
+            let (disk, current) = (disk.clone(), transfer.take());
+            tokio::task::spawn_blocking(move || write(&*disk, current, &part, &body)).await
+        };
+        match written.map_err(io::Error::other).flatten() {
+            Err(error) => PartResponse::Failed(error.to_string()),
+            Ok(None) => PartResponse::Again,
+            Ok(Some(grown)) if !last => {
+                *transfer = Some(grown);
+                PartResponse::Go
+            }
+            Ok(Some(_)) => install(raft, disk, vote).await,
+        }
+    }
+}
+
+/// Appends a part; `None` if it does not continue the current transfer.
+fn write(
+    disk: &dyn Disk,
+    current: Option<Transfer>,
+    part: &SnapshotPart,
+    body: &[u8],
+) -> io::Result<Option<Transfer>> {
+    let mut transfer = if part.offset == 0 {
+        let file = disk.create(snapshot::RECEIVED)?;
+        Transfer { id: part.transfer.clone(), file, len: 0 }
+    } else {
+        let follows =
+            |transfer: &Transfer| transfer.id == part.transfer && transfer.len == part.offset;
+        match current.filter(follows) {
+            Some(transfer) => transfer,
+            None => return Ok(None),
+        }
+    };
+    transfer.file.write_at(body, part.offset)?;
+    transfer.len += body.len() as u64;
+    if part.last {
+        transfer.file.sync()?;
+    }
+    Ok(Some(transfer))
+}
+
+/// Passes the file to openraft, which checks by the vote that the sender is still the leader.
+async fn install(raft: &Raft, disk: &Arc<dyn Disk>, vote: crate::types::Vote) -> PartResponse {
+    let received = StoredSnapshot::received(disk.clone());
+    let read = {
+        let disk = disk.clone();
+        tokio::task::spawn_blocking(move || snapshot::read(&*disk, snapshot::RECEIVED)).await
+    };
+    let meta = match read {
+        Ok(Ok(Some(loaded))) => loaded.meta,
+        Ok(Ok(None)) => return PartResponse::Again,
+        Ok(Err(error)) => return PartResponse::Failed(error.to_string()),
+        Err(error) => return PartResponse::Failed(error.to_string()),
+    };
+    let snapshot = Snapshot { meta, snapshot: Box::new(received) };
+    match raft.install_full_snapshot(vote, snapshot).await {
+        Ok(response) => PartResponse::Installed(response),
+        Err(error) => PartResponse::Failed(error.to_string()),
+    }
+}

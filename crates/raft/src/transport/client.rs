@@ -1,0 +1,345 @@
+//! Client connections to other members: opened on demand, cached, and reopened when they break.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll};
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use futures::stream::BoxStream;
+use futures::{FutureExt, StreamExt};
+use http_body_util::{BodyExt, Limited};
+use hyper::body::Incoming;
+use hyper::client::conn::http1;
+use hyper::client::conn::http2::{self, SendRequest};
+use hyper::upgrade::Upgraded;
+use hyper::{Request, Response};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use novacron_pki::member_name;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::time::Instant;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use super::rpc::{self, Failure, RpcConnection};
+use super::{Body, BoxError, PIPE, Service, full};
+use crate::peers::{CallError, Peer, Peers};
+
+/// Timeout for establishing a connection.
+const CONNECT: Duration = Duration::from_secs(3);
+/// The keep-alive ping interval of an idle connection.
+const KEEP_ALIVE: Duration = Duration::from_secs(3);
+/// The connection is closed if a ping is not answered within this time.
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first delay between probes of a disconnected member; short, because its process may be
+/// exiting.
+const RETRY_MIN: Duration = Duration::from_millis(5);
+/// The maximum delay between probes.
+const RETRY_MAX: Duration = Duration::from_secs(1);
+/// The HTTP/2 flow-control window per member, in bytes.
+const WINDOW_BYTES: u32 = 8 << 20;
+/// The maximum HTTP/2 frame size. Disks are sent this way, and large frames cost less.
+pub(super) const FRAME_BYTES: u32 = 1 << 20;
+/// The TLS buffer of a pipe: bytes encrypted before any are written.
+const PIPE_BYTES: usize = 512 << 10;
+/// The maximum bytes read from an error response.
+const REFUSAL_BYTES_MAX: usize = 4 << 10;
+
+/// A member's connections to each other member: one for Raft calls, one for all other requests.
+pub struct PeerConnections {
+    tls: TlsConnector,
+    calls: TlsConnector,
+    pipes: TlsConnector,
+    open: Mutex<BTreeMap<u64, To<SendRequest<Body>>>>,
+    lines: Mutex<BTreeMap<u64, To<RpcConnection>>>,
+    /// Per-member locks, held while the Raft connection is being opened.
+    connecting: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+/// A connection and its remote address.
+#[derive(Clone)]
+struct To<T> {
+    address: String,
+    connection: T,
+}
+
+impl PeerConnections {
+    /// Creates a client that connects with this member's TLS identity.
+    pub fn new(tls: ClientConfig) -> Self {
+        let speaking = |protocol: &[u8]| {
+            let mut tls = tls.clone();
+            tls.alpn_protocols = vec![protocol.to_vec()];
+            tls
+        };
+        let all = [speaking(rpc::PROTOCOL), speaking(PIPE), tls];
+        let [calls, pipes, tls] = all.map(|tls| TlsConnector::from(Arc::new(tls)));
+        let (open, lines, connecting) = (Mutex::default(), Mutex::default(), Mutex::default());
+        Self { tls, calls, pipes, open, lines, connecting }
+    }
+
+    fn connecting(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
+        let mut connecting = self.connecting.lock().unwrap_or_else(PoisonError::into_inner);
+        connecting.entry(to.number).or_default().clone()
+    }
+
+    /// Sends a request to another member; the response body is streamed.
+    pub async fn request(
+        &self,
+        to: &Peer,
+        request: Request<Body>,
+    ) -> Result<Response<Incoming>, CallError> {
+        let mut sender = self.link(to).await.map_err(|error| not_sent(to, &error))?;
+        let sent = sender.try_send_request(request).await;
+        sent.map_err(|mut refused| {
+            if refused.take_message().is_some() {
+                not_sent(to, refused.error())
+            } else {
+                CallError::NoAnswer(format!("{to} does not answer: {}", refused.error()))
+            }
+        })
+    }
+
+    /// Opens a byte stream to another member. It has its own connection, so that a slow reader
+    /// cannot delay Raft traffic.
+    pub async fn tunnel(&self, to: &Peer, service: Service) -> Result<Tunnel, CallError> {
+        let opened = async {
+            let mut sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
+            let stream = upgraded(sender.send_request(opening(to, service)?).await?).await?;
+            Ok(Tunnel { stream, _connection: sender })
+        };
+        opened.await.map_err(|error: BoxError| not_sent(to, &error))
+    }
+
+    /// Opens a tunnel directly on TLS, which avoids copying the data. It has no keep-alive, so the
+    /// caller must detect a dead peer by other means.
+    pub async fn pipe(&self, to: &Peer, service: Service) -> Result<TokioIo<Upgraded>, CallError> {
+        let opened = async {
+            let mut stream = reach(&self.pipes, &to.address, member_name(to.number)).await?;
+            stream.get_mut().1.set_buffer_limit(Some(PIPE_BYTES));
+            let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
+            // The task ends with the response.
+            tokio::spawn(connection.with_upgrades());
+            upgraded(sender.send_request(opening(to, service)?).await?).await
+        };
+        opened.await.map_err(|error| not_sent(to, &error))
+    }
+
+    /// Streams the content at a path of another member; a final error means that it is incomplete.
+    /// It has its own connection, like [`PeerConnections::tunnel`].
+    pub async fn download(
+        &self,
+        to: &Peer,
+        path: &str,
+    ) -> Result<BoxStream<'static, io::Result<Bytes>>, CallError> {
+        let name = member_name(to.number);
+        let request = Request::get(format!("https://{name}{path}")).body(full(Bytes::new()));
+        let request = request.map_err(|error| not_sent(to, &error))?;
+        let connected = connect(&self.tls, &to.address, name).await;
+        let mut sender = connected.map_err(|error| not_sent(to, &error))?;
+        let answer = sender.send_request(request).await;
+        let answer = answer.map_err(|error| not_sent(to, &error))?;
+        let status = answer.status();
+        if !status.is_success() {
+            let why = Limited::new(answer.into_body(), REFUSAL_BYTES_MAX).collect().await;
+            let why = why.map(|why| String::from_utf8_lossy(&why.to_bytes()).into_owned());
+            return Err(CallError::NoAnswer(why.unwrap_or_else(|_| status.to_string())));
+        }
+        let pieces = answer.into_body().into_data_stream().map(move |piece| {
+            // The connection stays open only while its sender exists.
+            let _open = &sender;
+            piece.map_err(io::Error::other)
+        });
+        Ok(pieces.boxed())
+    }
+
+    async fn link(&self, to: &Peer) -> io::Result<SendRequest<Body>> {
+        if let Some(mut known) = find(&self.open, to)
+            && known.ready().await.is_ok()
+        {
+            return Ok(known);
+        }
+        let sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
+        keep(&self.open, to, sender.clone());
+        Ok(sender)
+    }
+
+    async fn line(&self, to: &Peer) -> io::Result<RpcConnection> {
+        let known = || find(&self.lines, to).filter(|line| !line.over.is_cancelled());
+        if let Some(known) = known() {
+            return Ok(known);
+        }
+        // Concurrent callers wait for this connection attempt.
+        let connecting = self.connecting(to);
+        let _connecting = connecting.lock().await;
+        if let Some(known) = known() {
+            return Ok(known);
+        }
+        let line =
+            RpcConnection::new(reach(&self.calls, &to.address, member_name(to.number)).await?);
+        keep(&self.lines, to, line.clone());
+        Ok(line)
+    }
+}
+
+impl Peers for PeerConnections {
+    fn call<'a>(
+        &'a self,
+        to: &'a Peer,
+        request: Vec<u8>,
+        within: Duration,
+    ) -> BoxFuture<'a, Result<Bytes, CallError>> {
+        let call = async move {
+            let line = self.line(to).await.map_err(|error| not_sent(to, &error))?;
+            line.call(&request).await.map_err(|failure| match failure {
+                Failure::NotSent => not_sent(to, &"the connection is closed"),
+                Failure::NoAnswer => CallError::NoAnswer(format!("{to} has not answered")),
+            })
+        };
+        async move {
+            let late = |_| CallError::NoAnswer(format!("{to} has not answered in time"));
+            tokio::time::timeout(within, call).await.map_err(late)?
+        }
+        .boxed()
+    }
+
+    /// A process has exited if its connection closed and its host now refuses new ones.
+    fn ended<'a>(&'a self, who: &'a Peer) -> BoxFuture<'a, ()> {
+        async move {
+            let (mut pause, mut stood) = (RETRY_MIN, false);
+            loop {
+                let since = Instant::now();
+                if let Ok(line) = self.line(who).await {
+                    stood = true;
+                    line.over.cancelled().await;
+                }
+                if since.elapsed() > RETRY_MAX {
+                    pause = RETRY_MIN;
+                }
+                let looked = tokio::time::timeout(CONNECT, TcpStream::connect(&who.address)).await;
+                let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
+                // A member that was never reached may have another address, or be behind a
+                // firewall.
+                if stood && looked.is_ok_and(|looked| looked.as_ref().is_err_and(refused)) {
+                    return;
+                }
+                tokio::time::sleep(pause).await;
+                pause = (pause * 2).min(RETRY_MAX);
+            }
+        }
+        .boxed()
+    }
+}
+
+/// A byte stream to another member.
+pub struct Tunnel {
+    stream: TokioIo<Upgraded>,
+    /// The connection stays open only while its sender exists.
+    _connection: SendRequest<Body>,
+}
+
+impl AsyncRead for Tunnel {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(cx, into)
+    }
+}
+
+impl AsyncWrite for Tunnel {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.stream).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(cx)
+    }
+}
+
+fn opening(to: &Peer, service: Service) -> Result<Request<Body>, BoxError> {
+    let there = format!("{}:{}", member_name(to.number), service as u16);
+    Ok(Request::connect(there).body(full(Bytes::new()))?)
+}
+
+async fn upgraded(answer: Response<Incoming>) -> Result<TokioIo<Upgraded>, BoxError> {
+    if !answer.status().is_success() {
+        return Err(format!("it responded with {}", answer.status()).into());
+    }
+    Ok(TokioIo::new(hyper::upgrade::on(answer).await?))
+}
+
+fn find<T: Clone>(known: &Mutex<BTreeMap<u64, To<T>>>, to: &Peer) -> Option<T> {
+    let known = known.lock().unwrap_or_else(PoisonError::into_inner);
+    let there = known.get(&to.number).filter(|there| there.address == to.address);
+    there.map(|there| there.connection.clone())
+}
+
+fn keep<T>(known: &Mutex<BTreeMap<u64, To<T>>>, to: &Peer, connection: T) {
+    let there = To { address: to.address.clone(), connection };
+    known.lock().unwrap_or_else(PoisonError::into_inner).insert(to.number, there);
+}
+
+fn not_sent(to: &Peer, error: &dyn std::fmt::Display) -> CallError {
+    CallError::NotSent(format!("{to} cannot be reached: {error}"))
+}
+
+/// Connects to a cluster of which only its CA's fingerprint is known.
+pub async fn connect_pinned(address: &str, fingerprint: &str) -> io::Result<SendRequest<Body>> {
+    let tls = novacron_pki::pinned(fingerprint).map_err(io::Error::other)?;
+    let name = novacron_pki::ANY_MEMBER.to_owned();
+    connect(&TlsConnector::from(Arc::new(tls)), address, name).await
+}
+
+async fn reach(
+    tls: &TlsConnector,
+    address: &str,
+    name: String,
+) -> io::Result<TlsStream<TcpStream>> {
+    let connecting = async {
+        let stream = TcpStream::connect(address).await?;
+        stream.set_nodelay(true)?;
+        let name = ServerName::try_from(name).map_err(io::Error::other)?;
+        tls.connect(name, stream).await
+    };
+    tokio::time::timeout(CONNECT, connecting).await.map_err(late)?
+}
+
+async fn connect(tls: &TlsConnector, address: &str, name: String) -> io::Result<SendRequest<Body>> {
+    let stream = reach(tls, address, name).await?;
+    let connecting = async {
+        let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+            .timer(TokioTimer::new())
+            .keep_alive_interval(KEEP_ALIVE)
+            .keep_alive_timeout(KEEP_ALIVE_TIMEOUT)
+            .keep_alive_while_idle(true)
+            .initial_stream_window_size(WINDOW_BYTES)
+            .initial_connection_window_size(WINDOW_BYTES)
+            .max_frame_size(FRAME_BYTES)
+            .handshake(TokioIo::new(stream))
+            .await
+            .map_err(io::Error::other)?;
+        // The task ends when its senders are dropped, and reports errors through them.
+        tokio::spawn(connection);
+        Ok(sender)
+    };
+    tokio::time::timeout(CONNECT, connecting).await.map_err(late)?
+}
+
+fn late(_: tokio::time::error::Elapsed) -> io::Error {
+    io::Error::new(io::ErrorKind::TimedOut, "the connection timed out")
+}
