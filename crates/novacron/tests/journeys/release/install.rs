@@ -8,7 +8,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::support::daemon::{Daemon, alive, host, pid_of, state_of};
+use crate::support::daemon::{Daemon, alive, checkout, host, pid_of, state_of};
 
 /// A root directory that NovaCron is installed into.
 struct Root(PathBuf);
@@ -19,7 +19,7 @@ impl Root {
     }
 
     fn script(&self, name: &str, env: &[(&str, &str)]) -> Output {
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../setup").join(name);
+        let script = checkout().join("setup").join(name);
         let mut command = Command::new(script);
         for clean in ["PREFIX", "SYSCONFDIR", "STATEDIR", "UNITDIR", "PURGE"] {
             command.env_remove(clean);
@@ -223,9 +223,6 @@ fn the_units_are_valid_and_ordered() {
     let guests = &texts["novacron-guests.service"];
     assert!(guests.contains("After=novacron.service"), "so it is stopped before the daemon");
     assert!(!guests.contains("Requires="), "a restart of the daemon must not stop guests");
-    if host("sh", &["-c", "command -v systemd-analyze || true"]).is_empty() {
-        return;
-    }
-    let verified = verify.output().unwrap();
+    let verified = verify.output().expect("`make setup` installs systemd-analyze");
     assert!(verified.status.success() && printed(&verified).is_empty(), "{}", printed(&verified));
 }

@@ -8,7 +8,7 @@ use std::time::Instant;
 use novacron_lab::{RootFs, TestHost, TestHostConfig};
 
 use super::test_host::{exec_in_guest, launch_under_kvm, qemu_pid};
-use crate::support::daemon::guest;
+use crate::support::daemon::{checkout, guest};
 
 const OLD: &str = "1.0.0-rc.1";
 const NEW: &str = "1.0.0";
@@ -16,7 +16,7 @@ const NEW: &str = "1.0.0";
 /// Builds the packages of one version into `dist`.
 fn build_packages(dist: &Path, version: &str) {
     let binary = std::env::var_os("NOVACRON_RELEASE_BIN");
-    let mut package = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/../../setup/package"));
+    let mut package = Command::new(checkout().join("setup/package"));
     package.env("BINARY", binary.unwrap_or_else(|| env!("CARGO_BIN_EXE_novacron").into()));
     // xz is slow to unpack on an emulated CPU.
     package.env("DPKG_DEB_COMPRESSOR_TYPE", "zstd").env("DPKG_DEB_COMPRESSOR_LEVEL", "1");
@@ -106,6 +106,10 @@ fn the_package_runs_a_guest_under_kvm_and_is_upgraded_removed_and_purged() {
     assert_services_run(&mut host);
     host.run("novacron volume show data; ls /var/lib/novacron/pools/default/volumes/*").unwrap();
     assert_eq!(exec_in_guest(&mut host, "hostname"), "web\n");
+
+    host.run("systemctl stop novacron-guests novacron").unwrap();
+    host.run(&install_command(NEW)).unwrap();
+    assert_eq!(property(&mut host, "novacron", "ActiveState"), "inactive", "an upgrade started it");
 }
 
 /// The Debian guest has two settings files that are named after the project.

@@ -2,8 +2,9 @@
 //! They run on an overlay of this machine's root file system, in private namespaces.
 
 use std::fs;
-use std::path::Path;
 use std::process::Command;
+
+use crate::support::daemon::checkout;
 
 /// Mounts the overlay below `$MOUNTS` and runs the script `$INSIDE` in it.
 const ENTER: &str = r#"
@@ -91,7 +92,7 @@ fn installing_grants_the_group_access_and_purging_leaves_nothing() {
     let mut system = Command::new("unshare");
     system.args(namespaces).args(["bash", "-euxo", "pipefail", "-c", ENTER]);
     system.env("MOUNTS", &mounts).env("INSIDE", &inside);
-    system.env("CHECKOUT", Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
+    system.env("CHECKOUT", checkout());
     system.env("BINARY", env!("CARGO_BIN_EXE_novacron"));
     let done = system.output().unwrap();
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
