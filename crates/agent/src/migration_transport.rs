@@ -349,7 +349,7 @@ async fn awaited(node: &Node, from: &Name, order: &StreamRequest) -> Result<Obje
             ) => return Ok(vm),
             // The local store is behind the source's; wait for it to catch up.
             (Some(MigrationStep::Prepare | MigrationStep::Snapshots), _) => {
-                sleep(POLL_INTERVAL).await
+                sleep(POLL_INTERVAL).await;
             }
             _ => return Err(refused()),
         }

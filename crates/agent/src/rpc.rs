@@ -38,7 +38,7 @@ pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, line: Box<dyn
 async fn serve(node: &Node, from: &Name, mut line: Box<dyn Duplex>) -> io::Result<()> {
     match timeout(TIMEOUT, frame::read_json(&mut line)).await?? {
         PeerRequest::Carry(order) => {
-            migration_transport::accept_stream(node, from, order, line).await?
+            migration_transport::accept_stream(node, from, order, line).await?;
         }
         PeerRequest::Board => remote::show(node, from, line).await,
     }

@@ -1,4 +1,4 @@
-//! The fencing watchdog ("keeper"): kills guests when their node's lease expires, even if the
+//! The fencing watchdog (`novacron keeper`): kills guests when their node's lease expires, even if the
 //! daemon is dead or hung.
 //!
 //! ```text

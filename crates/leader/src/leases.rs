@@ -147,7 +147,7 @@ async fn check_leases(leases: &Leases, store: &RaftStore) {
             // The next check decides again.
             None | Some(Err(CommitError::Precondition { .. })) => {}
             Some(Err(error)) => {
-                warn!(%error, node = verdict.node, "cannot store a node's health state")
+                warn!(%error, node = verdict.node, "cannot store a node's health state");
             }
         }
     }

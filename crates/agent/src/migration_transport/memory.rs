@@ -127,7 +127,7 @@ impl Source {
                     return Err(Error::new(Code::Timeout, error.message));
                 }
                 Err(error) => {
-                    tracing::debug!(vm = %self.way.family, %error, "post-copy retry failed")
+                    tracing::debug!(vm = %self.way.family, %error, "post-copy retry failed");
                 }
             }
             if !matches!(self.transfer().await?.state, TransferState::PostCopy { .. }) {

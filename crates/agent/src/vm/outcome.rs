@@ -23,7 +23,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
         }
         Effect::Press(_) => memory.pressed = Some(running::pressed_now(view)),
         Effect::Resume if running::stop_wanted(view).is_some() => {
-            memory.woken = Some(view.demand())
+            memory.woken = Some(view.demand());
         }
         Effect::Pause | Effect::Resume => {
             memory.tried = Some(view.vm.meta.generation);
@@ -39,7 +39,7 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             fail(&mut runtime, view, Action::Restore, orders.restore, error);
         }
         Effect::Change(change) => {
-            hotplug_plan::note(view, &mut runtime, &mut memory, change, error)
+            hotplug_plan::note(view, &mut runtime, &mut memory, change, error);
         }
         Effect::Plug => {
             let since = view.uptime;

@@ -84,7 +84,7 @@ fn hide(value: &mut Value) {
             for (name, value) in fields {
                 match value {
                     Value::String(text) if SENSITIVE_FIELDS.contains(&&**name) => {
-                        *value = digest(text)
+                        *value = digest(text);
                     }
                     _ => hide(value),
                 }

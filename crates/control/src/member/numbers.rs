@@ -1,4 +1,4 @@
-//! The membership record (the *roll*), which holds the highest member number ever assigned. Every
+//! The membership record, which holds the highest member number ever assigned. Every
 //! membership change writes it, so no number is assigned twice and no two changes are based on the
 //! same state.
 

@@ -1,4 +1,4 @@
-//! A candidate node (*site*): whether it is schedulable, and its free capacity.
+//! A candidate node: whether it is schedulable, and its free capacity.
 //!
 //! All scheduler inputs must be read in [`CandidateNode::of`], refreshed when they change (records through
 //! their [`RecordVersion`], counters in [`CandidateNode::follow`]), and updated for tentative placements in

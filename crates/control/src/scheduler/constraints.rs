@@ -1,4 +1,4 @@
-//! The placement constraints (*ties*) of a VM: storage, networks, machine features and user rules.
+//! The placement constraints of a VM: storage, networks, machine features and user rules.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! A placement request (*wish*): the properties of a VM that the scheduler uses.
+//! A placement request: the properties of a VM that the scheduler uses.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The global objects (*commons*) that every worker sees, regardless of its workload.
+//! The global objects that every worker sees, regardless of its workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -114,7 +114,7 @@ impl Model {
         for name in touched {
             match (inside(before, name), inside(self, name)) {
                 (_, true) => {
-                    changes.push(format!("{name}: {}", self.object_records(name).join(" ")))
+                    changes.push(format!("{name}: {}", self.object_records(name).join(" ")));
                 }
                 (true, false) => changes.push(format!("{name} gone")),
                 (false, false) => {}

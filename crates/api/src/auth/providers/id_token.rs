@@ -28,7 +28,7 @@ impl Expected<'_> {
         keys: &Value,
     ) -> std::result::Result<Value, Box<dyn std::error::Error>> {
         let header = jsonwebtoken::decode_header(token)?;
-        if header.alg.object_key() == AlgorithmFamily::Hmac {
+        if header.alg.family() == AlgorithmFamily::Hmac {
             return Err("it is signed with a shared secret".into());
         }
         let key = (keys["keys"].as_array().into_iter().flatten())
@@ -36,7 +36,7 @@ impl Expected<'_> {
                 key["use"] != "enc" && header.kid.as_ref().is_none_or(|id| key["kid"] == *id)
             })
             .filter_map(|key| DecodingKey::from_jwk(&Jwk::deserialize(key).ok()?).ok())
-            .find(|key| key.object_key() == header.alg.object_key())
+            .find(|key| key.family() == header.alg.family())
             .ok_or("the provider has no such key")?;
         let mut rules = Validation::new(header.alg);
         rules.set_required_spec_claims(&["iss", "aud", "sub", "exp"]);
