@@ -3920,10 +3920,7 @@ export interface components {
         /** @description A new join token with the secret for `novacron server --join`, which is shown only once. */
         NewJoinToken: {
             meta: components["schemas"]["Meta"];
-            /**
-             * @description Address, the CA's fingerprint and secret as one string: see
-             *     [`crate::invitation::Invitation`].
-             */
+            /** @description The cluster's address, the CA's fingerprint and the secret, as one string. */
             secret: string;
             spec: components["schemas"]["JoinTokenSpec"];
         };

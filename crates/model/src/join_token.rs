@@ -73,7 +73,6 @@ pub struct JoinUse {
 pub struct NewJoinToken {
     pub meta: Meta,
     pub spec: JoinTokenSpec,
-    /// Address, the CA's fingerprint and secret as one string: see
-    /// [`crate::join_string::JoinString`].
+    /// The cluster's address, the CA's fingerprint and the secret, as one string.
     pub secret: String,
 }
