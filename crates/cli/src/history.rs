@@ -176,11 +176,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn moments_are_said_as_people_do() {
+    fn a_time_is_a_timestamp_a_date_or_a_duration_ago() {
         let noon = "2026-01-31T12:00:00Z".parse::<Time>().unwrap();
         assert_eq!(parse_time("2026-01-31T12:00:00Z"), Ok(noon));
         assert_eq!(parse_time("2026-01-31"), Ok(Time(noon.0 - 12 * 3_600_000)));
-        let hour = now().since(parse_time("1h").unwrap());
+        let an_hour_ago = parse_time("1h").unwrap();
+        let hour = now().since(an_hour_ago);
         assert!((3_600_000..3_660_000).contains(&hour), "{hour}");
         assert!(parse_time("yesterday").is_err());
     }

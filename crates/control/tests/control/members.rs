@@ -181,7 +181,7 @@ fn a_worker_gets_no_copy_of_the_state_whatever_it_says_of_itself() {
     let mut world = alone();
     let spec = JoinTokenSpec { role: MemberRole::Worker, ..JoinTokenSpec::default() };
     invite(&mut world, "aa", spec).unwrap();
-    expect![[r#"conflict a worker gets no copy of the state, and this node's version needs one; install the cluster's version there"#]]
+    expect![[r#"conflict a worker gets no replica of the state, and this node's version needs one; install the cluster's version there"#]]
         .assert_eq(&says(join(&mut world, "aa", "n2")));
     let remote = Joining { remote: true, ..joining("n2") };
     assert_eq!(join_as(&mut world, "aa", &remote).unwrap(), (2, MemberRole::Worker));

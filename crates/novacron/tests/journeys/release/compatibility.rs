@@ -55,8 +55,8 @@ fn a_released_data_directory_opens_with_its_disks_secrets_and_history() {
     assert!(daemon.run(&["audit", "list"]).contains("snapshot.create"));
     // The start decrypts the VM's password.
     daemon.run(&["start", "web"]);
-    daemon.run(&["snapshot", "restore", "web", "before", "--yes", "--stop"]);
-    daemon.run(&["stop", "web", "--force"]);
+    daemon.run(&["stop", "web", "--force", "--timeout", "1s"]);
+    daemon.run(&["snapshot", "restore", "web", "before", "--yes"]);
     assert_root_disk_is_kept(&daemon, "web");
 }
 
