@@ -28,7 +28,8 @@ test('a list shows what runs uses, and asks for all rows at once', async () => {
   await picture(page, 'figures-list')
   await world.cli('stop', 'b', '--force', '--timeout', '0s')
   await until('what stopped shows no figures', async () => (await row('b').getByRole('img', { name: /^CPU/ }).count()) === 0)
-  assert.equal(await row('b').getByText(/ \/ /).count(), 0)
+  // A VM with too few samples has no sparkline either, so the memory may follow later.
+  await until('the stopped VM shows no memory usage', async () => (await row('b').getByText(/ \/ /).count()) === 0)
 })
 
 test('the page of a VM draws its last hour, and says it in words', async () => {
