@@ -3,8 +3,8 @@
 //! Each rule returns its breaches; all are printed, then the run fails. Tests are left out of the
 //! size rules, because a long list of cases reads well.
 
-mod floors;
 mod functions;
+mod layers;
 mod sources;
 mod words;
 
@@ -15,7 +15,7 @@ use anyhow::{Result, bail};
 pub fn run() -> Result<()> {
     let root = root();
     let sources = sources::read(&root)?;
-    let mut breaches = floors::breaches(&root)?;
+    let mut breaches = layers::breaches(&root)?;
     breaches.extend(sources::breaches(&sources));
     breaches.extend(functions::breaches(&sources));
     breaches.extend(words::breaches(&sources));

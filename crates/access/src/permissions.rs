@@ -4,7 +4,7 @@ use std::ops::{BitAnd, BitOr, BitOrAssign};
 use std::sync::LazyLock;
 use std::{array, fmt};
 
-use novacron_model::permission::{self, ALL, ROLES};
+use novacron_model::identity::permission::{self, ALL, ROLES};
 
 use crate::roles;
 

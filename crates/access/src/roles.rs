@@ -1,6 +1,6 @@
 //! The built-in roles: which permissions each has when it is granted at each scope.
 
-use novacron_model::permission::{Area, Permitted};
+use novacron_model::identity::permission::{Area, Permitted};
 
 use crate::Reach;
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use novacron_model::grant::{GRANTEE_INDEX, GrantSpec, PLACE_INDEX};
-use novacron_model::{Kind, Organization, Project, Role, UserRef, key, project};
+use novacron_model::identity::grant::{GRANTEE_INDEX, GrantSpec, PLACE_INDEX};
+use novacron_model::tenancy::project;
+use novacron_model::{Kind, Organization, Project, Role, UserRef, key};
 use novacron_store::{Record, Snapshot, object};
 use serde::Deserialize;
 

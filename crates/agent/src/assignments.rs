@@ -6,8 +6,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_model::snapshot::SnapshotState;
-use novacron_model::vm::VmState;
+use novacron_model::compute::vm::VmState;
+use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::{
     Image, Kind, Member, Node as NodeKind, Object, Result, Snapshot as VmSnapshot, Vm, Volume, key,
 };
@@ -15,8 +15,10 @@ use novacron_store::{Change, Key, Record, Selection, Snapshot, Watch, object};
 use tokio::time::sleep;
 
 use crate::actors::ActorSlot;
+use crate::cluster::rejoin;
+use crate::compute::{stale_guests, vm};
 use crate::node::{Node, project_of};
-use crate::{image, rejoin, stale_guests, vm, volume};
+use crate::storage::{image, volume};
 
 /// Delay before a retry.
 const PAUSE: Duration = Duration::from_secs(1);

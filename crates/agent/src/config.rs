@@ -5,17 +5,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use novacron_host::Hypervisor;
+use novacron_driver::Hypervisor;
 use novacron_host::metrics::Load;
-use novacron_model::node::Cell;
-use novacron_model::vm::CloudInit;
+use novacron_model::cluster::node::Cell;
+use novacron_model::compute::vm::CloudInit;
 use novacron_model::{Bytes, Keyring, Name, Result, Secret, Time};
 use novacron_store::Key;
 use uuid::Uuid;
 
-use crate::access::Duplex;
-use crate::lease::LeaseConfig;
-use crate::pool::{ByteStream, Pools};
+use crate::cluster::lease::LeaseConfig;
+use crate::compute::access::Duplex;
+use crate::storage::pool::{ByteStream, Pools};
 
 #[derive(Clone)]
 pub struct AgentConfig {

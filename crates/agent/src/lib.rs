@@ -12,52 +12,35 @@
 //! agent, and a new agent on the same data directory adopts them. Guest access (serial consoles,
 //! files, commands) goes through [`AgentHandle`] and bypasses the store.
 
-mod access;
 mod actors;
-mod affinity;
 mod assignments;
+pub mod cluster;
+pub mod compute;
 pub mod config;
-mod export;
-mod file_mode;
-mod hold;
-mod host_report;
-mod image;
-pub mod lease;
-mod metrics;
-mod migration_transport;
+mod monitoring;
 mod network;
 mod node;
-pub mod pool;
 mod progress;
-mod rejoin;
 mod report;
-mod rpc;
-mod stale_guests;
-mod upload;
-pub mod vm;
-mod vm_log;
-mod volume;
-mod volume_clone;
-mod volume_lock;
-mod volume_usage;
+pub mod storage;
 
 use std::fs::File;
 use std::sync::Arc;
 
-use novacron_model::image::Uploaded;
+use novacron_model::storage::image::Uploaded;
+use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
-use novacron_model::volume::DiskFormat;
 use novacron_model::{Image, Name, Object, Result, Vm, Volume};
 use novacron_store::Store;
 use tokio::sync::watch;
 use uuid::Uuid;
 
-pub use access::Duplex;
+pub use compute::access::Duplex;
 pub use config::{
     AgentConfig, Cidata, CidataRequest, Clock, HostFacts, PeerClient, Secrets, Timing,
 };
 pub use node::NODE_SPAN;
-pub use pool::{ByteStream, Content, Opening, Pool, Pools};
+pub use storage::pool::{ByteStream, Content, Opening, Pool, Pools};
 
 use node::Node;
 
@@ -71,12 +54,12 @@ impl Agent {
         node.span().in_scope(|| tracing::info!("the agent has started"));
         node.spawn(assignments::run(node.clone()));
         node.spawn(assignments::forward_guest_events(node.clone()));
-        node.spawn(host_report::run(node.clone()));
-        node.spawn(hold::follow(node.clone()));
-        node.spawn(lease::run(node.clone()));
-        node.spawn(metrics::run(node.clone()));
+        node.spawn(cluster::host_report::run(node.clone()));
+        node.spawn(cluster::hold::follow(node.clone()));
+        node.spawn(cluster::lease::run(node.clone()));
+        node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(network::run(node.clone()));
-        node.spawn(affinity::run(node.clone()));
+        node.spawn(compute::affinity::run(node.clone()));
         AgentHandle { node }
     }
 }
@@ -106,7 +89,7 @@ impl AgentHandle {
     /// Handles a connection that another node opened through [`PeerClient`]. `from` must be that
     /// node's authenticated name.
     pub fn hear(&self, from: Name, line: Box<dyn Duplex>) {
-        self.node.spawn(rpc::handle_connection(self.node.clone(), from, line));
+        self.node.spawn(cluster::rpc::handle_connection(self.node.clone(), from, line));
     }
 
     /// The progress of running work, by object uid.
@@ -132,13 +115,13 @@ impl AgentHandle {
         length: Option<u64>,
         content: ByteStream,
     ) -> Result<()> {
-        upload::whole(&self.node, image, length, content).await
+        storage::upload::whole(&self.node, image, length, content).await
     }
 
     /// Imports a file that a local client has opened as an image's content. Returns once the import
     /// has succeeded or failed.
     pub async fn upload_file(&self, image: &Object<Image>, file: File) -> Result<()> {
-        upload::file(&self.node, image, file).await
+        storage::upload::file(&self.node, image, file).await
     }
 
     /// Receives a part of an image's content, starting at `offset` of `total` bytes. Received bytes
@@ -149,12 +132,13 @@ impl AgentHandle {
         (offset, total): (u64, u64),
         content: ByteStream,
     ) -> Result<Uploaded> {
-        upload::part(&self.node, image, pool::Part { offset, total, content }).await
+        storage::upload::part(&self.node, image, storage::pool::Part { offset, total, content })
+            .await
     }
 
     /// The progress of an image's upload.
     pub async fn uploaded(&self, image: &Object<Image>) -> Result<Uploaded> {
-        upload::uploaded(&self.node, image).await
+        storage::upload::uploaded(&self.node, image).await
     }
 
     /// Exports a volume, or one of its snapshots, as one file. The file is fully staged when this
@@ -165,12 +149,12 @@ impl AgentHandle {
         snapshot: Option<&str>,
         into: DiskFormat,
     ) -> Result<Content> {
-        export::volume(&self.node, volume, snapshot, into).await
+        storage::export::volume(&self.node, volume, snapshot, into).await
     }
 
     /// Exports a whole VM, or one of its snapshots, as a bundle that can be imported.
     pub async fn export_vm(&self, vm: &Object<Vm>, snapshot: Option<&str>) -> Result<Content> {
-        export::vm::export(&self.node, vm, snapshot).await
+        storage::export::vm::export(&self.node, vm, snapshot).await
     }
 
     /// The files of a ready image in one of this node's pools, for another node.

@@ -5,15 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{BoxStream, StreamExt};
-use novacron_model::event::Level;
+use novacron_model::monitoring::event::Level;
 use novacron_model::network::{self, NetworkKind, NetworkNode};
 use novacron_model::{Kind, Network, Object, Result, key};
 use novacron_store::{Key, Selection, Snapshot, Watch, object};
 use tokio::time::sleep;
 
+use crate::compute::vm::bridges;
 use crate::node::Node;
 use crate::report;
-use crate::vm::bridges;
 
 const PAUSE_MIN: Duration = Duration::from_millis(200);
 

@@ -15,16 +15,16 @@ use tracing::{Instrument, Span};
 use uuid::Uuid;
 
 use crate::actors::Actors;
+use crate::cluster::lease::LeaseStates;
+use crate::compute::migration_transport::Transfers;
+use crate::compute::vm_log::VmLogs;
 use crate::config::AgentConfig;
-use crate::lease::LeaseStates;
-use crate::metrics::MetricsCollector;
-use crate::migration_transport::Transfers;
-use crate::pool::{Pool, opening};
+use crate::monitoring::metrics::MetricsCollector;
 use crate::progress::ProgressTracker;
 use crate::progress::remote::RemoteProgress;
-use crate::upload::Uploads;
-use crate::vm_log::VmLogs;
-use crate::volume_lock::VolumeLocks;
+use crate::storage::pool::{Pool, opening};
+use crate::storage::upload::Uploads;
+use crate::storage::volume_lock::VolumeLocks;
 
 /// Maximum concurrent exports, counted from staging to the last byte read. Each needs the disk
 /// space of a full copy.

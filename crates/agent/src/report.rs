@@ -3,7 +3,7 @@
 //! Every write requires that the object's spec record still exists, so that a late report cannot
 //! recreate part of a deleted object.
 
-use novacron_model::event::{Event, Level};
+use novacron_model::monitoring::event::{Event, Level};
 use novacron_model::task::LOG_LINES;
 use novacron_model::{Kind, Object, Result, Task, key};
 use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, events, object};

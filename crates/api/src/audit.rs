@@ -6,7 +6,7 @@ mod denials;
 mod streams;
 
 use novacron_control::{Admitted, Request};
-use novacron_model::audit::{AuditEntry, AuditResult, KEEP, STREAM};
+use novacron_model::monitoring::audit::{AuditEntry, AuditResult, KEEP, STREAM};
 use novacron_model::{Grant, Kind, ObjectRef, Project, ProjectName, Quota, Scope, Task, Time, key};
 use novacron_store::{Key, Txn};
 use serde::Deserialize;

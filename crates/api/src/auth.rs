@@ -19,7 +19,7 @@ mod totp;
 use std::net::IpAddr;
 
 use axum::extract::Request;
-use novacron_model::token::{TokenLimits, TokenPurpose};
+use novacron_model::identity::token::{TokenLimits, TokenPurpose};
 use novacron_model::{Object, Time, Token, UserRef};
 use serde::{Deserialize, Serialize};
 

@@ -20,8 +20,9 @@ pub mod requirements;
 pub mod visibility;
 
 use novacron_access::{AccessScope, Permission, UserPermissions};
-use novacron_model::token::TokenLimits;
-use novacron_model::{Code, Error, Kind, Name, Organization, Project, ProjectName, organization};
+use novacron_model::identity::token::TokenLimits;
+use novacron_model::tenancy::organization;
+use novacron_model::{Code, Error, Kind, Name, Organization, Project, ProjectName};
 use novacron_store::{Selection, Snapshot};
 
 use crate::auth::{Caller, Credential};

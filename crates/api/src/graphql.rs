@@ -29,7 +29,8 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use axum::{Json, Router};
-use novacron_model::{Code, Error, project};
+use novacron_model::tenancy::project;
+use novacron_model::{Code, Error};
 
 use crate::auth::{Caller, stream_expiry};
 use crate::authz::{self, requirements};

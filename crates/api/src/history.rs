@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_model::Result;
-use novacron_model::chain::{ChainEntry, Head, Verification, Verifier};
-use novacron_model::history::{EntryAttributes, Filter, Stream};
+use novacron_model::monitoring::chain::{ChainEntry, Head, Verification, Verifier};
+use novacron_model::monitoring::history::{EntryAttributes, Filter, Stream};
 use novacron_store::Store;
 
 use crate::state::Api;

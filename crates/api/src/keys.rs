@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use novacron_control::data_key;
-use novacron_control::member::version;
-use novacron_model::keyring::KeyStatus;
+use novacron_control::cluster::data_key;
+use novacron_control::cluster::member::version;
+use novacron_model::cluster::keyring::KeyStatus;
 use novacron_model::{DataKey, Error, Keyring, Member, Object, Result, Scope};
 use novacron_store::Key;
 use novacron_store::version::SHARING;

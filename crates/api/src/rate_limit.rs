@@ -8,9 +8,9 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use novacron_control::quota;
-use novacron_model::project::organization_of;
-use novacron_model::quota::QuotaSubject;
+use novacron_control::tenancy::quota;
+use novacron_model::tenancy::project::organization_of;
+use novacron_model::tenancy::quota::QuotaSubject;
 use novacron_model::{Code, Error, Name, ProjectName};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;

@@ -1,6 +1,6 @@
 //! VM and node metrics for REST, GraphQL and Prometheus: the gateway's readings plus capacities.
 
-use novacron_model::metrics::{
+use novacron_model::monitoring::metrics::{
     FigureList, FigureSummary, Figures, MetricHistory, POINTS, Reading, STEP,
 };
 use novacron_model::{Bytes, Error, Name, Node, Object, Seconds, Time, Vm};

@@ -24,7 +24,7 @@ use std::sync::Arc;
 
 use axum::Router;
 use axum::routing::{get, post, put};
-use novacron_model::history::Stream;
+use novacron_model::monitoring::history::Stream;
 use novacron_model::{Code, Error, Scope};
 
 use crate::problem::ApiError;

@@ -4,11 +4,11 @@
 use std::fmt;
 
 use novacron_control::{DeleteOptions, Resource};
+use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{
     AttachRequest, CloneRequest, DeletePreview, DetachRequest, DrainRequest, MigrateRequest,
     RestoreRequest, StopRequest,
 };
-use novacron_model::session::ResetPassword;
 use novacron_model::{
     Grant, Group, Image, JoinToken, Kind, Member, NameRule, Network, Node, Organization, Pool,
     Project, Provider, Quota, Role, Scope, Snapshot, Task, Token, User, Vm, Volume,

@@ -1,9 +1,13 @@
 //! `POST …/{name}/{verb}`: from a verb's name and body to `control`'s function.
 
-use novacron_control::{Admitted, Request, fence, maintenance, member, node, task, user, vm};
+use novacron_control::cluster::{fence, maintenance, member, node};
+use novacron_control::compute::vm;
+use novacron_control::identity::user;
+use novacron_control::{Admitted, Request, task};
+use novacron_model::identity::session::ResetPassword;
 use novacron_model::request::{DrainRequest, StopRequest};
-use novacron_model::session::ResetPassword;
-use novacron_model::{Error, Kind, Member, Node, Object, Task, User, Vm, project};
+use novacron_model::tenancy::project;
+use novacron_model::{Error, Kind, Member, Node, Object, Task, User, Vm};
 use novacron_store::object;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

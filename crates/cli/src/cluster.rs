@@ -2,6 +2,8 @@
 
 mod balance;
 mod key;
+pub mod node;
+pub mod state;
 mod status;
 mod token;
 
@@ -15,11 +17,11 @@ use crate::client::ApiRequest;
 use crate::failure::{Failure, Result};
 use crate::resource_kind::ResourceKind;
 use crate::session::Session;
-use crate::state::{self, RestoreArgs, StateCommand};
 use crate::table::{Column, age, labels, text};
 use crate::verbs::batch::BatchResult;
 use crate::verbs::selector::Selector;
 use crate::verbs::{DeleteArgs, ListArgs, delete, list};
+use state::{RestoreArgs, StateCommand};
 
 pub const NOUN: ResourceKind = ResourceKind::of::<Member>(&[
     Column::new("Name", |member, _| text(member, "/meta/name")),

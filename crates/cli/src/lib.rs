@@ -13,58 +13,39 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use clap_complete::Shell;
 
-mod account;
 mod args;
-mod audit;
 mod client;
 mod cluster;
+mod compute;
 mod context;
 mod download;
-mod event;
 mod failure;
 mod globals;
-mod grant;
-mod group;
-mod history;
-mod image;
-mod login;
-mod metrics;
+mod identity;
+mod monitoring;
 mod network;
-mod node;
-mod organization;
 mod output;
-mod pool;
-mod project;
 mod prompt;
-mod provider;
-mod quota;
 mod reference;
 mod resource_kind;
-mod role;
 mod session;
 mod signals;
-mod snapshot;
-mod state;
+mod storage;
 mod table;
 mod task;
-mod token;
+mod tenancy;
 mod transport;
-mod usage;
-mod user;
 mod verbs;
 mod version;
-mod vm;
-mod volume;
 mod web;
-mod what_if;
 
+pub use cluster::state::{RestoreArgs, StateCommand};
 pub use cluster::{ClusterCommand, RecoverArgs};
 pub use failure::Failure;
 pub use globals::{Format, Globals, default_data_dir};
 pub use output::value as print;
 pub use prompt::confirm;
 pub use reference::reference;
-pub use state::{RestoreArgs, StateCommand};
 pub use transport::tls::fingerprint;
 
 use failure::Result;
@@ -86,84 +67,84 @@ pub const ABOUT: &str = "Run virtual machines on a cluster of Linux machines";
 #[derive(Debug, Clone, Subcommand)]
 pub enum Command {
     #[command(flatten)]
-    Bare(vm::VmCommand),
+    Bare(compute::vm::VmCommand),
     /// Manage virtual machines; the word `vm` is optional
     #[command(subcommand)]
-    Vm(vm::QualifiedCommand),
+    Vm(compute::vm::QualifiedCommand),
     /// Manage volumes (virtual disks)
     #[command(subcommand)]
-    Volume(volume::VolumeCommand),
+    Volume(storage::volume::VolumeCommand),
     /// Manage disk images and ISOs for VMs and volumes
     #[command(subcommand)]
-    Image(image::ImageCommand),
+    Image(storage::image::ImageCommand),
     /// Manage VM networks
     #[command(subcommand)]
     Network(network::NetworkCommand),
     /// Manage affinity and anti-affinity placement groups
     #[command(subcommand)]
-    Group(group::GroupCommand),
+    Group(compute::group::GroupCommand),
     /// Manage VM disk snapshots and snapshot schedules
     #[command(subcommand)]
-    Snapshot(snapshot::SnapshotCommand),
+    Snapshot(storage::snapshot::SnapshotCommand),
     /// Manage storage pools for volumes and images
     #[command(subcommand)]
-    Pool(pool::PoolCommand),
+    Pool(storage::pool::PoolCommand),
     /// Manage nodes: capacity, metrics, maintenance and fencing
     #[command(subcommand)]
-    Node(node::NodeCommand),
+    Node(cluster::node::NodeCommand),
     /// Simulate a node failure or drain (dry run)
     #[command(subcommand)]
-    WhatIf(what_if::WhatIf),
+    WhatIf(compute::what_if::WhatIf),
     /// Manage cluster membership, quorum, upgrades and load balancing
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
     /// Manage projects, which scope names and permissions
     #[command(subcommand)]
-    Project(project::ProjectCommand),
+    Project(tenancy::project::ProjectCommand),
     /// Manage organizations (tenants), which own projects
     #[command(subcommand)]
-    Organization(organization::OrganizationCommand),
+    Organization(tenancy::organization::OrganizationCommand),
     /// Manage resource quotas and API rate limits
     #[command(subcommand)]
-    Quota(quota::QuotaCommand),
+    Quota(tenancy::quota::QuotaCommand),
     /// Report vCPU, memory and storage hours per project
-    Usage(usage::UsageArgs),
+    Usage(tenancy::usage::UsageArgs),
     /// Manage RBAC roles and grant them to users and groups
     #[command(subcommand)]
-    Role(role::RoleCommand),
+    Role(identity::role::RoleCommand),
     /// List and delete RBAC grants (role bindings)
     #[command(subcommand)]
-    Grant(grant::GrantCommand),
+    Grant(identity::grant::GrantCommand),
     /// List, wait for and cancel long-running tasks
     #[command(subcommand)]
     Task(task::TaskCommand),
     /// List or follow recent events
-    Events(event::EventsArgs),
+    Events(monitoring::event::EventsArgs),
     /// Search, verify and export the audit log
     #[command(subcommand)]
-    Audit(audit::AuditCommand),
+    Audit(monitoring::audit::AuditCommand),
     /// Search and export the long-term history of events and tasks
     #[command(subcommand)]
-    History(history::HistoryCommand),
+    History(monitoring::history::HistoryCommand),
     /// Print a one-time sign-in link for the web console
     Web,
     /// Back up and restore the cluster state
     #[command(subcommand)]
-    State(state::StateCommand),
+    State(cluster::state::StateCommand),
     /// Manage API tokens for scripts and contexts
     #[command(subcommand)]
-    Token(token::TokenCommand),
+    Token(identity::token::TokenCommand),
     /// Manage users and service accounts
     #[command(subcommand)]
-    User(user::UserCommand),
+    User(identity::user::UserCommand),
     /// Manage single sign-on (SSO) providers, such as Keycloak, Google, Microsoft and GitHub
     #[command(subcommand)]
-    Provider(provider::ProviderCommand),
+    Provider(identity::provider::ProviderCommand),
     /// Manage your password and two-factor authentication (2FA)
     #[command(subcommand)]
-    Account(account::AccountCommand),
+    Account(identity::account::AccountCommand),
     /// Sign in to a cluster and make it the current context
-    Login(login::LoginArgs),
+    Login(identity::login::LoginArgs),
     /// Sign out of the current context
     Logout,
     /// Show the current user and when the session expires
@@ -205,39 +186,39 @@ async fn perform(command: Command, globals: &Globals, root: clap::Command) -> Re
         Command::Completion { shell } => return complete(&shell, root),
         Command::Version => return version::run(globals).await,
         Command::Context(command) => return context::run(globals, command).await,
-        Command::Login(args) => return login::login(globals, args).await,
-        Command::Logout => return login::logout(globals).await,
+        Command::Login(args) => return identity::login::login(globals, args).await,
+        Command::Logout => return identity::login::logout(globals).await,
         _ => {}
     }
     let session = Session::open(globals)?;
     match command {
-        Command::Bare(command) => vm::run(&session, command).await,
-        Command::Vm(command) => vm::run_qualified(&session, command).await,
-        Command::Volume(command) => volume::run(&session, command).await,
-        Command::Image(command) => image::run(&session, command).await,
+        Command::Bare(command) => compute::vm::run(&session, command).await,
+        Command::Vm(command) => compute::vm::run_qualified(&session, command).await,
+        Command::Volume(command) => storage::volume::run(&session, command).await,
+        Command::Image(command) => storage::image::run(&session, command).await,
         Command::Network(command) => network::run(&session, command).await,
-        Command::Group(command) => group::run(&session, command).await,
-        Command::Snapshot(command) => snapshot::run(&session, command).await,
-        Command::Pool(command) => pool::run(&session, command).await,
-        Command::Node(command) => node::run(&session.of_cluster(), command).await,
-        Command::WhatIf(what) => what_if::run(&session, what).await,
+        Command::Group(command) => compute::group::run(&session, command).await,
+        Command::Snapshot(command) => storage::snapshot::run(&session, command).await,
+        Command::Pool(command) => storage::pool::run(&session, command).await,
+        Command::Node(command) => cluster::node::run(&session.of_cluster(), command).await,
+        Command::WhatIf(what) => compute::what_if::run(&session, what).await,
         Command::Cluster(command) => cluster::run(&session.of_cluster(), command).await,
-        Command::Project(command) => project::run(&session, command).await,
-        Command::Organization(command) => organization::run(&session, command).await,
-        Command::Quota(command) => quota::run(&session, command).await,
-        Command::Usage(args) => usage::run(&session, &args).await,
-        Command::Role(command) => role::run(&session, command).await,
-        Command::Grant(command) => grant::run(&session, command).await,
+        Command::Project(command) => tenancy::project::run(&session, command).await,
+        Command::Organization(command) => tenancy::organization::run(&session, command).await,
+        Command::Quota(command) => tenancy::quota::run(&session, command).await,
+        Command::Usage(args) => tenancy::usage::run(&session, &args).await,
+        Command::Role(command) => identity::role::run(&session, command).await,
+        Command::Grant(command) => identity::grant::run(&session, command).await,
         Command::Task(command) => task::run(&session, command).await,
-        Command::Events(args) => event::run(&session, &args).await,
-        Command::Audit(command) => audit::run(&session, command).await,
-        Command::History(command) => history::run(&session, command).await,
-        Command::Token(command) => token::run(&session, command).await,
-        Command::Account(command) => account::run(&session, command).await,
-        Command::Whoami => login::whoami(&session).await,
-        Command::User(command) => user::run(&session, command).await,
-        Command::Provider(command) => provider::run(&session, command).await,
-        Command::State(command) => state::run(&session, command).await,
+        Command::Events(args) => monitoring::event::run(&session, &args).await,
+        Command::Audit(command) => monitoring::audit::run(&session, command).await,
+        Command::History(command) => monitoring::history::run(&session, command).await,
+        Command::Token(command) => identity::token::run(&session, command).await,
+        Command::Account(command) => identity::account::run(&session, command).await,
+        Command::Whoami => identity::login::whoami(&session).await,
+        Command::User(command) => identity::user::run(&session, command).await,
+        Command::Provider(command) => identity::provider::run(&session, command).await,
+        Command::State(command) => cluster::state::run(&session, command).await,
         Command::Web => web::run(&session).await,
         // Handled above, without a session.
         Command::Completion { .. }

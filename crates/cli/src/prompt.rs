@@ -75,7 +75,7 @@ pub fn secret(question: &str) -> Result<Option<String>> {
     if !is_terminal() {
         return Ok(None);
     }
-    let quiet = crate::vm::terminal::NoEchoGuard::enter()?;
+    let quiet = crate::compute::vm::terminal::NoEchoGuard::enter()?;
     let answer = ask(question);
     drop(quiet);
     crate::output::note("");

@@ -4,7 +4,8 @@
 use std::path::PathBuf;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use novacron_model::{Time, project};
+use novacron_model::Time;
+use novacron_model::tenancy::project;
 use serde_json::Value;
 
 use crate::client::login::Login;

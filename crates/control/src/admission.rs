@@ -10,10 +10,10 @@ use novacron_store::{CommitError, Key, Precondition, Snapshot, Txn, object};
 use serde_json::Value;
 use uuid::Uuid;
 
-use crate::catalogue::Published;
 use crate::events::{self, EventDraft, display_ref};
 use crate::index::{self, Row, row};
-use crate::quota;
+use crate::storage::catalogue::Published;
+use crate::tenancy::quota;
 
 /// The context of a request that is being admitted.
 pub struct Request<'a> {
@@ -399,9 +399,8 @@ pub fn commit_error(error: &CommitError) -> Error {
             Error::new(Code::PreconditionFailed, "the request conflicted with a concurrent change")
                 .hint("try again")
         }
-        CommitError::Limit { name, limit, .. } => {
-            quota::refusal(name, *limit).unwrap_or_else(|| crate::capacity::exhausted(name))
-        }
+        CommitError::Limit { name, limit, .. } => quota::refusal(name, *limit)
+            .unwrap_or_else(|| crate::compute::capacity::exhausted(name)),
         CommitError::StorageFull => {
             Error::new(Code::StorageFull, "the store's disk is full; only deletions are accepted")
                 .hint("free space on the disk of the data directory")

@@ -14,7 +14,7 @@
 //! | [`COPY`] = node name | `image#copies/NODE` | images that a node has fetched from others |
 //! | [`VM`] = VM uid | spec of snapshots | a VM's snapshots, also for its schedule |
 //! | [`LEAVING`] = VM uid | `volume#attachment` | volumes being detached from a VM |
-//! | [`PORT`] = see [`crate::vm`] | spec of VMs | the VM that uses a host port |
+//! | [`PORT`] = see [`crate::compute::vm`] | spec of VMs | the VM that uses a host port |
 //! | [`TARGET`] = uid | spec of tasks | tasks about an object, also past ones |
 //! | [`TASK`] = [`OPEN`] | `task#open` | tasks that have not ended |
 //! | [`WAITS_ON`] = object key | `task#open`, `vm#releasing`, `volume#copying`, `snapshot#taken_for` | objects to reconcile when that object changes |
@@ -27,10 +27,10 @@
 //! | [`PROVIDER`] = provider uid | `user#identity` | a provider's users |
 //! | [`SUBJECT`] = `provider uid/subject` | `user#identity` | the user for an SSO identity |
 //! | [`ROLE`] = role uid | spec of grants, providers | objects that block role deletion |
-//! | [`novacron_model::grant::GRANTEE_INDEX`] = user uid | spec of grants | a user's grants |
-//! | [`novacron_model::grant::PLACE_INDEX`] = uid | spec of grants, tokens | grants and tokens for that scope |
-//! | [`novacron_model::token::HASH_INDEX`] = hex SHA-256 | spec of tokens | the token of a secret |
-//! | [`novacron_model::join_token::JOIN_HASH_INDEX`] = hex SHA-256 | spec of join tokens | the join token of a secret |
+//! | [`novacron_model::identity::grant::GRANTEE_INDEX`] = user uid | spec of grants | a user's grants |
+//! | [`novacron_model::identity::grant::PLACE_INDEX`] = uid | spec of grants, tokens | grants and tokens for that scope |
+//! | [`novacron_model::identity::token::HASH_INDEX`] = hex SHA-256 | spec of tokens | the token of a secret |
+//! | [`novacron_model::cluster::join_token::JOIN_HASH_INDEX`] = hex SHA-256 | spec of join tokens | the join token of a secret |
 
 pub const NODE: &str = novacron_model::key::NODE_INDEX;
 pub const PROJECT: &str = "project";

@@ -9,8 +9,8 @@
 //! # Admission
 //!
 //! [`Resource`] creates, updates and deletes objects of any kind. Other operations are free
-//! functions ([`vm::start`], [`vm::attach`], [`task::cancel`], [`token::issue`],
-//! [`session::exchange_code`], [`member::join`] …). The caller commits [`Admitted::txn`]. If a precondition
+//! functions ([`compute::vm::start`], [`compute::vm::attach`], [`task::cancel`], [`identity::token::issue`],
+//! [`identity::session::exchange_code`], [`cluster::member::join`] …). The caller commits [`Admitted::txn`]. If a precondition
 //! fails, it takes a new snapshot, reads the object again and retries. [`commit_error`] converts
 //! failures that cannot be retried into client errors.
 //!
@@ -33,9 +33,9 @@
 //! The queue has no duplicates, and the loop keeps no other state: after a crash, the first round
 //! reconciles everything.
 //!
-//! [`health`] is separate from the planners, because it needs the leader's in-memory lease state.
+//! [`cluster::health`] is separate from the planners, because it needs the leader's in-memory lease state.
 //!
-//! [`worker`] defines what a node without a replica may read and write.
+//! [`cluster::worker`] defines what a node without a replica may read and write.
 //!
 //! # The contract with agents
 //!
@@ -51,49 +51,20 @@
 //!   deletion once the VM is cleaned up.
 
 pub mod admission;
-pub mod balance;
-pub mod bootstrap;
-pub mod capacity;
-pub mod catalogue;
-pub mod data_key;
+pub mod cluster;
+pub mod compute;
 mod events;
-mod failover;
-pub mod fence;
-pub mod grant;
-pub mod group;
-pub mod health;
-pub mod image;
+pub mod identity;
 pub mod index;
-pub mod join_token;
-pub mod maintenance;
-pub mod member;
-pub mod metering;
-mod migration;
 pub mod network;
-pub mod node;
-pub mod organization;
-pub mod pending_image;
 pub mod plan;
 mod planners;
-pub mod pool;
-pub mod project;
-pub mod provider;
-pub mod quota;
 mod reference;
-pub mod role;
-pub mod scheduler;
-pub mod session;
-pub mod snapshot;
-mod storage_placement;
+pub mod storage;
 pub mod task;
-pub mod token;
-pub mod user;
-pub mod vm;
-pub mod volume;
-mod volume_copy;
-pub mod worker;
+pub mod tenancy;
 
 pub use admission::{Admitted, DeleteOptions, Request, Resource, commit_error};
-pub use bootstrap::bootstrap;
+pub use cluster::bootstrap::bootstrap;
 pub use plan::Plan;
 pub use planners::{Planners, audit, object_keys, plan_all, related};

@@ -8,14 +8,17 @@ use novacron_model::{
 use novacron_store::{Key, Precondition, Snapshot as At, Txn, object};
 
 use crate::admission::ProjectRef;
+use crate::cluster::{join_token, maintenance};
+use crate::compute::scheduler::NodeCache;
+use crate::compute::{capacity, failover, vm};
 use crate::events::{self, CONTROL, EventDraft};
+use crate::identity::token;
 use crate::index::{self, OPEN};
 use crate::plan::Plan;
-use crate::scheduler::NodeCache;
-use crate::storage_placement::{self, LOCATION};
-use crate::{
-    capacity, failover, image, join_token, maintenance, quota, snapshot, task, token, vm, volume,
-};
+use crate::storage::storage_placement::{self, LOCATION};
+use crate::storage::{image, snapshot, volume};
+use crate::task;
+use crate::tenancy::quota;
 
 /// How many pending VMs are woken when capacity is freed. The others retry on their timers.
 const WOKEN: usize = 64;

@@ -1,14 +1,14 @@
 //! Resolves references by name in specs. Errors name the field, and a precondition requires that
 //! the referenced object is unchanged at commit.
 
-use novacron_model::catalogue::ImageName;
-use novacron_model::image::{ImageSource, ImageState};
+use novacron_model::storage::catalogue::ImageName;
+use novacron_model::storage::image::{ImageSource, ImageState};
 use novacron_model::{Error, Group, Image, Kind, Name, Network, Object, Pool, Result, key};
 use novacron_store::{Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{ProjectRef, Request, require_unchanged};
-use crate::pending_image;
+use crate::storage::pending_image;
 
 pub(crate) fn pool(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<()> {
     find::<Pool>(at, txn, None, name.as_str(), field).map(drop)

@@ -11,10 +11,11 @@ use novacron_store::{CounterAdd, Key, Precondition, Snapshot, Txn, object};
 use uuid::Uuid;
 
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request, Resource};
+use crate::cluster::maintenance;
+use crate::compute::balance;
 use crate::events::{self, EventDraft, display_ref};
 use crate::index::{self, OPEN, row};
 use crate::plan::Plan;
-use crate::{balance, maintenance};
 
 mod cancel;
 mod cleanup;

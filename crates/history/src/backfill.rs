@@ -1,7 +1,7 @@
 //! Backfills missing entries from another history: before the first entry of a node that joined
 //! later, and in gaps where a node was down for long.
 
-use novacron_model::history::{EntryAttributes, Stream};
+use novacron_model::monitoring::history::{EntryAttributes, Stream};
 use novacron_model::{Result, Time};
 
 use crate::copy::{BATCH, Source, hash};

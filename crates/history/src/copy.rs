@@ -7,8 +7,8 @@
 
 use std::future::Future;
 
-use novacron_model::chain::{ChainEntry, Hash};
-use novacron_model::history::Stream;
+use novacron_model::monitoring::chain::{ChainEntry, Hash};
+use novacron_model::monitoring::history::Stream;
 use novacron_model::{Result, Time};
 use novacron_store::Snapshot;
 

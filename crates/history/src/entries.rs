@@ -1,7 +1,7 @@
 //! The `entries` table: entries are written in order, and read by sequence number or by filter.
 
-use novacron_model::chain::{ChainEntry, Hash, Head};
-use novacron_model::history::{EntryAttributes, Filter, Stream};
+use novacron_model::monitoring::chain::{ChainEntry, Hash, Head};
+use novacron_model::monitoring::history::{EntryAttributes, Filter, Stream};
 use novacron_model::{Result, Time};
 use serde_json::value::RawValue;
 use sqlx::any::AnyRow;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use novacron_model::Result;
-use novacron_model::history::Stream;
+use novacron_model::monitoring::history::Stream;
 use tokio::time::{Instant, timeout};
 
 use crate::backfill::backfill;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_model::history::Stream;
+use novacron_model::monitoring::history::Stream;
 use novacron_model::{Result, Seconds, Time};
 use novacron_store::{Selection, Store};
 use tokio::sync::{Mutex, watch};

@@ -1,7 +1,7 @@
 //! Verifies a stream in a database: its hash chain, its start, and its search columns.
 
-use novacron_model::chain::{Hash, Head, Verification, Verifier};
-use novacron_model::history::{EntryAttributes, Stream};
+use novacron_model::monitoring::chain::{Hash, Head, Verification, Verifier};
+use novacron_model::monitoring::history::{EntryAttributes, Stream};
 use novacron_model::{Result, Time};
 use sqlx::Row;
 use sqlx::any::AnyRow;

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use novacron_model::CpuSet;
-use novacron_model::node::Cell;
+use novacron_model::cluster::node::Cell;
 use novacron_model::units::Bytes;
 
 pub use numa::cells;

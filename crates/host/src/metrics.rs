@@ -7,7 +7,7 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use novacron_model::metrics::{Counters, DiskCounters, NetworkCounters};
+use novacron_model::monitoring::metrics::{Counters, DiskCounters, NetworkCounters};
 use novacron_model::units::Bytes;
 
 /// The sector size used by `/proc/diskstats`, regardless of the disk's own.
@@ -39,7 +39,7 @@ impl Load for HostLoad {
 }
 
 /// Converts the clock ticks in which `/proc` counts CPU time.
-pub(crate) fn ticks(count: u64) -> Duration {
+pub fn ticks(count: u64) -> Duration {
     let per_second = rustix::param::clock_ticks_per_second().max(1);
     Duration::from_millis(count.saturating_mul(1000) / per_second)
 }

@@ -21,9 +21,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use novacron_model::Result;
-use novacron_model::lease::Lease;
+use novacron_model::cluster::lease::Lease;
 
-use crate::Handle;
+use novacron_driver::Handle;
 
 pub use process::ProcessWatchdog;
 pub use watch::{HostReset, NoReset, SysrqReset, watch};

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use novacron_agent::Clock;
-use novacron_agent::lease::RenewResponse;
-use novacron_control::health::{self, HealthChange, LeaseTable};
+use novacron_agent::cluster::lease::RenewResponse;
+use novacron_control::cluster::health::{self, HealthChange, LeaseTable};
 use novacron_model::Name;
 use novacron_raft::{Peer, RaftStore};
 use novacron_store::{CommitError, Revision, Store};

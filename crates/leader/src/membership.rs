@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use novacron_control::cluster::member::{Candidate, add_learner, voters, was_given};
 use novacron_control::commit_error;
-use novacron_control::member::{Candidate, add_learner, voters, was_given};
 use novacron_model::{Member, Name, Node, Object, Result, Time};
 use novacron_raft::{DesiredMembership, Member as Seen, RaftStore};
 use novacron_store::{Snapshot, Store, object};

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use novacron_agent::Clock;
-use novacron_control::{commit_error, metering};
+use novacron_control::commit_error;
+use novacron_control::tenancy::metering;
 use novacron_model::Result;
 use novacron_store::{CommitError, Store};
 use tokio_util::sync::CancellationToken;

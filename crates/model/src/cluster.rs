@@ -1,10 +1,17 @@
 //! Cluster status: members, leader, quorum and failure tolerance.
 
+pub mod join_string;
+pub mod join_token;
+pub mod keyring;
+pub mod lease;
+pub mod member;
+pub mod node;
+
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 use uuid::Uuid;
 
-use crate::member::MemberRole;
+use crate::cluster::member::MemberRole;
 
 /// Response of `GET /v1/cluster`: the cluster as the responding node sees it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

@@ -10,8 +10,8 @@ use uuid::Uuid;
 
 use crate::error::{Error, Result};
 use crate::name::Name;
-use crate::project::ProjectName;
-use crate::quota::QuotaSubject;
+use crate::tenancy::project::ProjectName;
+use crate::tenancy::quota::QuotaSubject;
 use crate::units::Time;
 
 /// Whether a kind is cluster-scoped or project-scoped.

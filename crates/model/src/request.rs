@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::compute::vm::{DiskBus, MigrationMode, Protocol, Run};
+use crate::identity::token::TokenSpec;
 use crate::meta::{Kind, Meta, ObjectRef};
 use crate::name::Name;
-use crate::token::TokenSpec;
 use crate::units::{Bytes, Seconds, Time};
-use crate::vm::{DiskBus, MigrationMode, Protocol, Run};
 
 /// Request body for creating an object.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -236,7 +236,7 @@ pub struct System {
 
 /// A port forward in command-line form: `[ADDR:]HOST:GUEST[/udp]`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PortText(pub crate::vm::PortForward);
+pub struct PortText(pub crate::compute::vm::PortForward);
 
 impl std::str::FromStr for PortText {
     type Err = crate::Error;
@@ -256,7 +256,7 @@ impl std::str::FromStr for PortText {
         let (address, host) = rest.rsplit_once(':').unwrap_or(("127.0.0.1", rest));
         let address = address.trim_start_matches('[').trim_end_matches(']');
         let port = |text: &str| text.parse::<u16>().ok().filter(|port| *port > 0).ok_or_else(bad);
-        Ok(Self(crate::vm::PortForward {
+        Ok(Self(crate::compute::vm::PortForward {
             address: address.parse().map_err(|_| bad())?,
             host: port(host)?,
             guest: port(guest)?,

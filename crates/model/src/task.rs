@@ -3,12 +3,12 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::balance::Balance;
+use crate::compute::balance::Balance;
+use crate::compute::vm::{MigrationMethod, Passage};
 use crate::error::Error;
 use crate::meta::{Kind, NameRule, ObjectRef, Scope};
 use crate::name::Name;
 use crate::units::Time;
-use crate::vm::{MigrationMethod, Passage};
 
 /// Name of the store's stream of finished tasks, each in its API form.
 pub const STREAM: &str = "tasks";

@@ -4,8 +4,8 @@ use std::path::{Path, PathBuf};
 
 use async_trait::async_trait;
 use novacron_agent::{Cidata, CidataRequest};
-use novacron_host::cloud_init;
 use novacron_model::{Error, Result};
+use novacron_storage::cloud_init;
 use uuid::Uuid;
 
 pub struct CidataDisks {

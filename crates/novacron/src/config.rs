@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, bail};
 use novacron_api::RateLimits;
 use novacron_cli::Globals;
-use novacron_host::catalogue::Catalogue;
 use novacron_model::{Bytes, Name, Seconds};
+use novacron_storage::catalogue::Catalogue;
 use serde::{Deserialize, Serialize};
 
 /// The documented defaults, as `novacron config show --defaults` prints them.

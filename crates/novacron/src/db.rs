@@ -6,8 +6,8 @@ use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use novacron_cli::{Globals, confirm, print};
 use novacron_history::{Database, Schema, oldest};
-use novacron_model::chain::{Head, Verification};
-use novacron_model::history::Stream;
+use novacron_model::monitoring::chain::{Head, Verification};
+use novacron_model::monitoring::history::Stream;
 use serde_json::{Value, json};
 
 use crate::config::Config;

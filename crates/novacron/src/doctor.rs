@@ -6,7 +6,7 @@ use std::process::ExitCode;
 
 use clap::Args as ClapArgs;
 use novacron_cli::{Failure, Format, Globals};
-use novacron_host::doctor::{self, Finding, Verdict};
+use novacron_driver_qemu::doctor::{self, Finding, Verdict};
 use serde_json::json;
 
 use crate::config::Config;

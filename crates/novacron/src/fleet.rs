@@ -9,7 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use clap::Args as ClapArgs;
 use futures::{StreamExt, TryStreamExt};
-use novacron_agent::lease::LeaseConfig;
+use novacron_agent::cluster::lease::LeaseConfig;
 use novacron_agent::{Agent, AgentConfig, Timing};
 use novacron_model::{JoinString, Name};
 use novacron_sim::{Options, SimNode, SimWatchdog};

@@ -8,17 +8,17 @@ use std::time::Duration;
 use async_trait::async_trait;
 use novacron_agent::AgentHandle;
 use novacron_api::gateway::{ByteStream, Content, Duplex, Gateway};
-use novacron_host::catalogue::Catalogue;
-use novacron_model::catalogue::Catalogue as Listing;
-use novacron_model::image::Uploaded;
-use novacron_model::metrics::{MetricHistory, Reading};
+use novacron_model::monitoring::metrics::{MetricHistory, Reading};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
+use novacron_model::storage::catalogue::Catalogue as Listing;
+use novacron_model::storage::image::Uploaded;
+use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
-use novacron_model::volume::DiskFormat;
 use novacron_model::{
     Error, FileMode, Image, Kind, Name, Node, Object, Project, ProjectName, Result, Time, Vm,
     Volume, key,
 };
+use novacron_storage::catalogue::Catalogue;
 use novacron_store::{Selection, Store, object};
 use tokio::sync::watch;
 use uuid::Uuid;

@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use novacron_agent::lease::{LeaseClient, LeaseConfig};
-use novacron_agent::pool::HostPools;
+use novacron_agent::cluster::lease::{LeaseClient, LeaseConfig};
+use novacron_agent::storage::pool::HostPools;
 use novacron_agent::{Agent, AgentConfig, AgentHandle, HostFacts, PeerClient, Secrets, Timing};
+use novacron_driver_qemu::{QemuConfig, QemuHypervisor};
 use novacron_host::hardware::Hardware;
-use novacron_host::hypervisor::qemu::{QemuConfig, QemuHypervisor};
-use novacron_host::image::Limits;
 use novacron_host::metrics::HostLoad;
-use novacron_host::storage::QemuImg;
 use novacron_host::watchdog::ProcessWatchdog;
-use novacron_model::node::NodeSpec;
+use novacron_model::cluster::node::NodeSpec;
 use novacron_model::{Keyring, Name};
 use novacron_sim::Options as SimOptions;
+use novacron_storage::QemuImg;
+use novacron_storage::image::Limits;
 use novacron_store::{CommitError, Store};
 
 use crate::cidata::CidataDisks;
@@ -83,8 +83,13 @@ fn timing(config: &Config) -> Timing {
 pub async fn register(store: &dyn Store, node: &Name) -> Result<()> {
     loop {
         let (at, uid) = (store.snapshot(), identity::fresh_uid());
-        let txn =
-            novacron_control::node::register(&at, clock::now(), uid, node, NodeSpec::default())?;
+        let txn = novacron_control::cluster::node::register(
+            &at,
+            clock::now(),
+            uid,
+            node,
+            NodeSpec::default(),
+        )?;
         if txn.is_empty() {
             return Ok(());
         }

@@ -1,6 +1,6 @@
 //! Appends events to the event stream.
 
-use novacron_model::event::{KEEP, STREAM};
+use novacron_model::monitoring::event::{KEEP, STREAM};
 use novacron_model::{Event, Result};
 
 use crate::Txn;

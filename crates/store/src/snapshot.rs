@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use novacron_model::chain::{ChainEntry, Hash};
+use novacron_model::monitoring::chain::{ChainEntry, Hash};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use imbl::{OrdMap, OrdSet};
-use novacron_model::chain::Hash;
+use novacron_model::monitoring::chain::Hash;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 

@@ -11,10 +11,10 @@ use tokio::io;
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use crate::access::Duplex;
+use crate::cluster::rpc::PeerRequest;
+use crate::cluster::rpc::frame::{read_json, write_json};
+use crate::compute::access::Duplex;
 use crate::node::Node;
-use crate::rpc::PeerRequest;
-use crate::rpc::frame::{read_json, write_json};
 
 /// Interval between two updates. Each update makes watchers read again, which keeps the
 /// subscription alive.

@@ -1,6 +1,6 @@
 //! Computes the field-by-field diff of an object for an audit entry.
 
-use novacron_model::audit::AuditChange;
+use novacron_model::monitoring::audit::AuditChange;
 use serde_json::{Map, Value};
 
 use super::Stored;

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use novacron_model::AuditEntry;
-use novacron_model::audit::AuditResult;
+use novacron_model::monitoring::audit::AuditResult;
 
 use crate::auth::Caller;
 use crate::{entropy, trace};

@@ -2,7 +2,7 @@
 //! the request writes the entry, because the node that executes it may be an untrusted worker.
 
 use axum::http::Method;
-use novacron_model::audit::{AuditEntry, AuditResult};
+use novacron_model::monitoring::audit::{AuditEntry, AuditResult};
 use novacron_model::{Scope, key};
 
 use super::Stored;

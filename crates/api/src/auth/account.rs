@@ -1,12 +1,15 @@
 //! Self-service account management: password and two-factor authentication.
 
-use novacron_control::user::account::{change_password as admit_password, set_second_factor};
-use novacron_control::user::sign_in::Account;
-use novacron_model::session::{
+use novacron_control::identity::user::account::{
+    change_password as admit_password, set_second_factor,
+};
+use novacron_control::identity::user::sign_in::Account;
+use novacron_model::identity::password;
+use novacron_model::identity::session::{
     ChangePassword, RecoveryCodes, SecondFactorChoice, SecondFactorOffer,
 };
-use novacron_model::token::TokenPurpose;
-use novacron_model::{Code, Error, User, password};
+use novacron_model::identity::token::TokenPurpose;
+use novacron_model::{Code, Error, User};
 
 use super::sign_in::{confirm, invalid_credentials};
 use super::{Caller, ClientInfo, Credential, totp};

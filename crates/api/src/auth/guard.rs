@@ -8,8 +8,8 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderMap, Method, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use novacron_control::token;
-use novacron_model::token::TokenPurpose;
+use novacron_control::identity::token;
+use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{Code, Error, Token};
 use novacron_store::object;
 

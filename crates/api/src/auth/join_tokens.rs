@@ -1,6 +1,6 @@
 //! Creates join tokens, encoded as the string that a new node is started with.
 
-use novacron_control::join_token;
+use novacron_control::cluster::join_token;
 use novacron_model::request::Draft;
 use novacron_model::{Error, JoinString, JoinToken};
 use serde_json::Value;

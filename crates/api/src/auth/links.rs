@@ -1,9 +1,9 @@
 //! One-time links: for signing a browser in, and for setting a password.
 
-use novacron_control::{token, user};
+use novacron_control::identity::{token, user};
+use novacron_model::identity::session::{ResetPassword, SignInLink};
+use novacron_model::identity::token::{TokenPurpose, TokenSpec};
 use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::session::{ResetPassword, SignInLink};
-use novacron_model::token::{TokenPurpose, TokenSpec};
 use novacron_model::{Code, Error, Seconds, Token, User};
 use novacron_store::object;
 

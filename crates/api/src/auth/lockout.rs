@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use novacron_control::user::backoff::{self, FREE_FOR_ADDRESS, FREE_FOR_USER};
+use novacron_control::identity::user::backoff::{self, FREE_FOR_ADDRESS, FREE_FOR_USER};
 use novacron_model::Time;
-use novacron_model::user::SignInLock;
+use novacron_model::identity::user::SignInLock;
 
 const KEPT_MAX: usize = 10_000;
 

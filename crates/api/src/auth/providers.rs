@@ -17,8 +17,8 @@ mod id_token;
 mod oauth;
 mod oidc;
 
-use novacron_control::provider::sign_in::{self, Profile};
-use novacron_model::provider::{
+use novacron_control::identity::provider::sign_in::{self, Profile};
+use novacron_model::identity::provider::{
     BeginSignIn, ProviderAnswer, ProviderKind, SignInAttempt, SignInProviders,
 };
 use novacron_model::{Code, Error, Object, Provider, Result, Seconds, User};

@@ -1,10 +1,10 @@
 //! Session lifecycle: issuing credentials on sign-in and refresh, and signing out.
 
 use novacron_access::AccessScope;
-use novacron_control::session::{self, LIFETIME, Renewal};
-use novacron_control::user::credentials::Credentials;
-use novacron_model::session::{Account, Session, SessionTokens};
-use novacron_model::token::TokenPurpose;
+use novacron_control::identity::session::{self, LIFETIME, Renewal};
+use novacron_control::identity::user::credentials::Credentials;
+use novacron_model::identity::session::{Account, Session, SessionTokens};
+use novacron_model::identity::token::TokenPurpose;
 use novacron_model::{Code, Error, Token, User};
 use novacron_store::object;
 

@@ -1,13 +1,14 @@
 //! Sign-in by link code, invitation, password or identity provider. A failed sign-in reveals no
 //! reason and takes the same time whether or not the user exists.
 
-use novacron_control::session;
-use novacron_control::user::account::{accept, invited};
-use novacron_control::user::backoff::too_early;
-use novacron_control::user::credentials::PresentedFactor;
-use novacron_control::user::sign_in::{Account, complete_sign_in, refuse};
-use novacron_model::session::SignIn;
-use novacron_model::{Code, Error, Name, Time, User, password};
+use novacron_control::identity::session;
+use novacron_control::identity::user::account::{accept, invited};
+use novacron_control::identity::user::backoff::too_early;
+use novacron_control::identity::user::credentials::PresentedFactor;
+use novacron_control::identity::user::sign_in::{Account, complete_sign_in, refuse};
+use novacron_model::identity::password;
+use novacron_model::identity::session::SignIn;
+use novacron_model::{Code, Error, Name, Time, User};
 
 use super::lockout::Source;
 use super::passwords::DUMMY_HASH;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_control::token::is_valid;
+use novacron_control::identity::token::is_valid;
 use novacron_model::{Token, User, key};
 use novacron_store::{Change, Revision, Selection, object};
 

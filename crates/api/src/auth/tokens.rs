@@ -1,8 +1,8 @@
 //! Creates API tokens, whose secret is shown once.
 
-use novacron_control::token;
+use novacron_control::identity::token;
+use novacron_model::identity::token::TokenPurpose;
 use novacron_model::request::Draft;
-use novacron_model::token::TokenPurpose;
 use novacron_model::{Error, Token};
 use serde_json::Value;
 

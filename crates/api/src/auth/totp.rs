@@ -1,7 +1,7 @@
 //! Two-factor authentication: TOTP codes (RFC 6238) and recovery codes.
 
-use novacron_control::user::credentials::{Credentials, PresentedFactor, SecondFactor};
-use novacron_model::session::SecondFactorOffer;
+use novacron_control::identity::user::credentials::{Credentials, PresentedFactor, SecondFactor};
+use novacron_model::identity::session::SecondFactorOffer;
 use novacron_model::{Code, DataKey, Error, Keyring, Result, Secret, Time};
 use qrcodegen::{QrCode, QrCodeEcc};
 use totp_rs::{Builder, Totp};

@@ -8,7 +8,7 @@ use std::sync::OnceLock;
 
 use axum::http::Method;
 use novacron_access::Permission;
-use novacron_model::history::Stream;
+use novacron_model::monitoring::history::Stream;
 use novacron_model::{Grant, Kind, Organization, Pool, Project, Role, Scope, Token, User};
 
 use crate::graphql::camel;

@@ -2,9 +2,9 @@
 //! and delete them. Also redacts the kinds that tenants share.
 
 use novacron_access::{AccessScope, Permission, Permissions, UserPermissions, permissions_of};
-use novacron_control::user;
-use novacron_model::grant::GRANTEE_INDEX;
-use novacron_model::project::organization_of;
+use novacron_control::identity::user;
+use novacron_model::identity::grant::GRANTEE_INDEX;
+use novacron_model::tenancy::project::organization_of;
 use novacron_model::{
     Code, Error, Grant, Image, Kind, Name, Network, Organization, Pool, Project, Provider, Role,
     Task, Token, User, UserRef, Vm, key,

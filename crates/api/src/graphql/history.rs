@@ -2,8 +2,8 @@
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, ResolverContext, TypeRef};
 use novacron_model::Time;
-use novacron_model::chain::Head;
-use novacron_model::history::{Filter, Stream};
+use novacron_model::monitoring::chain::Head;
+use novacron_model::monitoring::history::{Filter, Stream};
 
 use super::inputs::{argument, text};
 use super::{answered, api, caller, failed, query};

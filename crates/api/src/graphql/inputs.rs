@@ -2,7 +2,8 @@
 
 use async_graphql::dynamic::{InputValue, ResolverContext, TypeRef};
 use async_graphql::{Error, Result};
-use novacron_model::{Scope, project};
+use novacron_model::Scope;
+use novacron_model::tenancy::project;
 use serde_json::{Map, Value};
 
 use super::types::{Shape, camel};

@@ -1,7 +1,7 @@
 //! Placement and balancing queries.
 
 use async_graphql::dynamic::{Field, FieldFuture, FieldValue, TypeRef};
-use novacron_model::placement::Rehearsal;
+use novacron_model::compute::placement::Rehearsal;
 use novacron_model::request::BalanceRequest;
 use novacron_model::{Kind, Scope, Vm};
 

@@ -3,7 +3,7 @@
 
 use std::fmt::Write;
 
-use novacron_model::metrics::Reading;
+use novacron_model::monitoring::metrics::Reading;
 use novacron_model::{Bytes, Node, Object, Vm};
 use novacron_store::object;
 

@@ -1,6 +1,6 @@
 //! Stream history and usage reports.
 
-use novacron_model::history::Stream;
+use novacron_model::monitoring::history::Stream;
 use serde_json::{Map, Value, json};
 
 use super::operation::{Operation, schema_ref};

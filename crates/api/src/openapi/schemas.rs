@@ -3,24 +3,24 @@
 
 use std::collections::BTreeSet;
 
-use novacron_model::catalogue::Catalogue;
-use novacron_model::chain::Verification;
-use novacron_model::image::Uploaded;
-use novacron_model::join_token::NewJoinToken;
-use novacron_model::keyring::KeyStatus;
-use novacron_model::metrics::{FigureList, Figures};
-use novacron_model::placement::{Explanation, Rehearsal};
-use novacron_model::provider::{BeginSignIn, SignInAttempt, SignInProviders};
-use novacron_model::quota::QuotaResource;
+use novacron_model::cluster::join_token::NewJoinToken;
+use novacron_model::cluster::keyring::KeyStatus;
+use novacron_model::compute::placement::{Explanation, Rehearsal};
+use novacron_model::identity::provider::{BeginSignIn, SignInAttempt, SignInProviders};
+use novacron_model::identity::session::{
+    ChangePassword, RecoveryCodes, RefreshSession, SecondFactorChoice, SecondFactorOffer, Session,
+    SignIn, SignInLink,
+};
+use novacron_model::monitoring::chain::Verification;
+use novacron_model::monitoring::metrics::{FigureList, Figures};
 use novacron_model::request::{
     BalanceRequest, DeletePreview, DraftMeta, ExecRequest, ExecResult, NewToken, System, Ticket,
     TicketRequest,
 };
-use novacron_model::session::{
-    ChangePassword, RecoveryCodes, RefreshSession, SecondFactorChoice, SecondFactorOffer, Session,
-    SignIn, SignInLink,
-};
-use novacron_model::usage::{MeterEntry, UsagePeriod, UsageReport};
+use novacron_model::storage::catalogue::Catalogue;
+use novacron_model::storage::image::Uploaded;
+use novacron_model::tenancy::quota::QuotaResource;
+use novacron_model::tenancy::usage::{MeterEntry, UsagePeriod, UsageReport};
 use novacron_model::{AuditEntry, ClusterView, Event, JoinToken, Kind, Meta, NameRule, Token};
 use serde_json::{Map, Value, json};
 

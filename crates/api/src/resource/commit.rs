@@ -1,7 +1,9 @@
 //! Turns a request into a committed transaction: run admission on a snapshot, commit, and retry on
 //! a fresh snapshot if a precondition fails.
 
-use novacron_control::{Admitted, Request, admission, data_key, quota};
+use novacron_control::cluster::data_key;
+use novacron_control::tenancy::quota;
+use novacron_control::{Admitted, Request, admission};
 use novacron_model::{Object, Project, Secret};
 use novacron_store::{CommitError, Txn, object};
 use uuid::Uuid;
@@ -65,7 +67,7 @@ fn decide<T>(
         fresh_uid: &mut entropy::fresh_uid,
         seal: &seal,
         project: project.as_ref(),
-        published: novacron_control::catalogue::Published::default(),
+        published: novacron_control::storage::catalogue::Published::default(),
     };
     let (mut admitted, value) = admit(&mut request)?;
     // A worker has no replica and therefore no quota counters.

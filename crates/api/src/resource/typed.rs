@@ -4,10 +4,12 @@ use std::any::Any;
 use std::marker::PhantomData;
 
 use async_trait::async_trait;
-use novacron_control::{DeleteOptions, Request, Resource, maintenance, pending_image};
-use novacron_model::catalogue::{CatalogueEntry, is_entry};
+use novacron_control::cluster::maintenance;
+use novacron_control::storage::pending_image;
+use novacron_control::{DeleteOptions, Request, Resource};
 use novacron_model::meta::check_name;
 use novacron_model::request::{DeletePreview, Draft};
+use novacron_model::storage::catalogue::{CatalogueEntry, is_entry};
 use novacron_model::task::{Live, TaskSpec, step};
 use novacron_model::{Code, Error, NameRule, Object, Provider, Task, key};
 use novacron_store::{Record, Snapshot, object};

@@ -2,7 +2,8 @@
 
 use axum::Json;
 use axum::response::{IntoResponse, Response};
-use novacron_model::{Error, Event, Level, Project, Time, event};
+use novacron_model::monitoring::event;
+use novacron_model::{Error, Event, Level, Project, Time};
 use novacron_store::{Snapshot, StreamEntry, object};
 use serde_json::{Value, json};
 

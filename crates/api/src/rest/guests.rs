@@ -4,7 +4,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use novacron_model::file_mode::FILE_MODE_HEADER;
+use novacron_model::compute::file_mode::FILE_MODE_HEADER;
 use novacron_model::request::{ExecRequest, ExecResult, is_guest_path};
 use novacron_model::{FileMode, Object, Vm};
 use novacron_store::object;

@@ -3,11 +3,13 @@
 use axum::Json;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use novacron_control::{balance as balances, maintenance, scheduler};
-use novacron_model::balance::Balance;
-use novacron_model::placement::{Explanation, Rehearsal};
+use novacron_control::cluster::maintenance;
+use novacron_control::compute::{balance as balances, scheduler};
+use novacron_model::compute::balance::Balance;
+use novacron_model::compute::placement::{Explanation, Rehearsal};
 use novacron_model::request::BalanceRequest;
-use novacron_model::{Error, Node, Scope, Vm, project};
+use novacron_model::tenancy::project;
+use novacron_model::{Error, Node, Scope, Vm};
 use novacron_store::object;
 
 use super::context::RequestContext;

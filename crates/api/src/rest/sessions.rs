@@ -8,7 +8,7 @@ use axum::extract::{Extension, State};
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use novacron_model::Error;
-use novacron_model::session::{RefreshSession, SignIn};
+use novacron_model::identity::session::{RefreshSession, SignIn};
 
 use super::context::RequestContext;
 use super::payload::Payload;

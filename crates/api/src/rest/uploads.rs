@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Extension, Json};
 use http_body::Body as _;
 use novacron_control::index;
-use novacron_model::image::Uploaded;
+use novacron_model::storage::image::Uploaded;
 use novacron_model::{Code, Error, Image, Object, Task};
 use novacron_store::{Snapshot, object};
 

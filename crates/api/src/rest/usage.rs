@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
-use novacron_control::metering;
-use novacron_model::history::{Filter, Stream};
-use novacron_model::project::organization_of;
-use novacron_model::usage::{
+use novacron_control::tenancy::metering;
+use novacron_model::monitoring::history::{Filter, Stream};
+use novacron_model::tenancy::project::organization_of;
+use novacron_model::tenancy::usage::{
     Consumption, HOUR, MeterEntry, STREAM, UsagePeriod, UsageReport, UsageRow,
 };
 use novacron_model::{Error, Kind, Project, Time};

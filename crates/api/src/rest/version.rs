@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::response::{IntoResponse, Response};
 use novacron_control::Request;
-use novacron_control::member::version;
+use novacron_control::cluster::member::version;
 use novacron_model::Scope;
 use novacron_model::cluster::ClusterVersion;
 

@@ -1,7 +1,8 @@
 //! `GET /v1/watch`: one stream for everything a browser tab shows.
 
 use axum::response::Response;
-use novacron_model::{Kind, Task, project};
+use novacron_model::tenancy::project;
+use novacron_model::{Kind, Task};
 
 use super::context::RequestContext;
 use super::events::Filter;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use novacron_model::event;
+use novacron_model::monitoring::event;
 use novacron_model::task::TaskSpec;
 use novacron_model::{Error, Kind, Task, key};
 use novacron_store::{Change, Compacted, Record, Revision, Selection, Snapshot, Watch};

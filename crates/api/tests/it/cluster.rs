@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use async_trait::async_trait;
 use novacron_api::{Cluster, Invite};
-use novacron_control::member;
+use novacron_control::cluster::member;
 use novacron_model::cluster::{ClusterView, MemberView};
 use novacron_model::{Error, JoinString, Name, Result, Time};
 use novacron_store::Store;

@@ -11,13 +11,13 @@ use bytes::Bytes;
 use futures::StreamExt;
 use novacron_api::gateway::{ByteStream, Content, Duplex};
 use novacron_api::{ApiConfig, Gateway, RateLimits, ServerHandle};
-use novacron_model::catalogue::{Catalogue, CatalogueEntry};
-use novacron_model::image::Uploaded;
-use novacron_model::metrics::{MetricHistory, Reading};
-use novacron_model::node::NodeSpec;
+use novacron_model::cluster::node::NodeSpec;
+use novacron_model::monitoring::metrics::{MetricHistory, Reading};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
+use novacron_model::storage::catalogue::{Catalogue, CatalogueEntry};
+use novacron_model::storage::image::Uploaded;
+use novacron_model::storage::volume::DiskFormat;
 use novacron_model::task::Live;
-use novacron_model::volume::DiskFormat;
 use novacron_model::{
     DataKey, Error, FileMode, Image, Keyring, Name, Object, Project, Result, Time, Vm, Volume, key,
 };
@@ -125,7 +125,8 @@ impl Server {
     pub async fn register(&self, name: &str) {
         let (at, spec) = (self.store.snapshot(), NodeSpec::default());
         let name = Name::new(name).unwrap();
-        let txn = novacron_control::node::register(&at, Time(0), Uuid::now_v7(), &name, spec);
+        let txn =
+            novacron_control::cluster::node::register(&at, Time(0), Uuid::now_v7(), &name, spec);
         self.store.commit(txn.unwrap()).await.unwrap();
     }
 

@@ -1,6 +1,6 @@
 //! The audit, and histories as pages, exports and proofs.
 
-use novacron_model::chain::{ChainEntry, Verifier};
+use novacron_model::monitoring::chain::{ChainEntry, Verifier};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 

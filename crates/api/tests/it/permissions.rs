@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use novacron_access::{Permission, Permissions, Reach};
 use novacron_api::authz::requirements::{self, Requirement};
-use novacron_model::permission::ROLES;
+use novacron_model::identity::permission::ROLES;
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use novacron_model::metrics::{Counters, DiskCounters, Figure, MetricHistory, Reading};
+use novacron_model::monitoring::metrics::{Counters, DiskCounters, Figure, MetricHistory, Reading};
 use novacron_model::{Bytes, MilliCpu, Time};
 use reqwest::{Method, StatusCode};
 use serde_json::{Value, json};

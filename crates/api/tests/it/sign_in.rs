@@ -1,6 +1,6 @@
 //! Signing in with a password, what a session is shown by, and what strangers try.
 
-use novacron_model::user::SignInLock;
+use novacron_model::identity::user::SignInLock;
 use novacron_model::{Seconds, Time};
 use novacron_store::{Store, Txn, object};
 use reqwest::{Method, StatusCode};

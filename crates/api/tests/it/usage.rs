@@ -1,6 +1,6 @@
 //! Reports of usage.
 
-use novacron_model::usage::{HOUR, KEEP, STREAM};
+use novacron_model::tenancy::usage::{HOUR, KEEP, STREAM};
 use novacron_model::{Seconds, Time};
 use novacron_store::{Store, Txn};
 use reqwest::{Method, StatusCode};

@@ -1,6 +1,6 @@
 //! Request credentials: an API token, or a login session that is refreshed before it expires.
 
-use novacron_model::session::{Session, SessionTokens};
+use novacron_model::identity::session::{Session, SessionTokens};
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 

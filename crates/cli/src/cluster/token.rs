@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use clap::{Args, Subcommand};
-use novacron_model::join_token::JoinTokenStatus;
+use novacron_model::cluster::join_token::JoinTokenStatus;
 use novacron_model::{JoinToken, Seconds};
 use serde_json::{Value, json};
 

@@ -5,7 +5,7 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use novacron_model::session::SessionTokens;
+use novacron_model::identity::session::SessionTokens;
 use serde::{Deserialize, Serialize};
 
 use crate::context::address::Address;

@@ -38,7 +38,7 @@ pub async fn set(
 
 /// Prints the changes that take effect only after the guest restarts.
 pub fn print_pending_changes(session: &Session, object: &Value) {
-    let pending = crate::vm::pending(object);
+    let pending = crate::compute::vm::pending(object);
     if session.is_table() && !pending.is_empty() {
         output::note(pending);
     }

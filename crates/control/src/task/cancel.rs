@@ -1,15 +1,17 @@
 //! Task cancellation: rolls back work in progress, or is rejected if that is impossible.
 
+use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::task::Action;
-use novacron_model::vm::{Run, VmState};
 use novacron_model::{Error, Image, Kind, Node, Object, Result, Snapshot, Task, Vm, Volume, key};
 use novacron_store::{Key, Precondition, Txn, object};
 
 use super::goal;
 use crate::admission::{Admitted, Request};
+use crate::cluster::maintenance;
+use crate::compute::{migration, vm};
 use crate::events::display_ref;
 use crate::index::OPEN;
-use crate::{image, maintenance, migration, storage_placement, vm, volume};
+use crate::storage::{image, storage_placement, volume};
 
 /// Requests cancellation. The task ends once its work is rolled back.
 pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted> {

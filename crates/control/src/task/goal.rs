@@ -14,20 +14,20 @@
 //! | delete | gone |
 //! | drain | nothing runs on the node; for a node, restore: all drained VMs are back |
 
-use novacron_model::image::ImageState;
-use novacron_model::snapshot::SnapshotState;
+use novacron_model::compute::vm::{ExitCause, Run, Runtime, VmState};
+use novacron_model::storage::image::ImageState;
+use novacron_model::storage::snapshot::SnapshotState;
+use novacron_model::storage::volume::VolumeState;
 use novacron_model::task::Action;
-use novacron_model::vm::{ExitCause, Run, Runtime, VmState};
-use novacron_model::volume::VolumeState;
 use novacron_model::{
     Code, Error, Image, Kind, Node, Object, Result, Snapshot, Task, Time, Vm, Volume,
 };
 use novacron_store::{Snapshot as At, object};
 
 use crate::admission::ProjectRef;
+use crate::cluster::maintenance;
 use crate::events::display_ref;
-use crate::maintenance;
-use crate::pending_image::{self, SourceState};
+use crate::storage::pending_image::{self, SourceState};
 
 mod attachment;
 

@@ -1,7 +1,8 @@
 //! What is refused, in which words, and what is filled in.
 
 use expect_test::{Expect, expect};
-use novacron_control::{Resource, vm};
+use novacron_control::Resource;
+use novacron_control::compute::vm;
 use novacron_model::request::{AttachRequest, DetachRequest, DraftMeta};
 use novacron_model::{Bytes, Image, Name, Network, Node, Pool, Project, Task, Token, Vm, Volume};
 use serde_json::{Value, json};

@@ -1,10 +1,10 @@
 //! Agents without faults: each look does all that is wanted of every node.
 
-use novacron_model::vm::runtime::OrdersDone;
-use novacron_model::vm::{
+use novacron_model::compute::vm::runtime::OrdersDone;
+use novacron_model::compute::vm::{
     Exit, ExitCause, Migration, MigrationSide, MigrationStep, Run, Runtime, SideState, VmState,
 };
-use novacron_model::volume::{VolumeData, VolumeState};
+use novacron_model::storage::volume::{VolumeData, VolumeState};
 use novacron_model::{Image, Kind, Object, Snapshot, Vm, Volume, key};
 use novacron_store::{Key, Txn, object};
 use serde_json::json;

@@ -1,7 +1,8 @@
 //! Nodes that differ, and the few moves that help.
 
-use novacron_control::{balance, capacity, task};
-use novacron_model::balance::Balance;
+use novacron_control::compute::{balance, capacity};
+use novacron_control::task;
+use novacron_model::compute::balance::Balance;
 use novacron_model::request::BalanceRequest;
 use novacron_model::{Bytes, Project, Result, Vm};
 use serde_json::{Value, json};

@@ -2,9 +2,9 @@
 
 use expect_test::expect;
 use novacron_control::{self as control, Resource, task};
-use novacron_model::image::{ImageSource, ImageState};
+use novacron_model::compute::vm::VmState;
 use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::vm::VmState;
+use novacron_model::storage::image::{ImageSource, ImageState};
 use novacron_model::{Bytes, Image, Task, Vm, Volume};
 use novacron_store::CommitError;
 use serde_json::{Value, json};
@@ -46,7 +46,10 @@ fn a_vm_waits_for_the_image_that_it_brings() {
     assert_eq!(state(&world, "web"), waiting);
     assert_eq!(world.outcome(task), "running");
     let target = world.task(task).spec;
-    assert_eq!(control::pending_image::awaited_by(&world.at(), &target), Some(image.meta.uid));
+    assert_eq!(
+        control::storage::pending_image::awaited_by(&world.at(), &target),
+        Some(image.meta.uid)
+    );
 
     arrives(&mut world, "disk", Bytes::gib(12));
     assert_eq!(state(&world, "web").0, VmState::Running);

@@ -1,9 +1,10 @@
 //! Clones of volumes and VMs: what is refused, what waits, what stays until a copy is ready.
 
 use expect_test::{Expect, expect};
-use novacron_control::{DeleteOptions, vm};
+use novacron_control::DeleteOptions;
+use novacron_control::compute::vm;
+use novacron_model::compute::vm::Run;
 use novacron_model::request::{CloneRequest, RestoreRequest, StopRequest};
-use novacron_model::vm::Run;
 use novacron_model::{Bytes, Error, Image, Name, Snapshot, Vm, Volume};
 use novacron_store::CommitError;
 use serde_json::{Value, json};
@@ -178,7 +179,7 @@ fn a_snapshot_of_a_running_vm_is_cloned() {
     let task = clone(&mut world, "web2", Some("before")).unwrap();
     let copy = world.get::<Volume>("web2-root").meta.uid;
     let spec = world.task(task).spec;
-    let awaited = novacron_control::pending_image::awaited_by(&world.at(), &spec);
+    let awaited = novacron_control::storage::pending_image::awaited_by(&world.at(), &spec);
     assert_eq!(awaited, Some(copy), "its progress is the task's");
     let kept = expect![[
         r#"conflict snapshot "web.before" is being copied into volume "web2-data", volume "web2-root"; wait until the copy is ready, or delete it"#

@@ -1,9 +1,9 @@
 //! Why a VM is where it is, why not elsewhere, and where it would go without its node.
 
 use expect_test::{Expect, expect};
-use novacron_control::scheduler::{explain, without};
-use novacron_model::node::NodeReport;
-use novacron_model::placement::{Explanation, NodeFit};
+use novacron_control::compute::scheduler::{explain, without};
+use novacron_model::cluster::node::NodeReport;
+use novacron_model::compute::placement::{Explanation, NodeFit};
 use novacron_model::{Bytes, Node, Project, Vm};
 use serde_json::json;
 

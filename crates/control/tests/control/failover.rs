@@ -1,10 +1,10 @@
 //! A node is lost, and its VMs go elsewhere or say why not.
 
 use expect_test::{Expect, expect};
-use novacron_model::node::{Health, NodeState};
-use novacron_model::pool::{PoolNode, PoolUsage};
+use novacron_model::cluster::node::{Health, NodeState};
+use novacron_model::compute::vm::VmState;
 use novacron_model::request::StopRequest;
-use novacron_model::vm::VmState;
+use novacron_model::storage::pool::{PoolNode, PoolUsage};
 use novacron_model::{Bytes, Group, Name, Node, Object, Pool, Result, Vm, Volume};
 use novacron_store::{Key, Txn, object};
 use serde_json::{Value, json};
@@ -110,13 +110,15 @@ fn a_guest_that_may_run_on_is_not_started_elsewhere() {
     runtime.leased = false;
     world.report(&world.key::<Vm>("free"), "runtime", &runtime);
     let stop = StopRequest::default();
-    world.verb("down", |request, vm| novacron_control::vm::stop(request, vm, &stop)).unwrap();
+    world
+        .verb("down", |request, vm| novacron_control::compute::vm::stop(request, vm, &stop))
+        .unwrap();
     world.run();
     call(&mut world, "a", NodeState::Lost);
     world.settle();
     let nodes = ["bound", "free", "down"].map(|name| place(&world, name).0);
     assert_eq!(nodes, ["b", "a", "a"]);
-    world.verb("down", novacron_control::vm::start).unwrap();
+    world.verb("down", novacron_control::compute::vm::start).unwrap();
     world.settle();
     assert_eq!(place(&world, "down").0, "b", "whoever wants it up gets it up");
 }
@@ -128,7 +130,9 @@ fn a_vm_that_has_left_the_node_before_is_not_started_elsewhere() {
     world.add_node("b", 8, Bytes::gib(32));
     world.add_node("c", 8, Bytes::gib(16));
     let to = serde_json::from_value(json!({"to": "b"})).unwrap();
-    world.verb("web", |request, vm| novacron_control::vm::migrate(request, vm, &to)).unwrap();
+    world
+        .verb("web", |request, vm| novacron_control::compute::vm::migrate(request, vm, &to))
+        .unwrap();
     while place(&world, "web").0 == "a" {
         world.settle();
         super::agent::work(&mut world);
@@ -178,7 +182,7 @@ fn share(world: &mut World) -> Value {
 
 fn fence(world: &mut World, node: &str) -> Result<()> {
     let node = world.get::<Node>(node);
-    world.ask(|request| novacron_control::fence::fence(request, &node)).map(drop)
+    world.ask(|request| novacron_control::cluster::fence::fence(request, &node)).map(drop)
 }
 
 #[test]
@@ -190,7 +194,9 @@ fn vms_of_a_fenced_node_start_elsewhere_whatever_they_say_and_local_disks_hold_t
     launch(&mut world, "win", &json!({"tpm": true}));
     launch(&mut world, "down", &json!({}));
     let stop = StopRequest::default();
-    world.verb("down", |request, vm| novacron_control::vm::stop(request, vm, &stop)).unwrap();
+    world
+        .verb("down", |request, vm| novacron_control::compute::vm::stop(request, vm, &stop))
+        .unwrap();
     world.run();
     world.add_node("b", 8, Bytes::gib(32));
     call(&mut world, "a", NodeState::Lost);
@@ -209,7 +215,7 @@ fn vms_of_a_fenced_node_start_elsewhere_whatever_they_say_and_local_disks_hold_t
         win on a: node "a" is fenced; its TPM state is stored on that node"#]],
     );
     assert_eq!(place(&world, "web"), ("b".into(), 2));
-    world.verb("down", novacron_control::vm::start).unwrap();
+    world.verb("down", novacron_control::compute::vm::start).unwrap();
     world.settle();
     assert_eq!(place(&world, "down").0, "b", "whoever wants it up gets it up");
 }
@@ -234,7 +240,8 @@ fn only_a_node_that_is_lost_is_fenced_and_only_for_that_loss() {
     call(&mut world, "a", NodeState::Ready);
     world.behind = Some(late);
     let node = world.get::<Node>("a");
-    let admitted = world.admit(|request| novacron_control::fence::fence(request, &node)).unwrap();
+    let admitted =
+        world.admit(|request| novacron_control::cluster::fence::fence(request, &node)).unwrap();
     world.behind = None;
     assert!(world.commit(&admitted.txn).is_err(), "it answers again in that moment");
 
@@ -303,8 +310,9 @@ fn only_what_other_nodes_reach_can_be_started_there() {
     launch(&mut world, "db", &json!({"ha": "restart", "disks": shared}));
     world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
     let attach = serde_json::from_value(json!({"volume": "data"})).unwrap();
-    let refused =
-        says(world.verb("db", |request, vm| novacron_control::vm::attach(request, vm, &attach)));
+    let refused = says(
+        world.verb("db", |request, vm| novacron_control::compute::vm::attach(request, vm, &attach)),
+    );
     assert!(refused.starts_with(r#"conflict volume: disk "data" is on local pool"#), "{refused}");
     call(&mut world, "a", NodeState::Lost);
     world.settle();

@@ -5,11 +5,12 @@ use std::fmt::Write as _;
 use std::sync::Arc;
 
 use novacron_control::{self as control, Admitted, DeleteOptions, Request, Resource};
-use novacron_model::node::{Cell, HypervisorReport, NodeReport, NodeSpec};
+use novacron_model::cluster::node::{Cell, HypervisorReport, NodeReport, NodeSpec};
+use novacron_model::monitoring::event;
 use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::{
     Bytes, Error, Event, Image, Kind, Meta, Name, Node, Object, Project, Result, Secret, Snapshot,
-    Task, Time, Vm, Volume, event, key,
+    Task, Time, Vm, Volume, key,
 };
 use novacron_store::{CommitError, Key, Snapshot as At, State, Txn, object};
 use serde_json::{Value, json};
@@ -64,7 +65,7 @@ impl World {
         let uid = self.fresh_uid();
         let name = Name::new(name).unwrap();
         let spec = NodeSpec::default();
-        let txn = control::node::register(&self.at(), self.now, uid, &name, spec).unwrap();
+        let txn = control::cluster::node::register(&self.at(), self.now, uid, &name, spec).unwrap();
         self.commit(&txn).unwrap();
         let driver = HypervisorReport {
             driver: "sim".into(),
@@ -192,10 +193,10 @@ impl World {
             fresh_uid: &mut || self.fresh_uid(),
             seal: &seal,
             project: Some(&project),
-            published: control::catalogue::Published::default(),
+            published: control::storage::catalogue::Published::default(),
         };
         let mut admitted = admit(&mut request)?;
-        control::quota::charge(&at, &mut admitted.txn, now)?;
+        control::tenancy::quota::charge(&at, &mut admitted.txn, now)?;
         Ok(admitted)
     }
 

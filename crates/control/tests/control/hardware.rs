@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use novacron_control::DeleteOptions;
-use novacron_control::vm;
+use novacron_control::compute::vm;
 use novacron_model::Vm;
 use novacron_model::request::{AttachRequest, DetachRequest, StopRequest};
 use serde_json::{Value, json};
@@ -91,7 +91,7 @@ fn a_guest_that_is_ending_holds_what_it_was_given() {
     set(&mut world, &json!({"nics": [], "memory": GIB}));
     let family = world.key::<Vm>("web");
     let mut runtime = world.get::<Vm>("web").status.runtime.unwrap();
-    runtime.state = novacron_model::vm::VmState::Stopping;
+    runtime.state = novacron_model::compute::vm::VmState::Stopping;
     for hardware in [runtime.hardware.clone(), None] {
         runtime.hardware = hardware;
         world.report(&family, "runtime", &runtime);

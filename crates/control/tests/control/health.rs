@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use novacron_control::health::{LeaseTable, begin, is_current};
-use novacron_model::member::{MemberRole, MemberSpec, MemberStatus};
-use novacron_model::node::Absence;
-use novacron_model::node::NodeState::{self, Lost, Ready, Suspect, Unknown};
+use novacron_control::cluster::health::{LeaseTable, begin, is_current};
+use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus};
+use novacron_model::cluster::node::Absence;
+use novacron_model::cluster::node::NodeState::{self, Lost, Ready, Suspect, Unknown};
 use novacron_model::{Member, Node, Object, Seconds};
 use novacron_store::{CommitError, Revision, Txn, object};
 use serde_json::json;

@@ -1,9 +1,9 @@
 //! Volumes that come to a VM and leave it while its guest runs.
 
 use expect_test::expect;
-use novacron_control::vm;
+use novacron_control::compute::vm;
+use novacron_model::compute::vm::{DiskBus, RefusedChange, Runtime, VmSpec};
 use novacron_model::request::{AttachRequest, DetachRequest, StopRequest};
-use novacron_model::vm::{DiskBus, RefusedChange, Runtime, VmSpec};
 use novacron_model::{Code, Error, Image, Name, Result, Snapshot, Vm, Volume};
 use serde_json::json;
 use uuid::Uuid;

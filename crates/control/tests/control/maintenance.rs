@@ -1,11 +1,13 @@
 //! A node gives its VMs away and gets them back.
 
 use expect_test::expect;
-use novacron_control::{capacity, maintenance, task, vm};
-use novacron_model::node::NodeState;
+use novacron_control::cluster::maintenance;
+use novacron_control::compute::{capacity, vm};
+use novacron_control::task;
+use novacron_model::cluster::node::NodeState;
+use novacron_model::compute::vm::migration::DEPARTURE;
+use novacron_model::compute::vm::{MigrationSide, Run, SideState, VmState};
 use novacron_model::request::{DrainRequest, MigrateRequest};
-use novacron_model::vm::migration::DEPARTURE;
-use novacron_model::vm::{MigrationSide, Run, SideState, VmState};
 use novacron_model::{Bytes, Error, Name, Node, Object, Result, Task, Vm};
 use serde_json::{Value, json};
 use uuid::Uuid;

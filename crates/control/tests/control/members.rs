@@ -1,13 +1,14 @@
 //! Nodes join, vote, and leave.
 
 use expect_test::expect;
-use novacron_control::member::{self, Joining, version};
-use novacron_control::{Admitted, join_token};
-use novacron_model::join_token::JoinTokenSpec;
-use novacron_model::member::MemberRole;
-use novacron_model::node::NodeState;
+use novacron_control::Admitted;
+use novacron_control::cluster::join_token;
+use novacron_control::cluster::member::{self, Joining, version};
+use novacron_model::cluster::join_token::JoinTokenSpec;
+use novacron_model::cluster::member::MemberRole;
+use novacron_model::cluster::node::NodeState;
+use novacron_model::compute::vm::begin_era;
 use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::vm::begin_era;
 use novacron_model::{
     Bytes, Error, Image, JoinToken, Member, Name, Node, Result, Seconds, Time, Vm, Volume,
 };
@@ -398,7 +399,7 @@ fn a_witness_is_given_nothing_to_run() {
     let nodes = world.list::<Node>();
     let held = |name: &str| {
         let node = nodes.iter().find(|node| node.name() == name).unwrap();
-        novacron_control::capacity::allocated(&world.at(), node.name()).vms
+        novacron_control::compute::capacity::allocated(&world.at(), node.name()).vms
     };
     assert_eq!(["n1", "n2", "n3"].map(held), [0, 3, 0]);
     expect![[r#"conflict node "n2" runs 3 VMs; move or delete them first"#]]

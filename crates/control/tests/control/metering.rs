@@ -1,7 +1,7 @@
 //! Meters: what counts, and that no hour does twice.
 
-use novacron_control::metering;
-use novacron_model::usage::{MeterEntry, STREAM};
+use novacron_control::tenancy::metering;
+use novacron_model::tenancy::usage::{MeterEntry, STREAM};
 use novacron_model::{Vm, Volume};
 use serde_json::json;
 

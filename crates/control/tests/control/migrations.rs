@@ -1,10 +1,11 @@
 //! VMs go to other nodes: who may, where to, step by step, and back.
 
 use expect_test::expect;
-use novacron_control::{Admitted, Request, capacity, task, vm};
+use novacron_control::compute::{capacity, vm};
+use novacron_control::{Admitted, Request, task};
+use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, Pace, SWITCH};
+use novacron_model::compute::vm::{MigrationMode, MigrationSide, MigrationStep, SideState};
 use novacron_model::request::{MigrateRequest, StopRequest};
-use novacron_model::vm::migration::{ARRIVAL, DEPARTURE, Pace, SWITCH};
-use novacron_model::vm::{MigrationMode, MigrationSide, MigrationStep, SideState};
 use novacron_model::{Bytes, Error, Group, Name, Object, Result, Seconds, Task, Vm, key};
 use novacron_store::{Key, Txn};
 use serde_json::json;

@@ -1,8 +1,8 @@
 //! Which NUMA cells and which CPUs VMs get, and why some get none.
 
 use expect_test::{Expect, expect};
-use novacron_control::scheduler::explain;
-use novacron_model::node::{Health, NodeState};
+use novacron_control::compute::scheduler::explain;
+use novacron_model::cluster::node::{Health, NodeState};
 use novacron_model::{Bytes, Node, Vm};
 use novacron_store::{Txn, object};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ fn create(world: &mut World, name: &str, gib: u64, spec: &Value) {
 fn check(world: &World, expect: &Expect) {
     let line = |vm: &novacron_model::Object<Vm>| {
         let placement = vm.status.placement.clone().unwrap_or_default();
-        let share = |share: &novacron_model::vm::CellShare| {
+        let share = |share: &novacron_model::compute::vm::CellShare| {
             let (gib, own) = (share.memory.0 >> 30, share.pinned.to_string());
             let own = if own.is_empty() { own } else { format!(" on {own}") };
             format!("{}: {} CPUs{own}, {gib} GiB", share.cell, share.cpus)
@@ -212,7 +212,7 @@ fn a_node_where_a_vm_lies_together_suits_it_better() {
     }
     create(&mut world, "d", 4, &json!({}));
     let explanation = explain(&world.at(), &world.get::<Vm>("d")).unwrap();
-    let line = |fit: &novacron_model::placement::NodeFit| {
+    let line = |fit: &novacron_model::compute::placement::NodeFit| {
         let numa = fit.scores.iter().find(|score| score.name == "numa").unwrap();
         format!("{} {}", fit.node, numa.points)
     };

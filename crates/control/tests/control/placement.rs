@@ -1,9 +1,10 @@
 //! Where VMs, volumes and images go, and why some wait.
 
 use expect_test::{Expect, expect};
-use novacron_control::{pending_image, related};
-use novacron_model::pool::{PoolNode, PoolUsage};
-use novacron_model::volume::Location;
+use novacron_control::related;
+use novacron_control::storage::pending_image;
+use novacron_model::storage::pool::{PoolNode, PoolUsage};
+use novacron_model::storage::volume::Location;
 use novacron_model::{Bytes, Image, Kind, Name, Node, Object, Pool, Vm, Volume};
 use novacron_store::{Key, Txn, object};
 use serde_json::json;

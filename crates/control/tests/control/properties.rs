@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use novacron_control::{Resource, capacity, maintenance, plan_all, task, vm};
+use novacron_control::cluster::maintenance;
+use novacron_control::compute::{capacity, vm};
+use novacron_control::{Resource, plan_all, task};
 use novacron_model::request::{
     AttachRequest, DetachRequest, DrainRequest, MigrateRequest, StopRequest,
 };

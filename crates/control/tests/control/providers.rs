@@ -1,7 +1,8 @@
 //! Sign-ins by a provider, beside whatever else happens at that moment or long after.
 
-use novacron_control::provider::sign_in::{Profile, complete_sign_in};
-use novacron_control::{Resource, token};
+use novacron_control::Resource;
+use novacron_control::identity::provider::sign_in::{Profile, complete_sign_in};
+use novacron_control::identity::token;
 use novacron_model::{Grant, Project, Provider, Quota, Token, User};
 use novacron_store::Txn;
 use serde_json::json;

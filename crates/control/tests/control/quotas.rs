@@ -2,7 +2,7 @@
 
 use expect_test::expect;
 use novacron_control::audit;
-use novacron_model::quota::{QuotaResource, QuotaSubject};
+use novacron_model::tenancy::quota::{QuotaResource, QuotaSubject};
 use novacron_model::{Group, Project, Quota, Seconds, User, Vm, Volume};
 use novacron_store::{CounterAdd, Precondition, Put, Txn};
 use serde_json::json;

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use expect_test::expect;
-use novacron_control::{plan_all, vm};
+use novacron_control::compute::vm;
+use novacron_control::plan_all;
+use novacron_model::compute::vm::schedule::{Cadence, ScheduledRun};
 use novacron_model::request::RestoreRequest;
-use novacron_model::snapshot::SnapshotState;
-use novacron_model::vm::schedule::{Cadence, ScheduledRun};
+use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::{Code, Error, Name, Snapshot, Time, Vm};
 use novacron_store::Key;
 use proptest::prelude::*;

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use novacron_control::scheduler::explain;
+use novacron_control::compute::scheduler::explain;
 use novacron_control::{Plan, Planners, object_keys, plan_all};
-use novacron_model::vm::Placement;
+use novacron_model::compute::vm::Placement;
 use novacron_model::{Bytes, Group, Node, Project, Vm, key};
 use novacron_store::Key;
 use proptest::prelude::*;

@@ -1,9 +1,10 @@
 //! VMs are moved with disks that lie on their node alone.
 
-use novacron_control::{capacity, maintenance, member, vm};
-use novacron_model::pool::{PoolNode, PoolUsage};
+use novacron_control::cluster::{maintenance, member};
+use novacron_control::compute::{capacity, vm};
+use novacron_model::compute::vm::{LeftFile, MigrationStep, VmState};
 use novacron_model::request::{DrainRequest, MigrateRequest, StopRequest};
-use novacron_model::vm::{LeftFile, MigrationStep, VmState};
+use novacron_model::storage::pool::{PoolNode, PoolUsage};
 use novacron_model::{Bytes, Name, Node, Object, Pool, Result, Snapshot, Task, Vm, Volume};
 use serde_json::json;
 use uuid::Uuid;

@@ -1,9 +1,10 @@
 //! How tasks end, are cancelled and are forgotten.
 
 use expect_test::expect;
-use novacron_control::{Resource, object_keys, plan_all, task, vm};
+use novacron_control::compute::vm;
+use novacron_control::{Resource, object_keys, plan_all, task};
+use novacron_model::compute::vm::{Run, VmState};
 use novacron_model::request::StopRequest;
-use novacron_model::vm::{Run, VmState};
 use novacron_model::{Bytes, Image, Snapshot, Task, Vm, Volume};
 use novacron_store::{Key, Put, Txn};
 use serde_json::value::to_raw_value;

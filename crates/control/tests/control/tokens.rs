@@ -1,10 +1,11 @@
 //! Tokens, sign-in and sessions; events of users' deeds; the recount of counters.
 
 use expect_test::expect;
-use novacron_control::session::{self, Renewal};
-use novacron_control::{Request, audit, token};
+use novacron_control::identity::session::{self, Renewal};
+use novacron_control::identity::token;
+use novacron_control::{Request, audit};
+use novacron_model::identity::token::{TokenPurpose, TokenSpec};
 use novacron_model::request::{Draft, DraftMeta};
-use novacron_model::token::{TokenPurpose, TokenSpec};
 use novacron_model::{Seconds, Token, Vm};
 use novacron_store::{CounterAdd, Txn};
 use serde_json::json;
@@ -104,7 +105,7 @@ fn every_deed_is_an_event_with_its_actor() {
     world.create::<Vm>("web", json!({"nics": []})).unwrap();
     world.run();
     world.set::<Vm>("web", &json!({"cpus": 1})).unwrap();
-    world.verb("web", novacron_control::vm::start).unwrap();
+    world.verb("web", novacron_control::compute::vm::start).unwrap();
     world.run();
     world.delete::<Vm>("web", true).unwrap();
     world.run();

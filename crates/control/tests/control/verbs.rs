@@ -1,10 +1,11 @@
 //! Verbs of a VM, and the spec that follows what happened.
 
 use expect_test::{Expect, expect};
-use novacron_control::vm;
+use novacron_control::compute::vm;
+use novacron_model::compute::vm::runtime::Failure;
+use novacron_model::compute::vm::{Run, Runtime, VmState};
 use novacron_model::request::{RestoreRequest, StopRequest};
 use novacron_model::task::Action;
-use novacron_model::vm::{Run, Runtime, VmState, runtime::Failure};
 use novacron_model::{Code, Error, Name, Seconds, Snapshot, Vm};
 use serde_json::json;
 

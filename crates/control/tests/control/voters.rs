@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use novacron_control::member::{Candidate, voters};
-use novacron_model::member::MemberRole;
+use novacron_control::cluster::member::{Candidate, voters};
+use novacron_model::cluster::member::MemberRole;
 use proptest::prelude::*;
 
 /// `a`uto, `v`oter, `w`itness or wor`k`er, numbered from 1; a digit behind it is its zone, `!` one

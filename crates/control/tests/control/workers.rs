@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use novacron_control::worker::WorkerPolicy;
+use novacron_control::cluster::worker::WorkerPolicy;
+use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, SWITCH};
 use novacron_model::request::MigrateRequest;
-use novacron_model::vm::migration::{ARRIVAL, DEPARTURE, SWITCH};
 use novacron_model::{Bytes, Name, Node, Pool, Project, Snapshot, Task, Vm, Volume, key};
 use novacron_store::view::ViewPolicy;
 use novacron_store::{CounterAdd, Key, Precondition, Put, Txn};
@@ -131,7 +131,9 @@ fn the_target_of_a_migration_commits_the_switch_that_was_laid_ready_and_no_other
     let from = world.get::<Vm>("app").status.placement.unwrap().node.unwrap();
     let to = if from.as_str() == "n1" { "n2" } else { "n1" };
     let body = MigrateRequest { to: Name::new(to).ok(), ..MigrateRequest::default() };
-    world.verb("app", |request, vm| novacron_control::vm::migrate(request, vm, &body)).unwrap();
+    world
+        .verb("app", |request, vm| novacron_control::compute::vm::migrate(request, vm, &body))
+        .unwrap();
     world.settle();
     let family = world.key::<Vm>("app");
     let task = world.get::<Vm>("app").status.migration.unwrap().task;

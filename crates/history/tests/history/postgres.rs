@@ -46,7 +46,7 @@ async fn a_mirror_catches_up_with_whatever_happens_to_its_server() {
 async fn reaches(server: &Postgres, count: u64) {
     loop {
         if let Ok(database) = Database::url(&server.url()).await {
-            let newest = database.newest(novacron_model::history::Stream::Audit).await;
+            let newest = database.newest(novacron_model::monitoring::history::Stream::Audit).await;
             database.close().await;
             if newest.is_ok_and(|newest| newest.is_some_and(|newest| newest.sequence == count)) {
                 return;

@@ -1,7 +1,7 @@
 //! Copying from the store to a database, including after either is restored to an older state.
 
 use novacron_history::backfill;
-use novacron_model::history::{Filter, Stream};
+use novacron_model::monitoring::history::{Filter, Stream};
 use novacron_model::{Level, Time};
 use novacron_store::Store;
 

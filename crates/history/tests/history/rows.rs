@@ -1,7 +1,7 @@
 //! The hash chain detects rows that were changed directly in the database file.
 
 use novacron_model::Time;
-use novacron_model::history::Stream;
+use novacron_model::monitoring::history::Stream;
 use novacron_store::Store;
 
 use crate::state::{copy, embedded, file, lived, run, verify};

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use novacron_history::Database;
-use novacron_model::audit::{AuditEntry, AuditResult};
-use novacron_model::chain::Verification;
-use novacron_model::history::Stream;
-use novacron_model::{ObjectRef, ProjectName, Time, audit};
+use novacron_model::monitoring::audit;
+use novacron_model::monitoring::audit::{AuditEntry, AuditResult};
+use novacron_model::monitoring::chain::Verification;
+use novacron_model::monitoring::history::Stream;
+use novacron_model::{ObjectRef, ProjectName, Time};
 use novacron_store::{MemStore, Snapshot, Store, Txn};
 use sqlx::AssertSqlSafe;
 use sqlx::any::AnyPoolOptions;

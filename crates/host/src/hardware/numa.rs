@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use novacron_model::CpuSet;
-use novacron_model::node::Cell;
+use novacron_model::cluster::node::Cell;
 use novacron_model::units::Bytes;
 
 /// Lists the cells under the sysfs root `sys`, sorted by number, each with its `usable` CPUs. Empty

@@ -14,11 +14,11 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use novacron_model::lease::Lease;
+use novacron_model::cluster::lease::Lease;
 use rustix::fs::{FlockOperation, flock};
 use uuid::Uuid;
 
-use crate::Handle;
+use novacron_driver::Handle;
 
 const GUESTS: &str = "guests";
 const ENDED: &str = "ended";

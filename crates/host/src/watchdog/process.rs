@@ -7,14 +7,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use novacron_model::lease::Lease;
+use novacron_model::cluster::lease::Lease;
 use novacron_model::{Error, Result};
 
 use super::FencingWatchdog;
 use super::files::{Files, Guest};
 use super::watch::PLACES;
-use crate::Handle;
 use crate::hardware::{boot_id, since_boot};
+use novacron_driver::Handle;
 
 type Start = dyn Fn(u8) -> io::Result<()> + Send + Sync;
 

@@ -3,8 +3,8 @@
 use std::time::Instant;
 
 use anyhow::{Result, ensure};
-use novacron_control::scheduler::Simulation;
-use novacron_model::project::PlacementPolicy;
+use novacron_control::compute::scheduler::Simulation;
+use novacron_model::tenancy::project::PlacementPolicy;
 
 use crate::fleet::{self, Size};
 use crate::trace::Arrivals;

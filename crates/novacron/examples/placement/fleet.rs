@@ -3,8 +3,8 @@
 use anyhow::{Result, anyhow};
 use novacron_agent::Clock;
 use novacron_control as control;
-use novacron_model::node::{HypervisorReport, NodeReport, NodeSpec};
-use novacron_model::vm::{VmSpec, VmStatus};
+use novacron_model::cluster::node::{HypervisorReport, NodeReport, NodeSpec};
+use novacron_model::compute::vm::{VmSpec, VmStatus};
 use novacron_model::{Bytes, Name, Node, Object, Vm, key};
 use novacron_sim::SystemClock;
 use novacron_store::{Snapshot, State, Txn, object};
@@ -39,7 +39,7 @@ pub fn node(number: usize, size: Size) -> Result<Txn> {
     let name = name(number)?;
     let spec = NodeSpec { cpu_overcommit: 1.0, memory_reserved: Bytes(0), ..NodeSpec::default() };
     let mut txn =
-        control::node::register(&nothing, SystemClock.now(), Uuid::now_v7(), &name, spec)?;
+        control::cluster::node::register(&nothing, SystemClock.now(), Uuid::now_v7(), &name, spec)?;
     let family = key::object::<Node>(None, name.as_str());
     object::put_section(&mut txn, &nothing, &family, "report", &report(&name, size), Vec::new())?;
     Ok(txn)

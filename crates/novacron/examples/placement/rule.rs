@@ -1,8 +1,8 @@
 //! Which host a VM gets.
 
 use anyhow::{Context, Result, bail};
-use novacron_control::scheduler::Simulation;
-use novacron_model::project::PlacementPolicy;
+use novacron_control::compute::scheduler::Simulation;
+use novacron_model::tenancy::project::PlacementPolicy;
 use novacron_model::{Bytes, Object, Vm};
 
 use crate::fleet::{self, Size};

@@ -16,7 +16,7 @@ pub fn advertised(given: Option<&str>, bound: SocketAddr) -> Result<String> {
     }
     let address =
         if given.contains(':') { given.to_owned() } else { format!("{given}:{}", bound.port()) };
-    novacron_model::member::check_address("advertise", &address)?;
+    novacron_model::cluster::member::check_address("advertise", &address)?;
     Ok(address)
 }
 

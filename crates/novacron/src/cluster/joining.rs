@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail};
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
-use novacron_model::join_string::JoinString;
+use novacron_model::cluster::join_string::JoinString;
 use novacron_model::{Image, Kind, Name, Vm, Volume};
 use novacron_pki::{ANY_MEMBER, MemberKey};
 use novacron_raft::transport::{connect_pinned, full};

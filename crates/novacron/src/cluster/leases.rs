@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use http_body_util::{BodyExt, Limited};
 use hyper::Request;
 use hyper::body::Incoming;
-use novacron_agent::lease::{LeaseClient, RenewResponse};
+use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
 use novacron_leader::LeaseResponse;
 use novacron_model::Member as Listed;
 use novacron_pki::member_name;

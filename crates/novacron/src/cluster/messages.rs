@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use novacron_model::member::MemberRole;
+use novacron_model::cluster::member::MemberRole;
 use novacron_model::{Name, Secret};
 use novacron_store::view::ViewVersion;
 use novacron_store::{Key, Revision, Txn, version};

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
+use novacron_control::cluster::member::{register, start_over, version};
 use novacron_control::commit_error;
-use novacron_control::member::{register, start_over, version};
 use novacron_model::{Name, Result};
 use novacron_store::version::KNOWN;
 use novacron_store::{CommitError, Snapshot, Store, Txn};

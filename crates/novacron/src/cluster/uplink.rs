@@ -13,7 +13,7 @@ use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::{Request, Response, StatusCode};
 use novacron_agent::Secrets;
-use novacron_agent::lease::{LeaseClient, RenewResponse};
+use novacron_agent::cluster::lease::{LeaseClient, RenewResponse};
 use novacron_api::{Upstream, gateway};
 use novacron_model::{Code, Error, Name, Result, Secret};
 use novacron_pki::member_name;

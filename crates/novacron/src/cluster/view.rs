@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use novacron_api::cluster::{Cluster, Invite};
-use novacron_control::member::version;
+use novacron_control::cluster::member::version;
 use novacron_model::cluster::MemberView;
-use novacron_model::node::NodeState;
+use novacron_model::cluster::node::NodeState;
 use novacron_model::{ClusterView, Error, Member as Listed, Node, Object, Result};
 use novacron_raft::Member as Seen;
 use novacron_store::{Snapshot, Store, object};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Result, anyhow, bail};
 use novacron_cli::{Globals, RecoverArgs};
-use novacron_control::member;
+use novacron_control::cluster::member;
 use novacron_model::{Member, Object};
 use novacron_raft::{Options, Survivor};
 use novacron_store::object;

@@ -1,6 +1,6 @@
 //! Contract tests for streams: sequence numbers, the hash chain and the retention limit.
 
-use novacron_model::chain::Hash;
+use novacron_model::monitoring::chain::Hash;
 use serde_json::value::RawValue;
 use sha2::{Digest, Sha256};
 

@@ -1,7 +1,7 @@
 //! GitHub sign-in. GitHub issues no ID tokens to users, so identity, organizations and teams come
 //! from its REST API.
 
-use novacron_control::provider::sign_in::Profile;
+use novacron_control::identity::provider::sign_in::Profile;
 use novacron_model::Result;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;

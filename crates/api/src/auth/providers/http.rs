@@ -4,7 +4,7 @@
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use novacron_model::provider::is_confidential;
+use novacron_model::identity::provider::is_confidential;
 use novacron_model::{Error, Result};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method, RequestBuilder, StatusCode, Url, header};

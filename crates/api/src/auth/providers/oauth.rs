@@ -2,7 +2,7 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use novacron_model::provider::{PENDING, ProviderAnswer, SLOW_DOWN};
+use novacron_model::identity::provider::{PENDING, ProviderAnswer, SLOW_DOWN};
 use novacron_model::{Error, Result, Seconds};
 use reqwest::{Method, header};
 use serde::Deserialize;

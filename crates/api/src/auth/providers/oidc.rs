@@ -1,8 +1,8 @@
 //! OpenID Connect: finding a provider's endpoints, and reading its claims.
 
-use novacron_control::provider::sign_in::Profile;
+use novacron_control::identity::provider::sign_in::Profile;
 use novacron_model::Result;
-use novacron_model::provider::ProviderSpec;
+use novacron_model::identity::provider::ProviderSpec;
 use serde_json::Value;
 
 use super::id_token::Expected;

@@ -1,15 +1,15 @@
 //! Determines whether an attach or detach task has reached its goal.
 
+use novacron_model::compute::vm::RefusedChange;
+use novacron_model::storage::volume::Attachment;
 use novacron_model::task::Action;
-use novacron_model::vm::RefusedChange;
-use novacron_model::volume::Attachment;
 use novacron_model::{Code, Error, Object, Task, Vm, Volume, key};
 use novacron_store::{Snapshot as At, object};
 
 use super::Verdict;
 use crate::admission::ProjectRef;
+use crate::compute::vm::is_live;
 use crate::index::{self, OPEN, row};
-use crate::vm::is_live;
 
 pub(super) fn judge(
     at: &At,
@@ -76,7 +76,7 @@ fn has(vm: &Object<Vm>, volume: &Object<Volume>) -> bool {
 /// The task's result if the node reports that the running guest rejected the change.
 fn given(task: &Object<Task>, volume: &Object<Volume>, vm: &Object<Vm>) -> Option<Verdict> {
     let runtime = vm.status.runtime.as_ref().filter(|_| is_live(vm))?;
-    let disk_of = |disks: &[novacron_model::vm::Disk]| {
+    let disk_of = |disks: &[novacron_model::compute::vm::Disk]| {
         let named = |name: &novacron_model::Name| name.as_str() == volume.name();
         let disk = disks.iter().find(|disk| disk.volume.as_ref().is_some_and(named));
         disk.map(|disk| disk.name.to_string())

@@ -105,7 +105,7 @@ fn a_planned_restart_that_is_longer_than_the_lease_ends_no_guest() {
     let silent = std::time::Instant::now();
     eventually("a lease has passed", || {
         nodes[0].json(&["vm", "show", "web"]);
-        silent.elapsed() > novacron_model::lease::LEASE
+        silent.elapsed() > novacron_model::cluster::lease::LEASE
     });
     state(&nodes[0], home(&web), "suspect");
     restarted.up();

@@ -1,0 +1,219 @@
+//! The node's lease: its permission to run guests that are restarted elsewhere if the node is lost.
+//!
+//! ```text
+//!  leader ◀── renew ── agent ── set ──▶ fencing watchdogs: kill guests when the lease expires
+//!                        │
+//!                        └── lease state ──▶ actors: start no such guest without a lease
+//! ```
+//!
+//! An actor reads the lease *before* it reads the store, and its guest's vCPUs run only while that
+//! same lease is valid. In between, it commits a transaction that requires the VM's placement to be
+//! unchanged. So a guest that was started elsewhere in the meantime never starts running here,
+//! however long the actor was delayed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_driver::Handle;
+use novacron_host::watchdog::FencingWatchdog;
+use novacron_model::cluster::lease::{Lease, RENEWAL, RESTART_GRACE};
+use novacron_model::cluster::node::Absence;
+use novacron_model::{Error, Node as NodeKind, Result, key};
+use novacron_store::{CommitError, Key, Txn, object};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use crate::cluster::hold;
+use crate::node::Node;
+use crate::report;
+
+/// Timeout for a renewal request.
+const TIMEOUT: Duration = Duration::from_secs(1);
+/// Delay before a refused renewal is retried, with the leader or its successor.
+const AGAIN: Duration = Duration::from_millis(150);
+/// How long an agent that is shutting down tries to extend the lease over its absence.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Status section of the node.
+const ABSENT: &str = "absence";
+
+/// The client that requests leases from the cluster's leader.
+#[async_trait]
+pub trait LeaseClient: Send + Sync + 'static {
+    /// Requests a lease renewal.
+    async fn renew(&self) -> RenewResponse;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RenewResponse {
+    /// There is no other node that could start this one's guests.
+    Alone,
+    /// Valid for [`novacron_model::cluster::lease::LEASE`] from the time of the request. The value is the
+    /// lease number; permissions under any other number are void.
+    Granted(u64),
+    /// There is no leader, it is unreachable, or it still considers this node lost.
+    Refused,
+}
+
+/// The lease client and fencing watchdog of a node that may belong to a cluster.
+#[derive(Clone)]
+pub struct LeaseConfig {
+    pub lessor: Arc<dyn LeaseClient>,
+    pub keeper: Arc<dyn FencingWatchdog>,
+}
+
+/// The node's lease state.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum LeaseState {
+    /// No other node could start this node's guests.
+    Alone,
+    Leased(Lease),
+    Lacking,
+}
+
+/// The node's lease state, as actors read it.
+pub(crate) struct LeaseStates {
+    leasing: Option<LeaseConfig>,
+    now: watch::Sender<LeaseState>,
+}
+
+impl LeaseStates {
+    pub fn new(leasing: Option<LeaseConfig>) -> Self {
+        let begin = if leasing.is_some() { LeaseState::Lacking } else { LeaseState::Alone };
+        Self { leasing, now: watch::Sender::new(begin) }
+    }
+
+    pub fn now(&self) -> LeaseState {
+        match (*self.now.borrow(), &self.leasing) {
+            (LeaseState::Leased(lease), Some(leasing)) if !lease.holds(leasing.keeper.now()) => {
+                LeaseState::Lacking
+            }
+            (standing, _) => standing,
+        }
+    }
+
+    /// Checks that the lease under which a start was decided is still valid.
+    pub fn check(&self, number: u64) -> Result<()> {
+        match self.now() {
+            LeaseState::Leased(lease) if lease.number == number => Ok(()),
+            _ => Err(Error::unavailable("the node has lost contact with the cluster")),
+        }
+    }
+
+    /// Registers the guest with the fencing watchdog, which kills it when the lease expires.
+    pub async fn guard(&self, guest: &Handle) -> Result<()> {
+        match &self.leasing {
+            Some(leasing) => leasing.keeper.guard(guest).await,
+            None => Ok(()),
+        }
+    }
+
+    pub async fn release(&self, guest: &Handle) -> Result<()> {
+        match &self.leasing {
+            Some(leasing) => leasing.keeper.release(guest).await,
+            None => Ok(()),
+        }
+    }
+
+    pub fn guards(&self, guest: &Handle) -> bool {
+        self.leasing.as_ref().is_some_and(|leasing| leasing.keeper.guards(guest))
+    }
+
+    /// Whether the watchdog killed the guest because a lease expired.
+    pub fn has_ended(&self, guest: &Handle) -> bool {
+        self.leasing.as_ref().is_some_and(|leasing| leasing.keeper.has_ended(guest))
+    }
+}
+
+/// Renews the lease until the agent shuts down.
+pub(crate) async fn run(node: Arc<Node>) {
+    let Some(leasing) = node.config.leasing.clone() else { return };
+    while !node.ending.is_cancelled() {
+        let asked = leasing.keeper.now();
+        let answer =
+            timeout(TIMEOUT, leasing.lessor.renew()).await.unwrap_or(RenewResponse::Refused);
+        let standing = follow(&node, &leasing, answer, asked).await;
+        // An expired lease counts as lacking, even if that has not been published yet.
+        let before = node.standings.now();
+        node.standings.now.send_replace(standing);
+        if std::mem::discriminant(&before) != std::mem::discriminant(&standing) {
+            tracing::info!(?standing, "node lease state changed");
+            hold::wake_all(&node, &node.store.snapshot());
+        }
+        let pause = if answer == RenewResponse::Refused { AGAIN } else { RENEWAL };
+        tokio::select! {
+            () = node.ending.cancelled() => {}
+            () = sleep(pause) => {}
+        }
+    }
+    if node.is_killed() {
+        return;
+    }
+    if let Err(error) = leave(&node, &leasing).await {
+        tracing::warn!(%error, "guests die with the lease unless the daemon returns in time");
+    }
+}
+
+/// Applies the response to a renewal requested at time `asked` and returns the new state.
+async fn follow(
+    node: &Node,
+    leasing: &LeaseConfig,
+    answer: RenewResponse,
+    asked: Duration,
+) -> LeaseState {
+    let (standing, lease) = match answer {
+        RenewResponse::Refused => return node.standings.now(),
+        RenewResponse::Granted(number) => {
+            let lease = Lease::asked_for(number, asked);
+            (LeaseState::Leased(lease), lease)
+        }
+        // Guests that have not been released from the watchdog yet must not be killed.
+        RenewResponse::Alone => (LeaseState::Alone, Lease::asked_for(0, asked)),
+    };
+    if (standing != LeaseState::Alone || leasing.keeper.is_needed())
+        && let Err(error) = leasing.keeper.set(lease).await
+    {
+        tracing::warn!(%error, "cannot pass the lease to the fencing watchdogs");
+        return node.standings.now();
+    }
+    clear_absence(node).await;
+    standing
+}
+
+/// Clears the node's planned absence. The watchdogs now have a lease that no longer relies on it.
+async fn clear_absence(node: &Node) {
+    let (at, family) = (node.store.snapshot(), key::object::<NodeKind>(None, node.name()));
+    let absence = Key::from(key::section(&family, ABSENT));
+    if at.get(absence.as_str()).is_none() {
+        return;
+    }
+    if let Err(error) = node.commit(Txn::new().delete(absence)).await {
+        tracing::debug!(%error, "cannot clear the node's planned absence");
+    }
+}
+
+/// Extends a valid lease, so that guests keep running until the next daemon starts.
+async fn leave(node: &Node, leasing: &LeaseConfig) -> Result<()> {
+    let LeaseState::Leased(lease) = node.standings.now() else { return Ok(()) };
+    if !leasing.keeper.is_needed() {
+        return Ok(());
+    }
+    let (asked, at) = (leasing.keeper.now(), node.store.snapshot());
+    let family = Key::from(key::object::<NodeKind>(None, node.name()));
+    let own = object::expect::<NodeKind>(&at, None, node.name())?;
+    if own.status.is_lost() {
+        return Err(Error::unavailable("the node is marked as lost"));
+    }
+    let mut txn = report::section(&at, &family, ABSENT, &Absence { seconds: RESTART_GRACE })?;
+    // If the leader is marking the node lost right now, only one of the two commits succeeds.
+    txn.preconditions.push(report::unchanged(&at, &key::section(family.as_str(), "health")));
+    let committed = timeout(RELEASE_TIMEOUT, node.commit(txn)).await;
+    let late = |_| CommitError::Unknown("the commit timed out".to_owned());
+    let committed = committed.map_err(late).flatten();
+    committed.map_err(|error| Error::unavailable(error.to_string()))?;
+    let until = asked + Duration::from_secs(RESTART_GRACE.0);
+    // A lease that expired meanwhile must not be revived: its guests have been killed.
+    node.standings.check(lease.number)?;
+    leasing.keeper.set(Lease { until, ..lease }).await
+}

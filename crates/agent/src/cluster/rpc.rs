@@ -1,0 +1,46 @@
+//! Agent-to-agent RPC: the first frame on each connection is the request.
+
+pub(crate) mod frame;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_model::Name;
+use serde::{Deserialize, Serialize};
+use tokio::io;
+use tokio::time::timeout;
+
+use crate::compute::access::Duplex;
+use crate::compute::migration_transport::{self, StreamRequest};
+use crate::node::Node;
+use crate::progress::remote;
+
+/// Timeout for the caller to send its request.
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum PeerRequest {
+    /// A migration stream for a VM.
+    Carry(StreamRequest),
+    /// A subscription to the node's task progress.
+    Board,
+}
+
+pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, line: Box<dyn Duplex>) {
+    // A long transfer is cancelled on shutdown and restarts with the next daemon.
+    let served = Box::pin(serve(&node, &from, line));
+    if let Some(Err(error)) = node.ending.run_until_cancelled(served).await {
+        tracing::warn!(%from, %error, "transfer from another node was incomplete");
+    }
+}
+
+async fn serve(node: &Node, from: &Name, mut line: Box<dyn Duplex>) -> io::Result<()> {
+    match timeout(TIMEOUT, frame::read_json(&mut line)).await?? {
+        PeerRequest::Carry(order) => {
+            migration_transport::accept_stream(node, from, order, line).await?;
+        }
+        PeerRequest::Board => remote::show(node, from, line).await,
+    }
+    Ok(())
+}

@@ -1,0 +1,9 @@
+//! Virtual machines: their lifecycle, placement and migration.
+
+pub(crate) mod access;
+pub(crate) mod affinity;
+pub(crate) mod file_mode;
+pub(crate) mod migration_transport;
+pub(crate) mod stale_guests;
+pub mod vm;
+pub(crate) mod vm_log;

@@ -1,0 +1,243 @@
+//! CPU affinity and NUMA placement: keeps each guest's memory and threads in the NUMA cells
+//! assigned to its VM, and off CPUs that are pinned to other VMs.
+//!
+//! A guest starts with the right affinity. Its threads move when a VM pins or releases CPUs. One
+//! loop maintains the affinity of all guests, including those that an earlier daemon started.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_driver::Handle;
+use novacron_driver::{Affinity, CpuAffinity, GuestCell};
+use novacron_model::cluster::node::Cell;
+use novacron_model::compute::vm::{CellShare, NumaPolicy, VmSpec};
+use novacron_model::{Bytes, CpuSet, Object, Vm, key};
+use novacron_store::{Snapshot, object};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::assignments::placed_here;
+use crate::compute::vm::observe;
+use crate::node::Node;
+
+/// Minimum delay between two passes over all guests.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// Follows the placements of this node's VMs.
+pub(crate) async fn run(node: Arc<Node>) {
+    let Some(affinity) = node.config.hypervisor.affinity() else { return };
+    if all(&node.config.host.cells).is_empty() {
+        return;
+    }
+    let mut known = HashMap::new();
+    loop {
+        let at = node.store.snapshot();
+        let mut placed = node.store.watch(placed_here(&node), at.revision());
+        apply_affinities(&node, &at, affinity, &mut known).await;
+        tokio::select! {
+            () = node.ending.cancelled() => return,
+            () = sleep(node.config.timing.relist) => {}
+            changes = placed.next() => if changes.is_none() { return },
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+async fn apply_affinities(
+    node: &Node,
+    at: &Snapshot,
+    affinity: &dyn Affinity,
+    known: &mut HashMap<Uuid, (Handle, CpuAffinity)>,
+) {
+    let vms = here(node, at);
+    let taken = pinned(node, &vms);
+    let mut seated = HashMap::new();
+    for vm in vms.iter().filter(|vm| has(node, vm)) {
+        let runtime = vm.status.runtime.as_ref().filter(|runtime| runtime.started.is_some());
+        let Some(handle) = runtime.and_then(observe::handle) else { continue };
+        let seat = (handle, cpu_affinity(&node.config.host.cells, vm, &taken));
+        if known.get(&vm.meta.uid) != Some(&seat)
+            && let Err(error) = affinity.set_affinity(&seat.0, &seat.1).await
+        {
+            tracing::debug!(vm = vm.name(), %error, "cannot set the guest's CPU affinity");
+            continue;
+        }
+        seated.insert(vm.meta.uid, seat);
+    }
+    *known = seated;
+}
+
+/// The CPU affinity of a guest that starts now; `None` if it is unrestricted.
+pub(crate) fn of(node: &Node, at: &Snapshot, vm: &Object<Vm>) -> Option<CpuAffinity> {
+    let cells = &node.config.host.cells;
+    let (all, seats) = (all(cells), cpu_affinity(cells, vm, &pinned(node, &here(node, at))));
+    let anywhere = seats.rest == all && seats.cpus.iter().all(|cpus| *cpus == all);
+    (!anywhere).then_some(seats)
+}
+
+/// All VMs indexed under this node.
+fn here(node: &Node, at: &Snapshot) -> Vec<Object<Vm>> {
+    object::indexed::<Vm>(at, key::NODE_INDEX, node.name())
+}
+
+/// The host CPUs that are pinned to a VM, including VMs that are migrating here.
+fn pinned(node: &Node, vms: &[Object<Vm>]) -> CpuSet {
+    let coming = |vm: &Object<Vm>| {
+        let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
+        migration.map(|migration| migration.cells.clone())
+    };
+    let own = |vm: &Object<Vm>| if has(node, vm) { shares(vm).to_vec() } else { Vec::new() };
+    let shares = vms.iter().flat_map(|vm| coming(vm).unwrap_or_else(|| own(vm)));
+    shares.fold(CpuSet::new(), |all, share| all.or(&share.pinned))
+}
+
+/// Whether the VM is placed on this node.
+fn has(node: &Node, vm: &Object<Vm>) -> bool {
+    let placement = vm.status.placement.as_ref();
+    placement.is_some_and(|placement| placement.node.as_ref() == Some(&node.config.node))
+}
+
+fn shares(vm: &Object<Vm>) -> &[CellShare] {
+    vm.status.placement.as_ref().map(|placement| &*placement.cells).unwrap_or_default()
+}
+
+fn all(cells: &[Cell]) -> CpuSet {
+    cells.iter().fold(CpuSet::new(), |all, cell| all.or(&cell.cpus))
+}
+
+fn cpu_affinity(cells: &[Cell], vm: &Object<Vm>, taken: &CpuSet) -> CpuAffinity {
+    let (all, own_shares) = (all(cells), shares(vm));
+    let common = or_else(all.without(taken), &all);
+    let near = |cell: u32| {
+        let cell = cells.iter().find(|it| it.cell == cell);
+        or_else(cell.map(|cell| cell.cpus.and(&common)).unwrap_or_default(), &common)
+    };
+    let mut cpus = Vec::new();
+    for (share, (count, _)) in own_shares.iter().zip(parts(&vm.spec, own_shares)) {
+        let mut own = share.pinned.iter();
+        let seat = |_| own.next().map_or_else(|| near(share.cell), CpuSet::one);
+        cpus.extend((0..count).map(seat));
+    }
+    cpus.resize(vm.spec.cpus as usize, common.clone());
+    let rest = own_shares.iter().fold(CpuSet::new(), |rest, share| rest.or(&near(share.cell)));
+    CpuAffinity { cpus, rest: or_else(rest, &common) }
+}
+
+fn or_else(cpus: CpuSet, others: &CpuSet) -> CpuSet {
+    if cpus.is_empty() { others.clone() } else { cpus }
+}
+
+/// The vCPUs and memory that a guest uses in each cell share. Shares may briefly be larger: when a
+/// VM shrinks, the excess is released only after its old guest exits.
+fn parts(spec: &VmSpec, shares: &[CellShare]) -> Vec<(u32, Bytes)> {
+    let told = |share: &CellShare| (share.cpus, share.memory);
+    let cpus: u32 = shares.iter().map(|share| share.cpus).sum();
+    let memory: u64 = shares.iter().map(|share| share.memory.0).sum();
+    if (cpus, memory) == (spec.cpus, spec.memory.0) {
+        return shares.iter().map(told).collect();
+    }
+    let count = u64::try_from(shares.len()).unwrap_or(1).max(1);
+    let even = |all: u64, n: u64| all / count + u64::from(n < all % count);
+    let part = |n| {
+        let cpus = u32::try_from(even(spec.cpus.into(), n)).unwrap_or(u32::MAX);
+        (cpus, Bytes::mib(even(spec.memory.0 / Bytes::MIB, n)))
+    };
+    (0..count).take(shares.len()).map(part).collect()
+}
+
+/// The guest's NUMA nodes, each with the host cells that provide its memory.
+pub(crate) fn cells(host: &[Cell], vm: &Object<Vm>) -> Vec<GuestCell> {
+    let (shares, policy) = (shares(vm), vm.spec.numa);
+    let from: Vec<u32> = shares.iter().map(|share| share.cell).collect();
+    let whole = GuestCell { cpus: vm.spec.cpus, memory: vm.spec.memory, from, policy };
+    match (policy, shares.len()) {
+        _ if host.len() < 2 || shares.is_empty() => Vec::new(),
+        // The kernel allocates from the cell of the CPU that first touches the memory.
+        (NumaPolicy::Preferred, 2..) => Vec::new(),
+        (NumaPolicy::Strict, 2..) => {
+            let parts = parts(&vm.spec, shares).into_iter().zip(&whole.from);
+            let cell = |((cpus, memory), from): ((u32, Bytes), &u32)| GuestCell {
+                cpus,
+                memory,
+                from: vec![*from],
+                policy,
+            };
+            parts.map(cell).collect()
+        }
+        _ => vec![whole],
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use novacron_model::compute::vm::{Placement, VmSpec, VmStatus};
+
+    use super::*;
+
+    fn host() -> Vec<Cell> {
+        let cell = |cell: u32, cpus: &str| Cell {
+            cell,
+            cpus: cpus.parse().unwrap(),
+            memory: Bytes::gib(8),
+            distances: vec![],
+        };
+        vec![cell(0, "0-3"), cell(1, "4-7")]
+    }
+
+    fn vm(spec: serde_json::Value, cells: &[(u32, u32, u64, &str)]) -> Object<Vm> {
+        let share = |(cell, cpus, gib, pinned): &(u32, u32, u64, &str)| CellShare {
+            cell: *cell,
+            cpus: *cpus,
+            memory: Bytes::gib(*gib),
+            pinned: pinned.parse().unwrap(),
+            ..CellShare::default()
+        };
+        let placement =
+            Placement { cells: cells.iter().map(share).collect(), ..Placement::default() };
+        let meta = serde_json::json!({"name": "a", "uid": Uuid::nil(), "owner": "", "revision": 0,
+            "generation": 1, "created": "2026-01-01T00:00:00Z"});
+        Object {
+            meta: serde_json::from_value(meta).unwrap(),
+            spec: serde_json::from_value::<VmSpec>(spec).unwrap(),
+            status: VmStatus { placement: Some(placement), ..VmStatus::default() },
+        }
+    }
+
+    fn shown(vm: &Object<Vm>, taken: &str) -> String {
+        let seats = cpu_affinity(&host(), vm, &taken.parse().unwrap());
+        let cpus: Vec<String> = seats.cpus.iter().map(CpuSet::to_string).collect();
+        format!("{} / {}", cpus.join(" "), seats.rest)
+    }
+
+    #[test]
+    fn threads_stay_in_their_cells_and_off_the_cpus_of_others() {
+        let anywhere = vm(serde_json::json!({}), &[]);
+        assert_eq!(shown(&anywhere, ""), "0-7 0-7 / 0-7");
+        assert_eq!(shown(&anywhere, "2,5"), "0-1,3-4,6-7 0-1,3-4,6-7 / 0-1,3-4,6-7");
+        let near = vm(serde_json::json!({}), &[(1, 2, 2, "")]);
+        assert_eq!(shown(&near, "2,5"), "4,6-7 4,6-7 / 4,6-7");
+        let pinned = vm(serde_json::json!({"pinned": true}), &[(1, 2, 2, "5-6")]);
+        assert_eq!(shown(&pinned, "2,5-6"), "5 6 / 4,7");
+        assert_eq!(shown(&pinned, "4-7"), "5 6 / 0-3", "where nothing else is left there");
+    }
+
+    #[test]
+    fn a_guest_sees_the_cells_that_it_was_split_over() {
+        let json =
+            |numa: &str| serde_json::json!({"numa": numa, "cpus": 3, "memory": 12_u64 << 30});
+        let split = [(0, 2, 6, ""), (1, 1, 6, "")];
+        let shown = |numa: &str, shares: &[_]| {
+            let cells = cells(&host(), &vm(json(numa), shares));
+            let cell = |cell: &GuestCell| (cell.cpus, cell.memory.0 >> 30, cell.from.clone());
+            cells.iter().map(cell).collect::<Vec<_>>()
+        };
+        assert_eq!(shown("strict", &split), [(2, 6, vec![0]), (1, 6, vec![1])]);
+        assert_eq!(shown("interleave", &split), [(3, 12, vec![0, 1])]);
+        assert_eq!(shown("preferred", &split), []);
+        assert_eq!(shown("preferred", &[(1, 3, 12, "")]), [(3, 12, vec![1])]);
+        // The placement still has the larger shares of a previous guest.
+        let larger = [(0, 4, 8, ""), (1, 4, 8, "")];
+        assert_eq!(shown("strict", &larger), [(2, 6, vec![0]), (1, 6, vec![1])]);
+    }
+}

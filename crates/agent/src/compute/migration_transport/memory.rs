@@ -1,0 +1,329 @@
+//! Transfer of a guest's memory between two hypervisors.
+//!
+//! ```text
+//!  source                                                 target
+//!  control connection ── guest halted, serial history ──▶ wakes the VM's actor
+//!                     ── transfer done, statistics ─────▶
+//!  one pipe per hypervisor stream ◀─────────────────────▶ the incoming process
+//! ```
+//!
+//! The memory streams end with the control connection, which detects an unresponsive node. In
+//! pre-copy, that stops the target's process and the guest continues on the source. In post-copy,
+//! both sides wait, and the source reconnects for as long as it serves memory.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::{StreamExt, future, stream};
+use novacron_driver::{
+    Duplex as GuestStream, Migration as Power, MigrationParams, MigrationProgress, Streams,
+    TransferState,
+};
+use novacron_driver::{Handle, Hypervisor};
+use novacron_model::compute::vm::{Migration, Passage};
+use novacron_model::{Code, Error, Name, Result};
+use novacron_store::Key;
+use tokio::io::{self, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::sync::Notify;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::disks::{Mirrors, millis};
+use super::{
+    HaltNotice, PIECE, StreamKind, StreamRequest, TargetClient, TransferGuard, awaited, respond,
+    waiting,
+};
+use crate::cluster::rpc::frame::{read_frame, read_json, write_frame, write_json};
+use crate::compute::access::Duplex;
+use crate::node::Node;
+
+/// Maximum bytes of serial console history that are sent with the guest.
+const HISTORY: u64 = 1 << 20;
+/// Interval for polling a transfer, and between post-copy reconnection attempts.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// A post-copy that makes no progress for this long gets a new stream.
+const STALL: Duration = Duration::from_secs(15);
+/// A target that accepts no stream for this long has given up or is gone.
+const SERVE_TIMEOUT: Duration = Duration::from_mins(2);
+/// Poll interval after a stream closes: streams end just before their transfer does.
+const FAST_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// Sends a guest to the target, disks first, until it is complete or fails. `seeded` holds the
+/// statistics of the earlier snapshot transfer.
+pub(crate) fn send_memory(
+    node: &Node,
+    family: &Key,
+    migration: &Migration,
+    (handle, sending): (Handle, MigrationParams),
+    disks: Vec<(Uuid, PathBuf)>,
+    seeded: Passage,
+) {
+    let source = Source::begin(node, family, migration, handle);
+    node.spawn(async move {
+        source.carriage.bring(source.way.task, source.bring(&sending, &disks, seeded)).await;
+    });
+}
+
+/// Resumes a post-copy whose stream broke. Fails with [`Code::Timeout`] if it cannot reconnect.
+pub(crate) fn serve(node: &Node, family: &Key, migration: &Migration, handle: Handle) {
+    let source = Source::begin(node, family, migration, handle);
+    node.spawn(async move { source.carriage.bring(source.way.task, source.serve()).await });
+}
+
+struct Source {
+    carriage: TransferGuard,
+    hypervisor: Arc<dyn Hypervisor>,
+    way: TargetClient,
+    handle: Handle,
+    /// Notified when a stream ends.
+    closed: Notify,
+}
+
+/// The control connection and memory streams between the hypervisors; closed on drop.
+struct Link {
+    news: Box<dyn Duplex>,
+    streams: Streams,
+}
+
+impl Source {
+    fn begin(node: &Node, family: &Key, migration: &Migration, handle: Handle) -> Self {
+        let carriage = TransferGuard::begin(node, handle.uid, family);
+        let (hypervisor, way) =
+            (node.config.hypervisor.clone(), TargetClient::of(node, family, migration));
+        Self { carriage, hypervisor, way, handle, closed: Notify::new() }
+    }
+
+    async fn bring(
+        &self,
+        sending: &MigrationParams,
+        disks: &[(Uuid, PathBuf)],
+        seeded: Passage,
+    ) -> Result<Passage> {
+        let power = migration_capability(&*self.hypervisor)?;
+        let mut mirrors = Mirrors::begin();
+        for (disk, path) in disks {
+            let there = self.way.ask(StreamKind::Disk(*disk)).await?;
+            mirrors.add(power.mirror(&self.handle, sending.id, path).await?, there).await?;
+        }
+        let before = mirrors.alike(&*self.hypervisor, &self.handle).await?.after(seeded);
+        let rest = async {
+            let news = self.way.ask(StreamKind::Guest).await?;
+            let link = Link { news, streams: power.send(&self.handle, sending).await? };
+            self.carry(link, before, HISTORY).await
+        };
+        mirrors.beside(rest).await
+    }
+
+    async fn serve(&self) -> Result<Passage> {
+        let begun = Instant::now();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            match self.reconnect().await {
+                // The target may already have the serial history.
+                Ok(link) => return self.carry(link, Passage::default(), 0).await,
+                Err(error) if begun.elapsed() > SERVE_TIMEOUT => {
+                    return Err(Error::new(Code::Timeout, error.message));
+                }
+                Err(error) => {
+                    tracing::debug!(vm = %self.way.family, %error, "post-copy retry failed");
+                }
+            }
+            if !matches!(self.transfer().await?.state, TransferState::PostCopy { .. }) {
+                return Err(broken("its post-copy phase has ended"));
+            }
+        }
+    }
+
+    async fn reconnect(&self) -> Result<Link> {
+        let news = self.way.ask(StreamKind::Rest).await?;
+        Ok(Link {
+            news,
+            streams: migration_capability(&*self.hypervisor)?
+                .resume_post_copy(&self.handle)
+                .await?,
+        })
+    }
+
+    async fn carry(&self, link: Link, before: Passage, history: u64) -> Result<Passage> {
+        tokio::select! {
+            passage = self.follow(link.news, before, history) => passage,
+            error = self.pipe(link.streams) => Err(error),
+        }
+    }
+
+    /// Connects the streams one at a time, because their order matters. Each gets its own task, so
+    /// that encryption is spread over CPUs.
+    async fn pipe(&self, streams: Streams) -> Error {
+        let (mut streams, mut pipes) = (streams.chain(stream::pending()), JoinSet::new());
+        loop {
+            tokio::select! {
+                Some(stream) = streams.next() => match self.way.ask(StreamKind::Memory).await {
+                    Ok(pipe) => drop(pipes.spawn(relay(stream, pipe))),
+                    Err(error) => return error,
+                },
+                Some(_) = pipes.join_next() => self.closed.notify_one(),
+            }
+        }
+    }
+
+    /// Reports progress to the target until the transfer is complete. `before` holds the statistics
+    /// of the disk transfer.
+    async fn follow(
+        &self,
+        mut news: Box<dyn Duplex>,
+        before: Passage,
+        history: u64,
+    ) -> Result<Passage> {
+        let mut transfer = self.beyond(&mut news, TransferState::Active).await?;
+        transfer.passage.downtime_ms =
+            transfer.passage.downtime_ms.max(self.halted().map_or(0, millis));
+        write_json(&mut news, &transfer.passage.after(before)).await.map_err(broken)?;
+        let history = match self.hypervisor.serial() {
+            Some(serial) => serial.tail(self.handle.uid, history).await.unwrap_or_default(),
+            None => Vec::new(),
+        };
+        write_frame(&mut news, &history).await.map_err(broken)?;
+        while transfer.state != TransferState::Done {
+            transfer = self.beyond(&mut news, transfer.state).await?;
+        }
+        let passage = transfer.passage.after(before);
+        write_json(&mut news, &passage).await.map_err(broken)?;
+        news.shutdown().await.map_err(broken)?;
+        // The target closes, cleanly or not, when it has read everything.
+        let _ = news.read_u8().await;
+        Ok(passage)
+    }
+
+    /// Waits until the transfer has left `state`.
+    async fn beyond(
+        &self,
+        news: &mut Box<dyn Duplex>,
+        state: TransferState,
+    ) -> Result<MigrationProgress> {
+        let uid = self.handle.uid;
+        let mut events = self.hypervisor.events().filter(|event| future::ready(event.uid == uid));
+        let (mut pause, mut sent, mut moved) = (POLL_INTERVAL, None, Instant::now());
+        loop {
+            let transfer = self.transfer().await?;
+            if sent.replace(transfer.passage.bytes) != Some(transfer.passage.bytes) {
+                moved = Instant::now();
+            }
+            match &transfer.state {
+                TransferState::Failed(why) => return Err(broken(why)),
+                TransferState::PostCopy { broken: true } => return Err(broken("its stream broke")),
+                now if *now != state => return Ok(transfer),
+                TransferState::Active if self.halted().is_none() => {}
+                _ if moved.elapsed() > STALL => return Err(broken("its stream stalled")),
+                _ => {}
+            }
+            tokio::select! {
+                _ = news.read_u8() => return Err(broken("the connection broke")),
+                () = self.closed.notified() => pause = FAST_POLL_INTERVAL,
+                Some(_) = events.next() => {}
+                () = sleep(pause) => pause = (pause * 2).min(POLL_INTERVAL),
+            }
+        }
+    }
+
+    /// When this daemon halted the guest for post-copy.
+    fn halted(&self) -> Option<Instant> {
+        self.carriage.carriers.lock().get(&self.handle.uid)?.halted
+    }
+
+    async fn transfer(&self) -> Result<MigrationProgress> {
+        let observed = self.hypervisor.observe(&self.handle).await?;
+        observed.transfer.ok_or_else(|| broken("its process has exited"))
+    }
+}
+
+/// Makes the incoming process listen for the guest, then reads the control connection.
+pub(super) async fn hear(
+    node: &Node,
+    from: &Name,
+    order: &StreamRequest,
+    mut news: Box<dyn Duplex>,
+) -> io::Result<()> {
+    let Some(carriage) = respond(&mut news, listen(node, from, order)).await? else {
+        return Ok(());
+    };
+    let follow = async {
+        let halted = read_json(&mut news).await?;
+        let heard = HaltNotice { task: order.task, passage: halted, at: Instant::now() };
+        carriage.hear(heard);
+        let history = read_frame(&mut news).await?;
+        if let Some(serial) = node.config.hypervisor.serial().filter(|_| !history.is_empty())
+            && let Err(error) = serial.prepend_log(carriage.vm, &history).await
+        {
+            tracing::warn!(vm = %order.vm, %error, "serial console history was lost");
+        }
+        let passage = Passage { downtime_ms: halted.downtime_ms, ..read_json(&mut news).await? };
+        carriage.hear(HaltNotice { passage, ..heard });
+        Ok(())
+    };
+    carriage.stop.run_until_cancelled(follow).await.unwrap_or(Ok(()))
+}
+
+async fn listen(node: &Node, from: &Name, order: &StreamRequest) -> Result<TransferGuard> {
+    let (vm, hypervisor) = (awaited(node, from, order).await?, &*node.config.hypervisor);
+    let handle = waiting(node, &vm).await?;
+    if let StreamKind::Rest = order.cargo {
+        // The source may notice first that the previous connection is dead.
+        node.carriers.stop(handle.uid).await;
+        hypervisor.post_copy().ok_or_else(unable)?.recover_post_copy(&handle).await?;
+    } else {
+        let method = vm.status.migration.map(|migration| migration.method);
+        migration_capability(hypervisor)?.receive(&handle, method.unwrap_or_default()).await?;
+    }
+    Ok(TransferGuard::begin(node, handle.uid, &order.vm))
+}
+
+/// Relays a memory stream to the incoming process while the control connection lasts.
+pub(super) async fn take(
+    node: &Node,
+    from: &Name,
+    order: &StreamRequest,
+    mut pipe: Box<dyn Duplex>,
+) -> io::Result<()> {
+    let admit = async {
+        let handle = waiting(node, &awaited(node, from, order).await?).await?;
+        let stop = node.carriers.lock().get(&handle.uid).map(|carried| carried.stop.clone());
+        let stop = stop.ok_or_else(|| broken("the connection broke"))?;
+        Ok((stop, migration_capability(&*node.config.hypervisor)?.connect_incoming(&handle).await?))
+    };
+    if let Some((stop, stream)) = respond(&mut pipe, admit).await? {
+        stop.run_until_cancelled(relay(stream, pipe)).await;
+    }
+    Ok(())
+}
+
+/// Relays each direction until its own end: a hypervisor may still send its last message after it
+/// has rejected a write.
+async fn relay(stream: Box<dyn GuestStream>, pipe: Box<dyn Duplex>) {
+    let ((from_stream, to_stream), (from_pipe, to_pipe)) = (io::split(stream), io::split(pipe));
+    tokio::join!(pass(from_stream, to_pipe), pass(from_pipe, to_stream));
+}
+
+/// Copies one direction. Errors are ignored, because both hypervisors see how the stream ended.
+async fn pass(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+    let mut piece = vec![0; PIECE];
+    while let Ok(read @ 1..) = from.read(&mut piece).await {
+        if to.write_all(&piece[..read]).await.is_err() || to.flush().await.is_err() {
+            return;
+        }
+    }
+    let _ = to.shutdown().await;
+}
+
+fn migration_capability(hypervisor: &dyn Hypervisor) -> Result<&dyn Power> {
+    hypervisor.migration().ok_or_else(unable)
+}
+
+fn unable() -> Error {
+    Error::unsupported("this node's driver does not support this migration method")
+}
+
+fn broken(why: impl std::fmt::Display) -> Error {
+    Error::unavailable(format!("the guest transfer failed: {why}"))
+}

@@ -1,0 +1,41 @@
+//! Kills stale guests, whose VMs were started elsewhere while this node was away. This runs before
+//! any other work on the node.
+
+use novacron_driver::Handle;
+use novacron_model::{Result, Vm, key};
+use novacron_store::{Snapshot, object};
+
+use crate::node::Node;
+
+pub(crate) async fn kill_stale_guests(node: &Node) {
+    let at = node.store.snapshot();
+    match unassigned_guests(node, &at).await {
+        Err(error) => tracing::warn!(%error, "cannot check for guests of other nodes' VMs"),
+        Ok(strangers) => {
+            for guest in strangers {
+                tracing::warn!(uid = %guest.uid, epoch = guest.epoch, "killing a stale guest");
+                if let Err(error) = node.config.hypervisor.destroy(&guest).await {
+                    tracing::error!(uid = %guest.uid, %error, "cannot kill the guest");
+                }
+            }
+        }
+    }
+}
+
+/// Live guests whose VMs are now placed on another node.
+async fn unassigned_guests(node: &Node, at: &Snapshot) -> Result<Vec<Handle>> {
+    let mut guests = node.config.hypervisor.guests().await?;
+    let own = object::indexed::<Vm>(at, key::NODE_INDEX, node.name());
+    guests.retain(|guest| own.iter().all(|vm| vm.meta.uid != guest.uid));
+    if guests.is_empty() {
+        return Ok(guests);
+    }
+    let all = object::list::<Vm>(at, None);
+    let moved = |guest: &Handle| {
+        let vm = all.iter().find(|vm| vm.meta.uid == guest.uid);
+        let placement = vm.and_then(|vm| vm.status.placement.as_ref());
+        placement.is_some_and(|placement| placement.epoch > guest.epoch)
+    };
+    guests.retain(moved);
+    Ok(guests)
+}

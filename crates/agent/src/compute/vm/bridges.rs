@@ -1,0 +1,78 @@
+//! Observes a guest's NICs, and checks whether a bridge on this node is usable.
+
+use novacron_driver::Handle;
+use novacron_driver::{BRIDGES_NEED, NicLink, NicPort};
+use novacron_model::{Error, Object, Result, Vm};
+use novacron_store::{Key, Snapshot};
+
+use super::machine;
+use super::view::Nic;
+use crate::node::Node;
+
+/// Whether NICs can be plugged into a bridge of this node now.
+pub(crate) async fn check(node: &Node, bridge: &str) -> Result<()> {
+    let checked = match node.config.hypervisor.bridges() {
+        Some(bridges) => bridges.check(bridge).await,
+        None => Err(Error::unsupported(BRIDGES_NEED)
+            .hint("run the node's server as root, or use a network of kind user")),
+    };
+    checked.map_err(|error| Error { message: here(node, &error.message), ..error })
+}
+
+/// The NICs of a live guest. If they cannot be observed, this logs the error and returns none,
+/// because nothing else about the guest depends on them.
+pub(super) async fn nics(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    vm: &Object<Vm>,
+    handle: &Handle,
+) -> Vec<Nic> {
+    seen(node, at, family, vm, handle).await.unwrap_or_else(|error| {
+        tracing::warn!(vm = %family, %error, "cannot observe the guest's NICs");
+        Vec::new()
+    })
+}
+
+async fn seen(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    vm: &Object<Vm>,
+    handle: &Handle,
+) -> Result<Vec<Nic>> {
+    let ports = ports(at, family, vm)?;
+    let on_any = ports.iter().any(|port| port.bridge.is_some());
+    let plugs = match node.config.hypervisor.bridges() {
+        Some(bridges) if on_any => bridges.plugs(handle, &ports).await?,
+        // An earlier daemon had the privileges for bridges; this one does not.
+        None if on_any => {
+            let lost = |port: &NicPort| match port.bridge {
+                Some(_) => NicLink::Cut(BRIDGES_NEED.to_owned()),
+                None => NicLink::In,
+            };
+            ports.iter().map(lost).collect()
+        }
+        _ => vec![NicLink::In; ports.len()],
+    };
+    let nic = |(port, plug): (NicPort, NicLink)| Nic {
+        mac: port.mac.map(|byte| format!("{byte:02x}")).join(":"),
+        bridge: port.bridge,
+        plug: match plug {
+            NicLink::Cut(reason) => NicLink::Cut(here(node, &reason)),
+            plug => plug,
+        },
+    };
+    Ok(ports.into_iter().zip(plugs).map(nic).collect())
+}
+
+/// The NICs that the live guest has; the spec may have changed since.
+pub(super) fn ports(at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<Vec<NicPort>> {
+    let given = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let nics = given.map(|hardware| hardware.nics.as_slice()).or(vm.spec.nics.as_deref());
+    machine::nics(at, family, vm, nics.unwrap_or_default())
+}
+
+fn here(node: &Node, text: &str) -> String {
+    format!("{text} on node \"{}\"", node.name())
+}

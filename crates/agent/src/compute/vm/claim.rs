@@ -1,0 +1,49 @@
+//! Disk claims, the second defence against running a VM twice: a node records the VM's epoch before
+//! it opens the disks. A node that was delayed between its report and the start of QEMU learns here
+//! that the VM has moved. Claims do not stop a QEMU that already has the disks open; leases and
+//! fencing do.
+
+use novacron_model::compute::vm::Disk;
+use novacron_model::{Error, Object, Result, Vm, Volume};
+use novacron_store::{Key, Snapshot};
+
+use super::{machine, storage_migration};
+use crate::node::Node;
+use crate::storage::pool::Claim;
+
+/// Records the VM's epoch next to these disks; fails if a later epoch is recorded.
+pub(super) async fn make(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    vm: &Object<Vm>,
+    disks: &[Disk],
+) -> Result<()> {
+    for volume in machine::volumes(at, family, disks)? {
+        let pool = node.pool(at, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
+        let made = pool.claim(volume.meta.uid, &of(vm)).await;
+        made.map_err(|error| about(&volume, error))?;
+    }
+    Ok(())
+}
+
+/// Checks the claims without writing them. This is for an incoming process, whose guest still runs
+/// on the source and may stay there.
+pub(super) async fn check(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<()> {
+    for volume in machine::volumes(at, family, &vm.spec.disks)? {
+        let pool = node.pool(at, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
+        let checked = pool.check_claim(volume.meta.uid, &of(vm)).await;
+        checked.map_err(|error| about(&volume, error))?;
+    }
+    Ok(())
+}
+
+fn of(vm: &Object<Vm>) -> Claim {
+    let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
+    Claim { vm: vm.meta.uid, epoch }
+}
+
+fn about(volume: &Object<Volume>, error: Error) -> Error {
+    let message = format!("volume \"{}\": {}", volume.name(), error.message);
+    Error { message, ..error }
+}

@@ -1,0 +1,103 @@
+//! Derives events from the difference between two runtime reports. Pure.
+
+use novacron_model::compute::vm::{Exit, ExitCause, RefusedChange, Runtime};
+use novacron_model::monitoring::event::Level;
+
+/// An event that has not been stored yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RuntimeEvent {
+    pub level: Level,
+    pub kind: &'static str,
+    pub text: String,
+}
+
+/// What happened between two reports of the VM called `name`.
+pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
+    let mut happenings = Vec::new();
+    if new.exit != old.exit
+        && let Some(exit) = &new.exit
+    {
+        happenings.push(ended(name, old, exit));
+    }
+    if old.started.is_none() && new.started.is_some() {
+        let text = format!("VM \"{name}\" started");
+        happenings.push(RuntimeEvent { level: Level::Info, kind: "vm.started", text });
+    }
+    if new.failure != old.failure
+        && let Some(failure) = &new.failure
+    {
+        let text = format!("VM \"{name}\": {}", failure.error.message);
+        happenings.push(RuntimeEvent { level: Level::Warning, kind: "vm.failed", text });
+    }
+    happenings.extend(plugs(name, old, new));
+    happenings.extend(changes(name, old, new));
+    let paused_by_itself =
+        new.state == novacron_model::compute::vm::VmState::Paused && new.reason.is_some();
+    if paused_by_itself && old.state != new.state {
+        let reason = new.reason.as_deref().unwrap_or_default();
+        let text = format!("VM \"{name}\" was paused: {reason}");
+        happenings.push(RuntimeEvent { level: Level::Error, kind: "vm.halted", text });
+    }
+    happenings
+}
+
+/// Events for hot-plug changes that the live guest accepted or refused.
+fn changes(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
+    let machines = old.hardware.as_ref().zip(new.hardware.as_ref());
+    let machines = machines.filter(|_| old.started.is_some() && old.started == new.started);
+    let made = machines.map(|(old, new)| old.differences(new)).unwrap_or_default();
+    let made = made.into_iter().map(|difference| RuntimeEvent {
+        level: Level::Info,
+        kind: "vm.changed",
+        text: format!("VM \"{name}\": {}", difference.text),
+    });
+    let known = |refused: &&RefusedChange| {
+        old.refused
+            .iter()
+            .any(|other| (&other.device, &other.error) == (&refused.device, &refused.error))
+    };
+    let refused = new.refused.iter().filter(|refused| !known(refused));
+    let refused = refused.map(|RefusedChange { device, error, .. }| RuntimeEvent {
+        level: Level::Warning,
+        kind: "vm.change_refused",
+        text: format!("VM \"{name}\": {device} changes at the next start: {}", error.message),
+    });
+    made.chain(refused).collect()
+}
+
+/// Events for NICs that were detached from their bridges or reattached.
+fn plugs(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
+    let pairs = new.nics.iter().enumerate().map(|(n, nic)| (n, old.nics.get(n), nic));
+    let changed = pairs.filter_map(|(n, old, nic)| {
+        let was = old.and_then(|old| old.unplugged.as_ref());
+        let (level, kind, text) = match (&nic.unplugged, was) {
+            (Some(why), None) => {
+                (Level::Warning, "vm.unplugged", format!("NIC {n} is unplugged: {why}"))
+            }
+            (None, Some(_)) => {
+                let bridge = nic.bridge.as_deref().unwrap_or_default();
+                (Level::Info, "vm.plugged", format!("NIC {n} is in bridge \"{bridge}\" again"))
+            }
+            _ => return None,
+        };
+        Some(RuntimeEvent { level, kind, text: format!("VM \"{name}\": {text}") })
+    });
+    changed.collect()
+}
+
+fn ended(name: &str, old: &Runtime, exit: &Exit) -> RuntimeEvent {
+    let detail = exit.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
+    let (level, kind, what) = match exit.cause {
+        ExitCause::Guest => (Level::Info, "vm.stopped", "shut itself down"),
+        ExitCause::Requested => (Level::Info, "vm.stopped", "was stopped"),
+        ExitCause::HostBoot => (Level::Warning, "vm.stopped", "stopped when its host went down"),
+        ExitCause::Lease => {
+            (Level::Warning, "vm.stopped", "was killed: its node lost contact with the cluster")
+        }
+        ExitCause::Crash if old.started.is_none() => {
+            (Level::Error, "vm.failed", "could not be started")
+        }
+        ExitCause::Crash => (Level::Error, "vm.crashed", "crashed"),
+    };
+    RuntimeEvent { level, kind, text: format!("VM \"{name}\" {what}{detail}") }
+}

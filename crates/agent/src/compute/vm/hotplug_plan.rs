@@ -1,0 +1,178 @@
+//! Chooses the next hot-plug change for a live guest and records its result. Pure.
+//!
+//! ```text
+//!  spec differs ─▶ [plugging, begun] ─▶ change ─▶ hardware follows
+//!                                          │
+//!                                          └─▶ refused: pending, tried again later
+//! ```
+//!
+//! `hardware` lists a disk until its detach completes, and `plugging` names a disk before its
+//! attach starts, so a guest never has a volume open that neither names. `begun` lists media and
+//! port forwards that are being changed. If the daemon stops midway, the next one reapplies them,
+//! even if the spec has been reverted.
+
+use std::time::Duration;
+
+use novacron_model::compute::vm::{
+    BegunChange, Disk, Hardware, LiveChange, RefusedChange, Runtime,
+};
+use novacron_model::{Code, Error};
+
+use super::view::{ActorState, Disks, RejectedChanges, View};
+
+/// Retry delay, doubled with each refusal. A guest may release a disk long after the request.
+const TRY_AGAIN: Duration = Duration::from_secs(10);
+const TRY_AGAIN_MAX: Duration = Duration::from_mins(10);
+
+/// Returns the next change and announces it in `runtime`.
+pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
+    let wanted = view.vm.spec.hardware();
+    let changes = note_unwanted(runtime, &wanted)?;
+    runtime.refused.retain(|refused| changes.iter().any(|each| each.device() == refused.device));
+    note_failed_disks(view, runtime, &changes);
+    let back = rollback_change(view, runtime);
+    if let Some((disk, Duration::ZERO)) = back {
+        return Some(LiveChange::Detach(disk.clone()));
+    }
+    let coming = runtime.plugging.clone().map(LiveChange::Attach);
+    let may = |change: &LiveChange| {
+        // Disks are attached one at a time.
+        let bars = matches!(change, LiveChange::Attach(_))
+            && (back.is_some() || coming.as_ref().is_some_and(|coming| coming != change));
+        !bars && state(view, change) == &Disks::Ready && pause(view, runtime, change).is_none()
+    };
+    let change = changes.into_iter().find(may)?;
+    if let LiveChange::Attach(disk) = &change {
+        runtime.plugging = Some(disk.clone());
+    }
+    if let Some(begun) = BegunChange::of(&change) {
+        runtime.begun.retain(|other| other.device() != begun.device());
+        runtime.begun.push(begun);
+    }
+    Some(change)
+}
+
+/// A disk whose attach failed and may be partly done, with the time until it is rolled back. The
+/// guest may release it at any time after that request, so it is not attached again before the
+/// rollback completes.
+fn rollback_change<'a>(view: &View<'_>, runtime: &'a Runtime) -> Option<(&'a Disk, Duration)> {
+    let disk = runtime.plugging.as_ref()?;
+    runtime.refused.iter().find(|refused| refused.device == disk.name.as_str())?;
+    let tried = view.memory.refused.get(disk.name.as_str()).and_then(|had| had.taken_back);
+    let since = tried.map(|tried| view.uptime.saturating_sub(tried));
+    Some((disk, since.map_or(Duration::ZERO, |since| TRY_AGAIN.saturating_sub(since))))
+}
+
+/// The pending changes. A disk that may have been attached and is no longer wanted counts as
+/// attached, and is detached like any other.
+fn note_unwanted(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveChange>> {
+    let Runtime { hardware, begun, .. } = runtime;
+    let hardware = hardware.as_mut()?;
+    let changes = hardware.live_changes_after(begun, wanted);
+    let Some(attach) = runtime.plugging.clone().map(LiveChange::Attach) else {
+        return Some(changes);
+    };
+    if changes.contains(&attach) {
+        return Some(changes);
+    }
+    hardware.follow(&attach);
+    runtime.plugging = None;
+    Some(hardware.live_changes_after(begun, wanted))
+}
+
+/// Reports a failed disk in the same way as a change that the guest refused.
+fn note_failed_disks(view: &View<'_>, runtime: &mut Runtime, changes: &[LiveChange]) {
+    for change in changes {
+        if let Disks::Failed(reason) = state(view, change) {
+            let (device, error) = (change.device(), Error::conflict(reason.clone()));
+            refuse(view, runtime, device, error);
+        }
+    }
+}
+
+fn refuse(view: &View<'_>, runtime: &mut Runtime, device: String, error: Error) {
+    let refused = RefusedChange { device, generation: view.vm.meta.generation, error };
+    if !runtime.refused.contains(&refused) {
+        runtime.refused.retain(|other| other.device != refused.device);
+        runtime.refused.push(refused);
+    }
+}
+
+/// The readiness of the disk or medium that a change needs.
+fn state<'a>(view: &View<'a>, change: &LiveChange) -> &'a Disks {
+    let name = match change {
+        LiveChange::Attach(disk) => &disk.name,
+        LiveChange::Medium(cdrom) => &cdrom.name,
+        _ => return &Disks::Ready,
+    };
+    let unready = view.unready.iter().find(|unready| unready.disk == *name);
+    unready.map_or(&Disks::Ready, |unready| &unready.state)
+}
+
+/// The time until the next retry of a refused change.
+pub fn wait(view: &View<'_>, runtime: &Runtime) -> Option<Duration> {
+    let hardware = runtime.hardware.as_ref()?;
+    let changes = hardware.live_changes_after(&runtime.begun, &view.vm.spec.hardware());
+    let pauses = changes.iter().filter_map(|change| pause(view, runtime, change));
+    pauses.chain(rollback_change(view, runtime).map(|(_, left)| left)).min()
+}
+
+/// The remaining back-off of a refused change; `None` if it may be tried now.
+fn pause(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Duration> {
+    let device = change.device();
+    let refused = runtime.refused.iter().find(|refused| refused.device == device)?;
+    if refused.generation < view.vm.meta.generation {
+        return None;
+    }
+    if refused.error.code == Code::Unsupported {
+        return Some(Duration::MAX);
+    }
+    let RejectedChanges { count, last, .. } = view.memory.refused.get(&device)?;
+    let pause = TRY_AGAIN * 2_u32.saturating_pow(count.saturating_sub(1).min(6));
+    let since = view.uptime.saturating_sub(*last);
+    Some(pause.min(TRY_AGAIN_MAX).saturating_sub(since)).filter(|left| !left.is_zero())
+}
+
+/// Records the result of a change.
+pub fn note(
+    view: &View<'_>,
+    runtime: &mut Runtime,
+    memory: &mut ActorState,
+    change: &LiveChange,
+    error: Option<&Error>,
+) {
+    let device = change.device();
+    // The error of a failed attach is kept after its rollback.
+    let takes_back =
+        matches!(change, LiveChange::Detach(disk) if runtime.plugging.as_ref() == Some(disk));
+    match error {
+        _ if takes_back => {
+            let refused = RejectedChanges { count: 1, last: view.uptime, taken_back: None };
+            memory.refused.entry(device).or_insert(refused).taken_back = Some(view.uptime);
+            if error.is_none() {
+                runtime.plugging = None;
+            }
+        }
+        Some(error) => {
+            let before = runtime.refused.iter().find(|refused| refused.device == device);
+            let again = before.is_some_and(|refused| refused.generation == view.vm.meta.generation);
+            let count = memory.refused.get(&device).filter(|_| again).map_or(0, |had| had.count);
+            let refusals =
+                RejectedChanges { count: count + 1, last: view.uptime, taken_back: None };
+            memory.refused.insert(device.clone(), refusals);
+            refuse(view, runtime, device, error.clone());
+        }
+        None => {
+            if matches!(change, LiveChange::Attach(_)) {
+                runtime.plugging = None;
+            }
+            runtime.begun.retain(|begun| begun.device() != device);
+            runtime.refused.retain(|refused| refused.device != device);
+            // This change may have freed resources for the refused ones.
+            memory.refused.clear();
+            if let Some(hardware) = &mut runtime.hardware {
+                hardware.follow(change);
+            }
+        }
+    }
+}

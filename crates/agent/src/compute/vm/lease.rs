@@ -1,0 +1,34 @@
+//! Binds guests to the node's lease. Pure.
+//!
+//! A VM that is restarted elsewhere when its node is lost runs here only under the node's lease.
+//! `runtime.leased` is set only while that holds for every process of the VM. So when a running VM
+//! gets `ha: restart`, its guest is bound before the report; when it loses the setting, the report
+//! comes first.
+
+use novacron_model::compute::vm::{Ha, Runtime};
+
+use super::view::{Effect, GuestLease};
+use crate::cluster::lease::LeaseState;
+
+pub(super) fn of(standing: LeaseState, ha: Ha, guarded: bool) -> GuestLease {
+    let held = match standing {
+        LeaseState::Leased(lease) => Some(lease.number),
+        LeaseState::Alone | LeaseState::Lacking => None,
+    };
+    GuestLease { needed: ha == Ha::Restart && standing != LeaseState::Alone, held, guarded }
+}
+
+/// Binds a live guest to the lease, or releases it.
+pub(super) fn bind(lease: GuestLease, runtime: &mut Runtime) -> Option<Effect> {
+    match (lease.needed, lease.guarded) {
+        (true, false) => lease.held.map(|_| Effect::Guard),
+        (false, true) => {
+            runtime.leased = false;
+            Some(Effect::Release)
+        }
+        (bound, _) => {
+            runtime.leased = bound;
+            None
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! Decisions about a guest that runs or is paused. Pure.
+
+use std::time::Duration;
+
+use novacron_driver::NicLink;
+use novacron_driver::{Phase, Stop};
+use novacron_model::compute::vm::VmState;
+use novacron_model::compute::vm::{ExitCause, Failure, NicState, Run, Runtime, StopOrder};
+use novacron_model::task::Action;
+use novacron_model::{Code, Error};
+
+use super::decide::{end_run, enter};
+use super::view::{Decision, Effect, Guest, Nic, PowerButtonPress, Step, View};
+use super::{hotplug_plan, lease};
+
+/// A booting guest ignores the power button, so it is pressed again at this interval.
+const PRESS_AGAIN: Duration = Duration::from_secs(10);
+
+/// Retry interval for a NIC that could not be attached to its bridge.
+const PLUG_AGAIN: Duration = Duration::from_secs(10);
+
+/// A shutdown this soon after a button press is attributed to the press, even if the user has since
+/// withdrawn the request.
+const ECHO: Duration = Duration::from_mins(5);
+
+/// Why a guest must stop.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StopReason {
+    Spec,
+    Restart,
+    Restore,
+    /// The node has a hold: all its guests must shut down.
+    Hold,
+}
+
+pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision {
+    if let Some(why) = stop_wanted(view) {
+        return stop(view, guest, runtime, why);
+    }
+    if let Some(effect) = lease::bind(view.lease, &mut runtime) {
+        return Decision { runtime, then: Step::Do(effect) };
+    }
+    let (orders, done) = (&view.vm.status.orders, &view.runtime.done);
+    if orders.reset > done.reset {
+        return Decision { runtime, then: Step::Do(Effect::Reset) };
+    }
+    let untried = view.memory.tried != Some(view.vm.meta.generation);
+    let effect = match (view.vm.spec.run, guest.observed.phase) {
+        (Run::Paused, Phase::Running) if untried => Some(Effect::Pause),
+        (Run::Running, Phase::Paused) if untried => Some(Effect::Resume),
+        (Run::Running, Phase::PausedOnIoError) if untried && view.unfollowed() => {
+            Some(Effect::Resume)
+        }
+        _ => None,
+    };
+    // The guest arrived without a lease that lets it resume; a new lease wakes this actor.
+    let lacking = view.lease.needed && view.lease.held.is_none();
+    match effect {
+        Some(Effect::Resume) if lacking => return Decision { runtime, then: Step::Wait(None) },
+        Some(effect) => return Decision { runtime, then: Step::Do(effect) },
+        None => {}
+    }
+    settle(&mut runtime, view, guest);
+    let unplugged = view.nics.iter().any(|nic| nic.plug == NicLink::Out);
+    let plug_in = unplugged.then(|| reattach_nics(view));
+    if plug_in == Some(Duration::ZERO) {
+        return Decision { runtime, then: Step::Do(Effect::Plug) };
+    }
+    if let Some(change) = hotplug_plan::next_change(view, &mut runtime) {
+        return Decision { runtime, then: Step::Do(Effect::Change(change)) };
+    }
+    // Snapshots come last: a failing deletion, on a full disk for example, is retried forever.
+    let taken = view.snapshots.iter().find(|work| !work.delete);
+    let then = match taken.or(view.snapshots.first()) {
+        Some(work) => Step::Do(Effect::Snapshot(work.clone())),
+        None => Step::Wait(plug_in.into_iter().chain(hotplug_plan::wait(view, &runtime)).min()),
+    };
+    Decision { runtime, then }
+}
+
+/// The time until NICs that could not be plugged in are retried.
+fn reattach_nics(view: &View<'_>) -> Duration {
+    let Some(tried) = &view.memory.unpluggable else { return Duration::ZERO };
+    PLUG_AGAIN.saturating_sub(view.uptime.saturating_sub(tried.since))
+}
+
+/// Why the guest must stop, if it must.
+pub fn stop_wanted(view: &View<'_>) -> Option<StopReason> {
+    let (orders, done) = (&view.vm.status.orders, &view.runtime.done);
+    match view.vm.spec.run {
+        Run::Stopped if view.unfollowed() => Some(StopReason::Spec),
+        _ if orders.restore > done.restore => Some(StopReason::Restore),
+        _ if view.hold.is_some_and(|hold| hold.number > done.hold) => Some(StopReason::Hold),
+        Run::Running | Run::Paused if orders.restart > done.restart => Some(StopReason::Restart),
+        _ => None,
+    }
+}
+
+/// Whether the power button was pressed recently and the stop has not timed out. A guest that
+/// complies after the timeout counts as having shut itself down.
+pub fn pressed_lately(view: &View<'_>) -> bool {
+    let Some(pressed) = view.memory.pressed else { return false };
+    let failure = view.runtime.failure.as_ref();
+    let given_up = failure.is_some_and(|failure| failure.generation >= pressed.demand.generation);
+    !given_up && view.uptime.saturating_sub(pressed.last) < ECHO
+}
+
+/// Records the stable state of a guest that matches its spec as far as possible.
+fn settle(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
+    let generation = view.vm.meta.generation;
+    let state = match guest.observed.phase {
+        Phase::Running => VmState::Running,
+        _ => VmState::Paused,
+    };
+    let failure = runtime.failure.as_ref().filter(|failure| failure.generation == generation);
+    let failure = failure.map(|failure| failure.error.message.clone());
+    note_nics(runtime, view);
+    let unplugged = unplugged(&runtime.nics);
+    let reason = guest.observed.reason.clone().or(failure).or(unplugged);
+    enter(runtime, state, reason, view.now);
+    // A guest that an older version started has the hardware of its spec.
+    runtime.hardware.get_or_insert_with(|| view.vm.spec.hardware());
+    if generation > runtime.observed_generation {
+        runtime.restarts = 0;
+        runtime.observed_generation = generation;
+    }
+}
+
+/// Records the NIC states. If they could not be observed, the previous states remain.
+fn note_nics(runtime: &mut Runtime, view: &View<'_>) {
+    if view.nics.is_empty() {
+        return;
+    }
+    let lately = view.memory.unpluggable.as_ref().map(|tried| tried.reason.as_str());
+    let state = |nic: &Nic| NicState {
+        mac: nic.mac.clone(),
+        bridge: nic.bridge.clone(),
+        unplugged: match &nic.plug {
+            NicLink::In => None,
+            NicLink::Out => Some(lately.unwrap_or("it was detached from its bridge").to_owned()),
+            NicLink::Cut(reason) => Some(reason.clone()),
+        },
+    };
+    runtime.nics = view.nics.iter().map(state).collect();
+}
+
+/// A sentence that lists the unplugged NICs and the reasons.
+fn unplugged(nics: &[NicState]) -> Option<String> {
+    let numbered = nics.iter().enumerate();
+    let each = numbered
+        .filter_map(|(n, nic)| Some(format!("NIC {n} is unplugged: {}", nic.unplugged.as_ref()?)));
+    let all: Vec<String> = each.collect();
+    (!all.is_empty()).then(|| all.join("; "))
+}
+
+/// The next step of a shutdown: resume, press the power button, wait, and on timeout power off or
+/// give up.
+fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -> Decision {
+    let order = order(view, why);
+    let timeout = Duration::from_secs(order.timeout.0);
+    enter(&mut runtime, VmState::Stopping, None, view.now);
+    let demand = view.demand();
+    let pressed = view.memory.pressed.filter(|pressed| pressed.demand == demand);
+    let left = match pressed {
+        Some(pressed) => (pressed.first + timeout).saturating_sub(view.uptime),
+        None => timeout,
+    };
+    if left.is_zero() && order.force {
+        let detail = "the power was cut".to_owned();
+        end_run(&mut runtime, view, ExitCause::Requested, Some(detail));
+        return Decision { runtime, then: Step::Do(Effect::Destroy) };
+    }
+    if left.is_zero() && pressed.is_some() {
+        give_up(&mut runtime, view, guest, why, order);
+        return Decision { runtime, then: Step::Wait(None) };
+    }
+    let then = match pressed {
+        None if guest.observed.phase != Phase::Running && view.memory.woken != Some(demand) => {
+            Step::Do(Effect::Resume)
+        }
+        None => Step::Do(Effect::Press(Stop::PowerButton)),
+        Some(pressed) => {
+            let again = (pressed.last + PRESS_AGAIN).saturating_sub(view.uptime);
+            if again.is_zero() { press_again(&runtime) } else { Step::Wait(Some(again.min(left))) }
+        }
+    };
+    Decision { runtime, then }
+}
+
+/// How to stop the guest. A host shutdown overrides a longer timeout of the user's.
+fn order(view: &View<'_>, why: StopReason) -> StopOrder {
+    let own = view.vm.status.orders.stop;
+    match view.hold.map(|hold| hold.stop) {
+        None => own,
+        Some(stop) if why == StopReason::Hold => stop,
+        Some(stop) => {
+            StopOrder { timeout: own.timeout.min(stop.timeout), force: own.force || stop.force }
+        }
+    }
+}
+
+fn press_again(runtime: &Runtime) -> Step {
+    let how = if runtime.agent.is_some() { Stop::Agent } else { Stop::PowerButton };
+    Step::Do(Effect::Press(how))
+}
+
+/// The guest did not stop and force is not allowed: it keeps running, and the failure is reported.
+fn give_up(
+    runtime: &mut Runtime,
+    view: &View<'_>,
+    guest: &Guest,
+    why: StopReason,
+    order: StopOrder,
+) {
+    let seconds = order.timeout.0;
+    let text = format!("the guest did not stop within {seconds} s");
+    let error = Error::new(Code::Timeout, text).hint("stop it with force, or look at its console");
+    fail(runtime, view, why, error);
+    let state = match guest.observed.phase {
+        Phase::Running => VmState::Running,
+        _ => VmState::Paused,
+    };
+    let reason = runtime.failure.as_ref().map(|failure| failure.error.message.clone());
+    enter(runtime, state, reason, view.now);
+}
+
+/// Records that the request failed and will not be retried.
+fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Error) {
+    let orders = &view.vm.status.orders;
+    let (action, order) = match why {
+        StopReason::Spec => (Action::Stop, 0),
+        StopReason::Hold => (Action::Stop, view.demand().hold),
+        StopReason::Restart => (Action::Restart, orders.restart),
+        StopReason::Restore => (Action::Restore, orders.restore),
+    };
+    match why {
+        StopReason::Spec => runtime.observed_generation = view.vm.meta.generation,
+        StopReason::Restart => runtime.done.restart = orders.restart,
+        StopReason::Restore => runtime.done.restore = orders.restore,
+        StopReason::Hold => runtime.done.hold = view.demand().hold,
+    }
+    let generation = view.vm.meta.generation;
+    runtime.failure = Some(Failure { action, generation, order, error });
+}
+
+/// The record of a power button press made now.
+pub fn pressed_now(view: &View<'_>) -> PowerButtonPress {
+    let demand = view.demand();
+    let first = view.memory.pressed.filter(|pressed| pressed.demand == demand);
+    let first = first.map_or(view.uptime, |pressed| pressed.first);
+    PowerButtonPress { demand, first, last: view.uptime }
+}

@@ -1,0 +1,314 @@
+//! The inputs and outputs of a VM actor's decisions. Plain values only.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::time::Duration;
+
+use novacron_driver::NicLink;
+use novacron_driver::{Handle, Observed, Stop};
+use novacron_model::cluster::node::Hold;
+use novacron_model::compute::vm::{Cpu, LiveChange, MigrationSide, Runtime};
+use novacron_model::{Error, Name, Object, Time, Vm};
+use uuid::Uuid;
+
+use crate::compute::migration_transport::{HaltNotice, TransferResult};
+
+/// All inputs of a decision.
+#[derive(Debug, Clone, Copy)]
+pub struct View<'a> {
+    /// This node's name.
+    pub node: &'a str,
+    /// The id of the host's current boot.
+    pub boot_id: &'a str,
+    pub vm: &'a Object<Vm>,
+    /// The agent's current runtime status; the store may lag behind it.
+    pub runtime: &'a Runtime,
+    /// The live process, if there is one.
+    pub guest: Option<&'a Guest>,
+    /// The driver's exit message for a process that is gone.
+    pub last_words: Option<&'a str>,
+    /// Disks and media of the spec that are not ready, in order.
+    pub unready: &'a [Unready],
+    pub snapshots: &'a [SnapshotWork],
+    /// The CPU model that a guest would start with now; `None` for the host's own.
+    pub cpu: Option<&'a Cpu>,
+    /// The live guest's NICs; empty if they could not be observed.
+    pub nics: &'a [Nic],
+    /// Set while all guests of the node must be shut down.
+    pub hold: Option<&'a Hold>,
+    pub lease: GuestLease,
+    /// The process was killed because the lease expired.
+    pub lapsed: bool,
+    pub memory: &'a ActorState,
+    pub now: Time,
+    /// Monotonic time since the actor started.
+    pub uptime: Duration,
+}
+
+impl View<'_> {
+    /// Whether the VM is placed on this node.
+    pub fn is_ours(&self) -> bool {
+        let placement = self.vm.status.placement.as_ref();
+        let node = placement.and_then(|placement| placement.node.as_ref());
+        node.is_some_and(|node| node.as_str() == self.node)
+    }
+
+    /// Whether the spec has changed since it was last reconciled.
+    pub fn unfollowed(&self) -> bool {
+        self.vm.meta.generation > self.runtime.observed_generation
+    }
+
+    /// Whether a guest can be started.
+    pub fn disks(&self) -> &Disks {
+        self.unready.first().map_or(&Disks::Ready, |unready| &unready.state)
+    }
+
+    pub fn demand(&self) -> StopRequestId {
+        let orders = &self.vm.status.orders;
+        StopRequestId {
+            generation: self.vm.meta.generation,
+            restart: orders.restart,
+            restore: orders.restore,
+            hold: self.hold.map_or(0, |hold| hold.number),
+        }
+    }
+}
+
+/// A guest's lease state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct GuestLease {
+    /// The VM may be restarted elsewhere, so it runs here only under a lease.
+    pub needed: bool,
+    /// The number of the currently valid lease.
+    pub held: Option<u64>,
+    /// The fencing watchdog kills the live process when the lease expires.
+    pub guarded: bool,
+}
+
+/// A guest's process, as seen just now; its phase is never `Absent`.
+#[derive(Debug, Clone)]
+pub struct Guest {
+    pub handle: Handle,
+    pub observed: Observed,
+}
+
+/// A disk that is not ready, and why.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unready {
+    pub disk: Name,
+    pub state: Disks,
+}
+
+/// Whether the disks and images that the guest needs are ready.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Disks {
+    Ready,
+    /// A sentence that says what is being waited for.
+    Waiting(String),
+    Failed(String),
+}
+
+/// A NIC of the live guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Nic {
+    pub mac: String,
+    pub bridge: Option<String>,
+    pub plug: NicLink,
+}
+
+/// A snapshot that is to be taken or deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SnapshotWork {
+    pub name: String,
+    pub uid: Uuid,
+    pub delete: bool,
+}
+
+/// An actor's in-memory record of its own actions. Losing it in a daemon restart is harmless.
+#[derive(Debug, Clone, Default)]
+pub struct ActorState {
+    pub pressed: Option<PowerButtonPress>,
+    /// The stop request for which a paused guest was resumed, so that it can react to the power
+    /// button.
+    pub woken: Option<StopRequestId>,
+    /// The generation for which pause or resume was tried.
+    pub tried: Option<u64>,
+    /// Why NICs could not be plugged in.
+    pub unpluggable: Option<Unpluggable>,
+    /// Refused hot-plug changes since the last successful one, by device.
+    pub refused: BTreeMap<String, RejectedChanges>,
+    pub moving: MigrationState,
+}
+
+/// The local state of a migration from or to this node.
+#[derive(Debug, Clone, Default)]
+pub struct MigrationState {
+    /// A transfer is in progress.
+    pub carrying: bool,
+    /// The source's notice that its guest has halted.
+    pub heard: Option<HaltNotice>,
+    /// The result of this node's transfer as the source.
+    pub ended: Option<TransferResult>,
+    /// File bytes sent so far, and in total.
+    pub gone: (u64, u64),
+    /// Since when the guest has lacked memory without a stream, by [`View::uptime`].
+    pub starving: Option<Duration>,
+    /// The switchover transaction is prepared.
+    pub prepared: bool,
+    /// The migration whose switchover, or on the source whose post-copy start, was attempted.
+    pub tried: Option<Uuid>,
+    /// A local failure, with the migration's task uid.
+    pub trouble: Option<(Uuid, Error)>,
+}
+
+/// NICs could not be plugged in.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Unpluggable {
+    pub reason: String,
+    /// By [`View::uptime`].
+    pub since: Duration,
+}
+
+/// Failed attempts at one hot-plug change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct RejectedChanges {
+    pub count: u32,
+    /// Time of the last failure, by [`View::uptime`].
+    pub last: Duration,
+    /// When the rollback of a failed attach was last attempted.
+    pub taken_back: Option<Duration>,
+}
+
+/// The power button was pressed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct PowerButtonPress {
+    pub demand: StopRequestId,
+    /// First and last time, by [`View::uptime`].
+    pub first: Duration,
+    pub last: Duration,
+}
+
+/// Identifies one stop request, to distinguish it from the next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct StopRequestId {
+    pub generation: u64,
+    pub restart: u64,
+    pub restore: u64,
+    /// The number of the node's hold; zero if there is none.
+    pub hold: u64,
+}
+
+/// The status to report, and the step to take once the report is durable.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Decision {
+    pub runtime: Runtime,
+    pub then: Step,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Step {
+    Do(Effect),
+    /// Nothing to do until something changes, or this much time has passed.
+    Wait(Option<Duration>),
+    /// This node is not, or no longer, responsible for the VM.
+    Leave,
+}
+
+/// One side effect on the host.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    Start {
+        paused: bool,
+    },
+    Press(Stop),
+    Destroy,
+    Pause,
+    Resume,
+    Reset,
+    /// Register the process with the fencing watchdog, which kills it if the lease expires.
+    Guard,
+    /// Unregister the process, so that it outlives the lease.
+    Release,
+    /// Plug NICs into their bridges.
+    Plug,
+    /// Apply a hot-plug change.
+    Change(LiveChange),
+    Restore {
+        snapshot: String,
+    },
+    Snapshot(SnapshotWork),
+    /// Remove the local remains of a deleted VM, and report that.
+    CleanUp,
+    /// Start an incoming process for a guest from another node.
+    Expect,
+    /// Measure the dirty rate and link throughput, then report the source as ready.
+    Measure,
+    /// Send the guest to another node.
+    Send,
+    /// Send disk files to another node.
+    Ship,
+    /// Start post-copy: halt the guest here permanently, so that it can resume on the target
+    /// without all its memory.
+    Split,
+    /// Send the remaining post-copy memory on a new stream.
+    Serve,
+    /// Kill a guest whose memory will not arrive, for this reason.
+    GiveUp(Error),
+    /// Commit the switchover to this node and resume the guest.
+    Switch,
+    /// Roll back: resume the guest on the source.
+    TakeBack,
+    /// Remove the local remains of a VM that has moved to another node.
+    LetGo,
+    /// Report this side's migration state.
+    Tell(Side, MigrationSide),
+}
+
+/// A node's role in a migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Side {
+    Source,
+    Target,
+}
+
+impl fmt::Display for Effect {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Start { paused: false } => f.write_str("start"),
+            Self::Start { paused: true } => f.write_str("start paused"),
+            Self::Press(Stop::PowerButton) => f.write_str("press the power button"),
+            Self::Press(Stop::Agent) => f.write_str("ask the guest agent to shut down"),
+            Self::Destroy => f.write_str("kill the process"),
+            Self::Pause => f.write_str("pause"),
+            Self::Resume => f.write_str("resume"),
+            Self::Reset => f.write_str("reset"),
+            Self::Restore { snapshot } => write!(f, "restore snapshot {snapshot}"),
+            Self::Snapshot(work) if work.delete => write!(f, "delete snapshot {}", work.name),
+            Self::Snapshot(work) => write!(f, "take snapshot {}", work.name),
+            Self::Guard => f.write_str("bind the process to the node's lease"),
+            Self::Release => f.write_str("release the process from the node's lease"),
+            Self::Plug => f.write_str("plug NICs into their bridges"),
+            Self::Change(LiveChange::Attach(disk)) => write!(f, "attach disk {}", disk.name),
+            Self::Change(LiveChange::Detach(disk)) => write!(f, "detach disk {}", disk.name),
+            Self::Change(LiveChange::Medium(cdrom)) => match &cdrom.image {
+                Some(image) => write!(f, "put {image} into drive {}", cdrom.name),
+                None => write!(f, "empty drive {}", cdrom.name),
+            },
+            Self::Change(LiveChange::Ports { nic, .. }) => write!(f, "change ports of NIC {nic}"),
+            Self::CleanUp | Self::LetGo => f.write_str("clean up local state"),
+            Self::Expect => f.write_str("wait for the guest from another node"),
+            Self::Measure => f.write_str("measure dirty rate and link throughput"),
+            Self::Send => f.write_str("send the guest to another node"),
+            Self::Ship => f.write_str("send files to another node"),
+            Self::Split => f.write_str("halt the guest for a post-copy"),
+            Self::Serve => f.write_str("send the rest of the guest's memory"),
+            Self::GiveUp(why) => write!(f, "kill the process: {why}"),
+            Self::Switch => f.write_str("take the guest over"),
+            Self::TakeBack => f.write_str("roll back the migration"),
+            Self::Tell(_, told) => match &told.error {
+                Some(error) => write!(f, "report migration failure: {error}"),
+                None => write!(f, "report migration state ({:?})", told.state),
+            },
+        }
+    }
+}

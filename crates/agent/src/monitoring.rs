@@ -1,0 +1,3 @@
+//! Metrics, events and the audit log.
+
+pub(crate) mod metrics;

@@ -1,0 +1,10 @@
+//! Storage pools, volumes, images and snapshots.
+
+pub(crate) mod export;
+pub(crate) mod image;
+pub mod pool;
+pub(crate) mod upload;
+pub(crate) mod volume;
+pub(crate) mod volume_clone;
+pub(crate) mod volume_lock;
+pub(crate) mod volume_usage;

@@ -1,0 +1,160 @@
+//! Exports: streams the content of a volume, a whole VM or a snapshot to a client.
+//!
+//! The content is read under the volume lock, so that no guest starts on it and no snapshot is
+//! deleted meanwhile. It is staged in an unnamed file in the pool, which disappears when the client
+//! disconnects.
+
+pub(crate) mod vm;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt;
+use novacron_model::storage::snapshot::SnapshotState;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::{Error, Kind, Object, Result, Snapshot as VmSnapshot, Volume, key};
+use novacron_store::{Key, Snapshot, object};
+use tokio::sync::OwnedSemaphorePermit;
+use tokio::time::timeout;
+use uuid::Uuid;
+
+use crate::node::{EXPORTS, Node, object_key_of, project_of};
+use crate::storage::pool::{Content, PoolExportRequest};
+use crate::storage::volume::backing;
+
+/// How long an export may wait for others.
+const QUEUE_MAX: Duration = Duration::from_mins(5);
+
+/// Exports a volume, after waiting for an export slot on this node and for the volume lock.
+pub(crate) async fn volume(
+    node: &Arc<Node>,
+    volume: &Object<Volume>,
+    snapshot: Option<&str>,
+    into: DiskFormat,
+) -> Result<Content> {
+    let family = object_key_of(&node.store.snapshot(), volume)?;
+    let staged = async {
+        // Wait for the slot first, because the volume lock keeps guests from starting.
+        let permit = permit(node).await?;
+        let _turn = node.turns.take(vec![volume.meta.uid]).await;
+        // It may have been started or deleted meanwhile.
+        let at = node.store.snapshot();
+        let volume = now(&at, &family, volume)?;
+        let tag = match snapshot {
+            Some(name) => Some(tag(&at, &family, &volume, name)?),
+            None => idle(node, &volume).await.map(|()| None)?,
+        };
+        let content = stage(node, &at, &family, &volume, tag, into).await?;
+        Ok(with(permit, content))
+    };
+    tokio::select! {
+        staged = staged => staged,
+        () = node.ending.cancelled() => Err(ending()),
+    }
+}
+
+/// Acquires one of the node's export slots.
+async fn permit(node: &Node) -> Result<OwnedSemaphorePermit> {
+    let permit = timeout(QUEUE_MAX, node.exports.clone().acquire_owned()).await;
+    let busy = || {
+        let message = format!("{EXPORTS} exports are running on node \"{}\"", node.name());
+        Error::unavailable(message).hint("try again when one of them is done")
+    };
+    permit.map_err(|_| busy())?.map_err(|_| ending())
+}
+
+/// Holds the permit until the content has been read or dropped.
+fn with(permit: OwnedSemaphorePermit, content: Content) -> Content {
+    let bytes = content.bytes.inspect(move |_| {
+        let _held = &permit;
+    });
+    Content { size: content.size, bytes: bytes.boxed() }
+}
+
+async fn stage(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    volume: &Object<Volume>,
+    snapshot: Option<Uuid>,
+    into: DiskFormat,
+) -> Result<Content> {
+    let format = volume.spec.format;
+    let backing = backing(node, at, family, &volume.spec).await?;
+    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let order = PoolExportRequest { uid: volume.meta.uid, format, backing, snapshot, into };
+    pool.export_volume(&order).await
+}
+
+/// Re-reads the volume; an error if it is deleted or not ready.
+fn now(at: &Snapshot, family: &Key, asked: &Object<Volume>) -> Result<Object<Volume>> {
+    let name = asked.name();
+    let volume = object::by_key::<Volume>(at, family.as_str())?;
+    let volume = volume.filter(|volume| volume.meta.uid == asked.meta.uid);
+    let volume = volume.filter(|volume| volume.meta.deleting.is_none());
+    let volume = volume.ok_or_else(|| Error::not_found(Volume::KIND, name))?;
+    check_ready(&volume)?;
+    Ok(volume)
+}
+
+fn check_ready(volume: &Object<Volume>) -> Result<()> {
+    if volume.status.data.as_ref().is_some_and(|data| data.ready.is_some()) {
+        return Ok(());
+    }
+    let name = volume.name();
+    Err(Error::conflict(format!("volume \"{name}\" is not ready"))
+        .hint(format!("`novacron volume show {name}` says why")))
+}
+
+/// Checks that no guest can write to the volume.
+async fn idle(node: &Node, volume: &Object<Volume>) -> Result<()> {
+    let Some(attachment) = &volume.status.attachment else { return Ok(()) };
+    match node.config.hypervisor.find(attachment.vm_uid).await? {
+        None => Ok(()),
+        Some(_) => Err(running(attachment.vm.as_str())),
+    }
+}
+
+fn running(vm: &str) -> Error {
+    Error::conflict(format!("VM \"{vm}\" is running"))
+        .hint("stop it first, or name a snapshot with --snapshot")
+}
+
+/// Resolves a snapshot name: `SNAPSHOT` of the volume's VM, or `VM.SNAPSHOT` of any VM.
+fn tag(at: &Snapshot, family: &Key, volume: &Object<Volume>, name: &str) -> Result<Uuid> {
+    let full = match (&volume.status.attachment, name.contains('.')) {
+        (_, true) => name.to_owned(),
+        (Some(attachment), false) => format!("{}.{name}", attachment.vm),
+        (None, false) => {
+            let message = format!("volume \"{}\" is not attached to a VM", volume.name());
+            return Err(Error::invalid("snapshot", message)
+                .hint("name the snapshot with its VM: VM.SNAPSHOT"));
+        }
+    };
+    let snapshot = taken(at, family, &full)?;
+    let volumes = snapshot.status.data.map(|data| data.volumes).unwrap_or_default();
+    if volumes.iter().any(|covered| covered.as_str() == volume.name()) {
+        return Ok(snapshot.meta.uid);
+    }
+    let message = format!("snapshot \"{full}\" does not include volume \"{}\"", volume.name());
+    Err(Error::conflict(message).at("snapshot"))
+}
+
+/// Finds a ready snapshot in the project of the object key `family`.
+fn taken(at: &Snapshot, family: &Key, name: &str) -> Result<Object<VmSnapshot>> {
+    let key = key::object::<VmSnapshot>(Some(project_of(family)?), name);
+    let snapshot = object::by_key::<VmSnapshot>(at, &key)?;
+    let snapshot = snapshot.ok_or_else(|| Error::not_found(VmSnapshot::KIND, name))?;
+    match snapshot.status.state {
+        SnapshotState::Ready => Ok(snapshot),
+        state => {
+            let state = serde_json::to_value(state).unwrap_or_default();
+            let state = state.as_str().unwrap_or_default();
+            Err(Error::conflict(format!("snapshot \"{name}\" is {state}")).at("snapshot"))
+        }
+    }
+}
+
+fn ending() -> Error {
+    Error::unavailable("the server is shutting down").hint("export it again")
+}

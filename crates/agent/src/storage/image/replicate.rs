@@ -1,0 +1,300 @@
+//! Replicates an image that another node imported. Its files are fetched once, when a VM or volume
+//! on this node needs them, and are kept until the image is deleted.
+//!
+//! ```text
+//!  needed here ─▶ #copies/NODE ─▶ fetch from another node ─▶ verify ─▶ #copies/NODE, ready
+//!                  └── from now on, deletion waits until this node has removed its copy
+//! ```
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_model::key::{COPY_INDEX, IMAGE_INDEX, NODE_INDEX};
+use novacron_model::monitoring::event::Level;
+use novacron_model::storage::catalogue::ImageName;
+use novacron_model::storage::image::{COPIES, ImageContent, ImageCopy, ImageKind};
+use novacron_model::storage::volume::VolumeSpec;
+use novacron_model::{
+    Code, Error, Image, Kind, Name, Object, Pool as PoolKind, Result, Time, Vm, Volume, key,
+};
+use novacron_store::{Key, Snapshot, object};
+use tokio::time::sleep;
+
+use super::{commit, deleted, progress};
+use crate::actors::ActorSlot;
+use crate::assignments;
+use crate::node::{Node, project_of};
+use crate::report;
+use crate::storage::pool::ImageRequest;
+use crate::storage::volume::is_backed_by;
+
+/// Delay before fetching from the nodes that have the image is retried.
+const PAUSE: Duration = Duration::from_secs(5);
+
+/// An image that is not on this node yet.
+pub(crate) struct Missing {
+    pub image: Key,
+    /// The CD-ROM drive that needs the image, if any.
+    pub drive: Option<Name>,
+    /// A sentence that describes the state of the transfer.
+    pub reason: String,
+}
+
+/// The images that a VM boots or has in its drives and that this node lacks.
+pub(crate) fn missing(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    vm: &Object<Vm>,
+) -> Result<Vec<Missing>> {
+    let own = vm.spec.image.iter().map(|name| (None, name.as_str()));
+    let media = vm
+        .spec
+        .cdroms
+        .iter()
+        .filter_map(|drive| Some((Some(drive.name.clone()), drive.image.as_ref()?.as_str())));
+    let mut missing = missing_backing(node, at, family, vm)?;
+    for (drive, name) in own.chain(media) {
+        let Some(image) = object::get::<Image>(at, Some(project_of(family)?), name)? else {
+            continue;
+        };
+        if drive.is_some() || is_booted(&image) {
+            missing.extend(lacked(node, at, family, &image)?.map(|it| Missing { drive, ..it }));
+        }
+    }
+    Ok(missing)
+}
+
+/// The missing backing images of disks that migrate here with a VM.
+fn missing_backing(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    vm: &Object<Vm>,
+) -> Result<Vec<Missing>> {
+    let mut missing = Vec::new();
+    let coming = vm.status.migration.iter().filter(|it| it.to == node.config.node);
+    for disk in coming.flat_map(|it| &it.disks).filter(|disk| disk.image.is_some()) {
+        let project = Some(project_of(family)?);
+        let volume = object::expect::<Volume>(at, project, disk.volume.as_str())?;
+        let name = volume.spec.image.as_ref().map_or("", |name| name.as_str());
+        let image = object::expect::<Image>(at, project, name)?;
+        missing.extend(lacked(node, at, family, &image)?);
+    }
+    Ok(missing)
+}
+
+/// The base image of a new volume, if this node lacks it.
+pub(crate) fn missing_base(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    spec: &VolumeSpec,
+) -> Result<Option<Missing>> {
+    let Some(name) = spec.image.as_ref().filter(|_| spec.source.is_none()) else { return Ok(None) };
+    match object::get::<Image>(at, Some(project_of(family)?), name.as_str())? {
+        Some(image) => lacked(node, at, family, &image),
+        None => Ok(None),
+    }
+}
+
+/// Checks whether this node lacks the image. `family` is the key of any object in its project.
+fn lacked(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    image: &Object<Image>,
+) -> Result<Option<Missing>> {
+    let here = node.name();
+    if image.status.is_on(here) || is_shared(at, image)? {
+        return Ok(None);
+    }
+    let name = image.name();
+    let copy = image.status.copies.iter().find(|copy| copy.node.as_str() == here);
+    let reason = match copy.and_then(|copy| copy.error.as_ref()) {
+        Some(error) => format!("cannot copy image \"{name}\" to node \"{here}\": {error}"),
+        None => format!("image \"{name}\" is being copied to node \"{here}\""),
+    };
+    let image = Key::from(key::object::<Image>(Some(project_of(family)?), name));
+    Ok(Some(Missing { image, drive: None, reason }))
+}
+
+/// Whether a VM that names this image needs its files to boot. For a plain disk image, the VM's
+/// volume is enough.
+fn is_booted(image: &Object<Image>) -> bool {
+    image.status.content.as_ref().is_some_and(|content| content.kind == ImageKind::Bundle)
+}
+
+fn is_shared(at: &Snapshot, image: &Object<Image>) -> Result<bool> {
+    let pool = object::expect::<PoolKind>(at, None, image.spec.pool.as_str())?;
+    Ok(pool.spec.shared)
+}
+
+/// Reconciles an image that another node imported; the caller retries on error.
+pub(super) async fn reconcile(
+    node: &Arc<Node>,
+    seat: &ActorSlot,
+    at: &Snapshot,
+    image: &Object<Image>,
+) -> Result<()> {
+    let own = image.status.copies.iter().find(|copy| copy.node == node.config.node);
+    if image.meta.deleting.is_some() {
+        return remove(node, seat, image, own).await;
+    }
+    let content = image.status.content.as_ref().filter(|content| content.ready.is_some());
+    let Some(content) = content else { return Ok(()) };
+    if own.is_some_and(|copy| copy.ready.is_some()) || is_shared(at, image)? {
+        return Ok(());
+    }
+    if users(node, at, image)?.is_empty() {
+        // No VM or volume needs the image any more.
+        return remove(node, seat, image, own).await;
+    }
+    if own.is_none() {
+        report_copy(node, seat, image, None, None).await?;
+    }
+    let uid = image.meta.uid;
+    let fetched = tokio::select! {
+        fetched = fetch(node, at, image, content) => fetched,
+        () = deleted(node, seat, uid) => return Ok(()),
+        () = node.ending.cancelled() => return Ok(()),
+    };
+    node.board.pause(uid);
+    let error = fetched.as_ref().err();
+    let ready = error.is_none().then(|| node.now());
+    let known = own.and_then(|copy| copy.error.as_ref());
+    if ready.is_some() || known != error.map(|error| &error.message) {
+        report_copy(node, seat, image, ready, error).await?;
+    }
+    node.board.clear(uid);
+    // Wake the users, so that they continue or report the error.
+    for user in users(node, &node.store.snapshot(), image)? {
+        assignments::wake(node, &user);
+    }
+    if fetched.is_err() {
+        // Waiting actors wake this one each time they reconcile; that must not shorten the delay.
+        tokio::select! {
+            () = sleep(PAUSE) => {}
+            () = deleted(node, seat, uid) => {}
+            () = node.ending.cancelled() => {}
+        }
+    }
+    fetched
+}
+
+/// Reports the state of this node's copy.
+async fn report_copy(
+    node: &Node,
+    seat: &ActorSlot,
+    image: &Object<Image>,
+    ready: Option<Time>,
+    error: Option<&Error>,
+) -> Result<()> {
+    let (here, name) = (node.config.node.clone(), image.name());
+    let section = format!("{COPIES}/{here}");
+    let copy = ImageCopy { node: here, ready, error: error.map(|error| error.message.clone()) };
+    let mut txn = report::section(&node.store.snapshot(), seat.object_key(), &section, &copy)?;
+    let here = node.name();
+    let found_by = (COPY_INDEX.to_owned(), here.to_owned());
+    txn.puts.iter_mut().for_each(|put| put.index.push(found_by.clone()));
+    let (level, kind, text) = match error {
+        Some(error) => {
+            let text = format!("cannot copy image \"{name}\" to node \"{here}\": {error}");
+            (Level::Warning, "image.not_copied", text)
+        }
+        None if ready.is_some() => {
+            (Level::Info, "image.copied", format!("image \"{name}\" was copied to node \"{here}\""))
+        }
+        None => return commit(node, seat.object_key(), txn).await,
+    };
+    report::add_event(&mut txn, node, image, level, kind, text)?;
+    commit(node, seat.object_key(), txn).await
+}
+
+/// Removes this node's copy of an image. A node without a status section has no copy.
+async fn remove(
+    node: &Node,
+    seat: &ActorSlot,
+    image: &Object<Image>,
+    own: Option<&ImageCopy>,
+) -> Result<()> {
+    let Some(own) = own else { return Ok(()) };
+    let at = node.store.snapshot();
+    node.pool(&at, image.spec.pool.as_str()).await?.delete_image(image.meta.uid).await?;
+    node.board.clear(image.meta.uid);
+    let section = key::section(seat.object_key().as_str(), &format!("{COPIES}/{}", own.node));
+    commit(node, seat.object_key(), novacron_store::Txn::new().delete(section)).await
+}
+
+/// Fetches the files, trying each node that has them until one succeeds.
+async fn fetch(
+    node: &Arc<Node>,
+    at: &Snapshot,
+    image: &Object<Image>,
+    content: &ImageContent,
+) -> Result<()> {
+    let name = image.spec.pool.as_str();
+    let pool = node.pool(at, name).await?;
+    let uid = image.meta.uid;
+    let sha256 = Some(content.sha256.clone()).filter(|sum| !sum.is_empty());
+    let order = ImageRequest { uid, sha256 };
+    let stored = content.stored.unwrap_or(content.size);
+    let mut failure = Error::unavailable("no node has it");
+    for source in sources(node, image) {
+        let files = node.config.neighbours.image(&source, name, uid).await;
+        let adopted = match files {
+            Ok(files) => pool.adopt(&order, stored, files, progress(node, uid)).await,
+            Err(error) => Err(error),
+        };
+        match adopted {
+            Ok(()) => return Ok(()),
+            // The image is just as large on every other source.
+            Err(error) if error.code == Code::StorageFull => return Err(error),
+            Err(error) => {
+                let message = format!("fetching from node \"{source}\" failed: {}", error.message);
+                failure = Error { message, ..error };
+            }
+        }
+    }
+    Err(failure)
+}
+
+/// The nodes that may have the files, starting with the one that imported them.
+fn sources(node: &Node, image: &Object<Image>) -> Vec<Name> {
+    let first = image.status.location.iter().map(|location| &location.node);
+    let copies = image.status.copies.iter().filter(|copy| copy.ready.is_some());
+    let all = first.chain(copies.map(|copy| &copy.node));
+    all.filter(|source| **source != node.config.node).cloned().collect()
+}
+
+/// VMs and volumes of this node that need the image's files.
+fn users(node: &Node, at: &Snapshot, image: &Object<Image>) -> Result<Vec<Key>> {
+    let mut users = at.indexed(IMAGE_INDEX, &image.meta.uid.to_string(), "");
+    let here = (NODE_INDEX.to_owned(), node.name().to_owned());
+    users.retain(|user| at.object_records(user.as_str()).iter().any(|it| it.index.contains(&here)));
+    let mut needing = Vec::new();
+    for user in users {
+        if needs(at, &user, image)? {
+            needing.push(user);
+        }
+    }
+    Ok(needing)
+}
+
+fn needs(at: &Snapshot, user: &Key, image: &Object<Image>) -> Result<bool> {
+    let kind = user.as_str().split('/').next().unwrap_or_default();
+    if kind == Volume::KIND {
+        let Some(volume) = object::by_key::<Volume>(at, user.as_str())? else { return Ok(false) };
+        let made = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
+        return Ok(!made && volume.spec.source.is_none() || is_backed_by(at, user, &volume.spec)?);
+    }
+    let Some(vm) = object::by_key::<Vm>(at, user.as_str())? else { return Ok(false) };
+    // This is never called for a VM that is migrating away.
+    let mut disks = vm.status.migration.iter().flat_map(|migration| &migration.disks);
+    if disks.any(|disk| disk.image == Some(image.meta.uid)) {
+        return Ok(true);
+    }
+    let is_own = vm.spec.image.as_ref().map(ImageName::as_str) == Some(image.name());
+    let mut media = vm.spec.cdroms.iter().filter_map(|drive| drive.image.as_ref());
+    Ok(is_own && is_booted(image) || media.any(|name| name.as_str() == image.name()))
+}

@@ -1,0 +1,64 @@
+//! Opens a pool. The directory of a shared pool is marked once for all nodes. The first node that
+//! finds it empty (the founder) records that in the store, then writes the marker. Otherwise a node
+//! without the share mounted would turn the empty mount point into a separate pool.
+
+use std::sync::Arc;
+
+use novacron_model::storage::pool::Founder;
+use novacron_model::{Error, Node as NodeKind, Object, Pool as PoolKind, Result, key};
+use novacron_store::{Key, Precondition, Snapshot, object};
+
+use super::{Opening, Pool};
+use crate::node::Node;
+use crate::report;
+
+const SECTION: &str = "founder";
+
+pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn Pool>> {
+    let (name, uid) = (pool.name(), pool.meta.uid);
+    let opening = Opening { name, uid, spec: &pool.spec, node: node.name() };
+    if pool.spec.shared {
+        initialize_pool(node, &opening).await?;
+    }
+    node.config.pools.open(&opening).await
+}
+
+/// Marks the pool's directory if it is unmarked and this node is, or can become, the founder.
+async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
+    let at = node.store.snapshot();
+    let pool = object::expect::<PoolKind>(&at, None, opening.name)?;
+    match &pool.status.founder {
+        Some(founder) if founder.done => return Ok(()),
+        Some(founder) if founder.node == node.config.node => {}
+        Some(founder) if is_there(&at, founder)? => return Ok(()),
+        _ => {
+            node.config.pools.check_vacant(opening).await?;
+            if !claim(node, &at, opening.name, false).await? {
+                // Another node won the race; its marker will be visible here too.
+                return Ok(());
+            }
+        }
+    }
+    node.config.pools.mark(opening).await?;
+    if claim(node, &node.store.snapshot(), opening.name, true).await? {
+        return Ok(());
+    }
+    Err(Error::unavailable("cannot report the pool's new marker to the other nodes"))
+}
+
+fn is_there(at: &Snapshot, founder: &Founder) -> Result<bool> {
+    Ok(object::get::<NodeKind>(at, None, founder.node.as_str())?.is_some())
+}
+
+/// Records this node as the founder; returns `false` if the record has changed since `at`.
+async fn claim(node: &Node, at: &Snapshot, pool: &str, done: bool) -> Result<bool> {
+    let family = Key::from(key::object::<PoolKind>(None, pool));
+    let founder = Founder { node: node.config.node.clone(), done };
+    let section = key::section(family.as_str(), SECTION);
+    let unchanged = match at.get(&section) {
+        Some(record) => Precondition::At(record.key.clone(), record.revision),
+        None => Precondition::Absent(Key::from(section)),
+    };
+    let txn = report::section(at, &family, SECTION, &founder)?.require(unchanged);
+    Ok(node.commit(txn).await.inspect_err(|error| report::warn(&family, error)).is_ok())
+}

@@ -1,0 +1,247 @@
+//! Uploads: receives an image's content from a client into a pool.
+//!
+//! A local client can pass an open file, which is read directly. A single-request upload is atomic.
+//! A multi-part upload is resumable: the client's new connection replaces its previous one, which
+//! may be dead without the server knowing.
+
+use std::collections::HashMap;
+use std::collections::hash_map::Entry as Place;
+use std::fs::File;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::FutureExt;
+use novacron_model::storage::image::{ImageSource, Uploaded};
+use novacron_model::{Error, Image, Kind, Object, Result};
+use novacron_store::{Key, Snapshot, object};
+use tokio::sync::Notify;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use uuid::Uuid;
+
+use crate::assignments;
+use crate::node::{Node, object_key_of};
+use crate::storage::image::{image_request, is_deleted, progress};
+use crate::storage::pool::{ByteStream, Part, Source};
+
+/// How long a replaced connection may take to stop.
+const PLACE_WITHIN: Duration = Duration::from_secs(10);
+
+/// Uploads in progress.
+#[derive(Default)]
+pub(crate) struct Uploads {
+    coming: Mutex<HashMap<Uuid, Entry>>,
+    ended: Notify,
+}
+
+#[derive(Default, Clone)]
+struct Entry {
+    cancel: CancellationToken,
+    /// All bytes have arrived: the image's actor may continue while the client waits for the
+    /// result.
+    arrived: bool,
+    made: Arc<Notify>,
+}
+
+impl Uploads {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Entry>> {
+        self.coming.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn is_coming(&self, image: Uuid) -> bool {
+        self.lock().get(&image).is_some_and(|entry| !entry.arrived)
+    }
+
+    pub fn cancel(&self, image: Uuid) {
+        if let Some(entry) = self.lock().get(&image) {
+            entry.cancel.cancel();
+        }
+    }
+
+    /// Notifies the waiting client that the import has succeeded or failed.
+    pub fn notify_created(&self, image: Uuid) {
+        if let Some(entry) = self.lock().get(&image) {
+            entry.made.notify_one();
+        }
+    }
+}
+
+/// Receives an image's content and returns once all bytes are durable. The import continues in the
+/// background.
+pub(crate) async fn whole(
+    node: &Arc<Node>,
+    image: &Object<Image>,
+    length: Option<u64>,
+    content: ByteStream,
+) -> Result<()> {
+    let coming = UploadGuard::begin(node, image)?;
+    let at = node.store.snapshot();
+    let family = object_key_of(&at, image)?;
+    check(&at, &family, image)?;
+    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
+    let (order, source) = (image_request(image), Source::Upload { length, content });
+    let receiving = pool.receive(&order, source, progress(node, image.meta.uid));
+    coming.unless_ended(&family, image, receiving).await?;
+    drop(coming);
+    assignments::wake(node, &family);
+    Ok(())
+}
+
+/// Imports a file that a local client has opened. Returns only once the import has succeeded or
+/// failed, because the bytes are not durable before that.
+pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) -> Result<()> {
+    let at = node.store.snapshot();
+    let family = object_key_of(&at, image)?;
+    if finished(&at, &family, image)?.is_some() {
+        // A retry by a client that missed the result.
+        return Ok(());
+    }
+    let mut coming = UploadGuard::take_over(node, image).await?;
+    let at = node.store.snapshot();
+    check(&at, &family, image)?;
+    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
+    // The file may have arrived before a daemon crash, and its import may be running.
+    if !pool.arrived(image.meta.uid).await? {
+        let (order, source) = (image_request(image), Source::File(file));
+        let receiving = pool.receive(&order, source, progress(node, image.meta.uid));
+        coming.unless_ended(&family, image, receiving).await?;
+    }
+    let made = coming.arrive();
+    assignments::wake(node, &family);
+    let made = made.notified().map(Ok);
+    coming.unless_ended(&family, image, made).await
+}
+
+/// Receives a part of the content. The import continues once all bytes have arrived.
+pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) -> Result<Uploaded> {
+    let at = node.store.snapshot();
+    let family = object_key_of(&at, image)?;
+    if let Some(done) = finished(&at, &family, image)?
+        && (part.offset, part.total) == (done.offset.0, done.offset.0)
+    {
+        // A retry by a client that missed the result.
+        return Ok(done);
+    }
+    let coming = UploadGuard::take_over(node, image).await?;
+    let at = node.store.snapshot();
+    check(&at, &family, image)?;
+    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
+    let order = image_request(image);
+    let receiving = pool.receive_part(&order, part, progress(node, image.meta.uid));
+    let uploaded = coming.unless_ended(&family, image, receiving).await?;
+    drop(coming);
+    if uploaded.complete {
+        assignments::wake(node, &family);
+    }
+    Ok(uploaded)
+}
+
+pub(crate) async fn uploaded(node: &Arc<Node>, image: &Object<Image>) -> Result<Uploaded> {
+    let at = node.store.snapshot();
+    let family = object_key_of(&at, image)?;
+    if let Some(done) = finished(&at, &family, image)? {
+        return Ok(done);
+    }
+    check(&at, &family, image)?;
+    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
+    pool.uploaded(image.meta.uid).await
+}
+
+/// A guard that allows one upload per image at a time; released on drop.
+struct UploadGuard {
+    node: Arc<Node>,
+    uid: Uuid,
+    cancel: CancellationToken,
+}
+
+impl UploadGuard {
+    fn begin(node: &Arc<Node>, image: &Object<Image>) -> Result<Self> {
+        let uid = image.meta.uid;
+        match node.uploads.lock().entry(uid) {
+            Place::Occupied(_) => {
+                let name = image.name();
+                Err(Error::conflict(format!("image \"{name}\" is already being uploaded")))
+            }
+            Place::Vacant(place) => {
+                let cancel = place.insert(Entry::default()).cancel.clone();
+                Ok(Self { node: node.clone(), uid, cancel })
+            }
+        }
+    }
+
+    /// Cancels the image's current upload, if any, and takes its place.
+    async fn take_over(node: &Arc<Node>, image: &Object<Image>) -> Result<Self> {
+        loop {
+            // Subscribe before checking, so that no notification is missed.
+            let ended = node.uploads.ended.notified();
+            match Self::begin(node, image) {
+                Ok(coming) => return Ok(coming),
+                Err(error) => {
+                    node.uploads.cancel(image.meta.uid);
+                    timeout(PLACE_WITHIN, ended).await.map_err(|_| error)?;
+                }
+            }
+        }
+    }
+
+    /// Lets the image's actor continue. The returned `Notify` fires when the import ends.
+    fn arrive(&mut self) -> Arc<Notify> {
+        let mut uploads = self.node.uploads.lock();
+        let entry = uploads.entry(self.uid).or_default();
+        entry.arrived = true;
+        entry.made.clone()
+    }
+
+    async fn unless_ended<T>(
+        &self,
+        family: &Key,
+        image: &Object<Image>,
+        receiving: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let name = image.name();
+        tokio::select! {
+            received = receiving => received,
+            () = self.cancel.cancelled() => {
+                let gone = is_deleted(&self.node, family, self.uid);
+                let what = if gone { "was deleted" } else { "is sent over another connection" };
+                Err(Error::conflict(format!("image \"{name}\" {what}")))
+            }
+            () = self.node.ending.cancelled() => {
+                Err(Error::unavailable("the server is shutting down").hint("send it again"))
+            }
+        }
+    }
+}
+
+impl Drop for UploadGuard {
+    fn drop(&mut self) {
+        self.node.uploads.lock().remove(&self.uid);
+        self.node.board.pause(self.uid);
+        self.node.uploads.ended.notify_waiters();
+    }
+}
+
+/// The upload status of an image that is already ready; `None` otherwise.
+fn finished(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<Option<Uploaded>> {
+    let now = object::by_key::<Image>(at, family.as_str())?;
+    let now = now.filter(|now| now.meta.uid == image.meta.uid && now.meta.deleting.is_none());
+    let content = now.and_then(|now| now.status.content);
+    let ready = content.filter(|content| content.ready.is_some());
+    Ok(ready.map(|content| Uploaded { offset: content.size, complete: true }))
+}
+
+/// Checks that the image, in its current state, accepts an upload.
+fn check(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<()> {
+    let name = image.name();
+    let now = object::by_key::<Image>(at, family.as_str())?;
+    let now = now.filter(|now| now.meta.uid == image.meta.uid && now.meta.deleting.is_none());
+    let now = now.ok_or_else(|| Error::not_found(Image::KIND, name))?;
+    if now.spec.source != (ImageSource::Upload {}) {
+        return Err(Error::conflict(format!("image \"{name}\" is fetched by its node")));
+    }
+    if now.status.content.as_ref().is_some_and(|content| content.ready.is_some()) {
+        return Err(Error::conflict(format!("image \"{name}\" already has content"))
+            .hint("an image never changes; create another one"));
+    }
+    Ok(())
+}

@@ -1,0 +1,348 @@
+//! The volume actor: creates the file, resizes it, applies its I/O limits, and deletes it.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use novacron_driver::Handle;
+use novacron_model::monitoring::event::Level;
+use novacron_model::storage::volume::{DiskFormat, VolumeData, VolumeSpec};
+use novacron_model::task::step;
+use novacron_model::{Bytes, Code, Error, Image, Object, Pool, Result, Volume};
+use novacron_storage::BackingImage;
+use novacron_store::{Key, Snapshot, object};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use crate::actors::ActorSlot;
+use crate::assignments;
+use crate::node::{Node, project_of};
+use crate::report;
+use crate::storage::image::replicate;
+use crate::storage::pool::PoolVolumeRequest;
+use crate::storage::volume_clone::{self, Copied};
+
+const RETRY_MAX: Duration = Duration::from_secs(30);
+
+const SECTION: &str = "data";
+
+/// Whether nothing is to be done for a volume until its object changes.
+pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
+    let data = volume.status.data.as_ref();
+    volume.meta.deleting.is_none()
+        && data.is_some_and(|data| {
+            data.ready.is_some()
+                && data.observed_generation >= volume.meta.generation
+                && !data.is_short_of(volume.spec.size)
+                && data.limit_error.is_none()
+        })
+}
+
+/// The result of one reconcile pass.
+enum Turn {
+    Rest,
+    /// Retry after a delay.
+    Retry,
+}
+
+pub(crate) async fn run(node: Arc<Node>, mut seat: ActorSlot) {
+    let mut pause = Duration::from_secs(1);
+    while !node.ending.is_cancelled() {
+        seat.look();
+        let turn = reconcile(&node, &seat).await.unwrap_or_else(|error| {
+            tracing::warn!(family = %seat.object_key(), %error, "cannot reconcile volume; retrying");
+            Turn::Retry
+        });
+        match turn {
+            Turn::Rest if seat.leave() => return,
+            Turn::Rest => pause = Duration::from_secs(1),
+            Turn::Retry => {
+                tokio::select! {
+                    () = node.ending.cancelled() => return,
+                    () = sleep(pause) => {}
+                    () = seat.wait_for_wakeup() => {}
+                }
+                pause = (pause * 2).min(RETRY_MAX);
+            }
+        }
+    }
+}
+
+async fn reconcile(node: &Arc<Node>, seat: &ActorSlot) -> Result<Turn> {
+    let at = node.store.snapshot();
+    let Some(volume) = object::by_key::<Volume>(&at, seat.object_key().as_str())? else {
+        return Ok(Turn::Rest);
+    };
+    let here = volume.status.location.as_ref();
+    if here.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
+        return Ok(Turn::Rest);
+    }
+    if volume.meta.deleting.is_some() {
+        return delete(node, seat, &at, &volume).await;
+    }
+    create_volume(node, seat, &at, &volume).await
+}
+
+async fn delete(
+    node: &Node,
+    seat: &ActorSlot,
+    at: &Snapshot,
+    volume: &Object<Volume>,
+) -> Result<Turn> {
+    if report::is_cleaned(at, seat.object_key()) {
+        return Ok(Turn::Rest);
+    }
+    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    pool.delete_volume(volume.meta.uid).await?;
+    if let (Some(_), Some(attachment)) = (&volume.spec.source, &volume.status.attachment) {
+        // The copy may have created driver state after its VM was deleted.
+        node.config.hypervisor.forget(attachment.vm_uid).await?;
+    }
+    let txn = report::cleaned(node, at, seat.object_key(), volume.meta.uid, SECTION)?;
+    let turn = committed(seat, node.commit(txn).await);
+    node.board.clear(volume.meta.uid);
+    node.turns.forget(volume.meta.uid);
+    Ok(turn)
+}
+
+async fn create_volume(
+    node: &Arc<Node>,
+    seat: &ActorSlot,
+    at: &Snapshot,
+    volume: &Object<Volume>,
+) -> Result<Turn> {
+    let old = volume.status.data.clone();
+    let made = ensure(node, seat, at, volume).await;
+    let generation = volume.meta.generation;
+    let (data, turn) = match made {
+        Ok(Ensured::Later(turn)) => return Ok(turn),
+        Ok(Ensured::Now(data)) if data.grow_error.is_some() || data.limit_error.is_some() => {
+            (*data, Turn::Retry)
+        }
+        Ok(Ensured::Now(data)) => (*data, Turn::Rest),
+        Err(error) => {
+            let again = worth_another_try(&error);
+            let used = old.as_ref().map(|old| old.used).unwrap_or_default();
+            let ready = old.as_ref().and_then(|old| old.ready);
+            let size = old.as_ref().and_then(|old| old.size);
+            let data = VolumeData {
+                ready,
+                used,
+                size,
+                grow_error: None,
+                limit_error: None,
+                error: Some(error),
+                observed_generation: generation,
+            };
+            (data, if again { Turn::Retry } else { Turn::Rest })
+        }
+    };
+    if old.as_ref() == Some(&data) {
+        node.board.clear(volume.meta.uid);
+        return Ok(turn);
+    }
+    let mut txn = report::section(at, seat.object_key(), SECTION, &data)?;
+    if let Some(error) = &data.error {
+        let text = format!("volume \"{}\" could not be created: {error}", volume.name());
+        report::add_event(&mut txn, node, volume, Level::Error, "volume.failed", text)?;
+    }
+    if let Some(error) = &data.grow_error {
+        let text = format!("volume \"{}\" could not be grown: {error}", volume.name());
+        report::add_event(&mut txn, node, volume, Level::Warning, "volume.not_grown", text)?;
+    }
+    if let Some(error) = &data.limit_error {
+        let text = format!("volume \"{}\" could not be limited: {error}", volume.name());
+        report::add_event(&mut txn, node, volume, Level::Warning, "volume.not_limited", text)?;
+    }
+    report::add_log(&mut txn, node, at, seat.object_key(), volume.meta.uid)?;
+    match committed(seat, node.commit(txn).await) {
+        Turn::Rest => {
+            node.board.clear(volume.meta.uid);
+            Ok(turn)
+        }
+        Turn::Retry => Ok(Turn::Retry),
+    }
+}
+
+enum Ensured {
+    Now(Box<VolumeData>),
+    /// The volume cannot be created yet, which is not an error; continue with this result.
+    Later(Turn),
+}
+
+async fn ensure(
+    node: &Arc<Node>,
+    seat: &ActorSlot,
+    at: &Snapshot,
+    volume: &Object<Volume>,
+) -> Result<Ensured> {
+    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let (uid, format) = (volume.meta.uid, volume.spec.format);
+    let old = volume.status.data.as_ref();
+    if old.is_some_and(|old| old.ready.is_some()) {
+        // A lost file must not be recreated empty.
+        pool.volume(uid, format).await?;
+    } else if let Some(missing) =
+        replicate::missing_base(node, at, seat.object_key(), &volume.spec)?
+    {
+        // The image's actor wakes this one when the image arrives.
+        assignments::wake(node, &missing.image);
+        return Ok(Ensured::Later(Turn::Rest));
+    } else {
+        let image = match volume.spec.source {
+            None => image_disk(node, at, seat.object_key(), &volume.spec).await?,
+            Some(_) => backing(node, at, seat.object_key(), &volume.spec).await?,
+        };
+        let order = PoolVolumeRequest { uid, size: volume.spec.size, format, image };
+        if volume.spec.source.is_none() {
+            node.board.step(uid, step::MAKE_DISK);
+            let made = pool.ensure_volume(&order).await;
+            node.board.pause(uid);
+            made?;
+        } else {
+            match volume_clone::clone_volume(node, seat, pool.as_ref(), volume, &order).await? {
+                Copied::Whole => {}
+                Copied::InUse => return Ok(Ensured::Later(Turn::Retry)),
+                Copied::GivenUp => return Ok(Ensured::Later(Turn::Rest)),
+            }
+        }
+    }
+    let (grown, limited) = follow(node, seat, uid).await?;
+    let (size, grow_error) = match grown {
+        Ok(size) => (Some(size), None),
+        Err(error) => (old.and_then(|old| old.size), Some(error)),
+    };
+    Ok(Ensured::Now(Box::new(VolumeData {
+        size,
+        grow_error,
+        limit_error: limited.err(),
+        ready: Some(old.and_then(|old| old.ready).unwrap_or_else(|| node.now())),
+        used: pool.volume_used(uid).await?,
+        error: None,
+        observed_generation: volume.meta.generation,
+    })))
+}
+
+/// Grows the disk to the size in the spec and applies I/O limits to a running guest. Idempotent. If
+/// a guest has the disk open, its hypervisor must do the resize.
+async fn follow(node: &Node, seat: &ActorSlot, uid: Uuid) -> Result<(Result<Bytes>, Result<()>)> {
+    let _turn = node.turns.take(vec![uid]).await;
+    // The volume may have been attached and started while this actor waited for its lock.
+    let at = node.store.snapshot();
+    let volume = object::by_key::<Volume>(&at, seat.object_key().as_str())?;
+    let volume = volume.filter(|volume| volume.meta.uid == uid);
+    let volume = volume.ok_or_else(|| Error::conflict("the volume is gone"))?;
+    let hypervisor = &node.config.hypervisor;
+    let guest = match &volume.status.attachment {
+        Some(attachment) => hypervisor.find(attachment.vm_uid).await?,
+        None => None,
+    };
+    if volume.status.data.as_ref().is_some_and(|data| data.is_short_of(volume.spec.size)) {
+        node.board.step(uid, step::GROW_DISK);
+    }
+    let grown = grow(node, &at, &volume, guest.as_ref()).await;
+    let limited = limit(node, &at, &volume, guest.as_ref()).await;
+    node.board.pause(uid);
+    Ok((grown, limited))
+}
+
+async fn grow(
+    node: &Node,
+    at: &Snapshot,
+    volume: &Object<Volume>,
+    guest: Option<&Handle>,
+) -> Result<Bytes> {
+    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let (uid, format, size) = (volume.meta.uid, volume.spec.format, volume.spec.size);
+    if let Some(handle) = guest {
+        let Some(growth) = node.config.hypervisor.online_resize() else {
+            return Err(Error::unsupported("this node's driver cannot grow a disk in use")
+                .hint("stop the VM; the disk is resized then"));
+        };
+        let path = pool.volume(uid, format).await?;
+        if let Some(size) = growth.grow(handle, &path, size).await? {
+            return Ok(size);
+        }
+    }
+    pool.grow_volume(uid, format, size).await
+}
+
+/// Applies I/O limits. A disk that the guest does not have yet gets its limits when attached.
+async fn limit(
+    node: &Node,
+    at: &Snapshot,
+    volume: &Object<Volume>,
+    guest: Option<&Handle>,
+) -> Result<()> {
+    let Some(handle) = guest else { return Ok(()) };
+    let limits = volume.spec.limits.unwrap_or_default();
+    let Some(hotplug) = node.config.hypervisor.hotplug() else {
+        return match volume.spec.limits {
+            None => Ok(()),
+            Some(_) => Err(Error::unsupported("this node's driver cannot limit a disk")),
+        };
+    };
+    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let path = pool.volume(volume.meta.uid, volume.spec.format).await?;
+    hotplug.limit(handle, &path, limits).await
+}
+
+/// The backing image of an existing volume. A full copy of its image has none. Raw volumes are full
+/// copies, and so are volumes in a shared pool whose image is in another pool, which other nodes
+/// may not reach.
+pub(crate) async fn backing(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    spec: &VolumeSpec,
+) -> Result<Option<BackingImage>> {
+    if is_backed_by(at, family, spec)? {
+        image_disk(node, at, family, spec).await
+    } else {
+        Ok(None)
+    }
+}
+
+/// Whether a volume is backed by its image, and so needs it for its whole life.
+pub(crate) fn is_backed_by(at: &Snapshot, family: &Key, spec: &VolumeSpec) -> Result<bool> {
+    let Some(name) = spec.image.as_ref().filter(|_| spec.format == DiskFormat::Qcow2) else {
+        return Ok(false);
+    };
+    let image = object::expect::<Image>(at, Some(project_of(family)?), name.as_str())?;
+    let pool = object::expect::<Pool>(at, None, spec.pool.as_str())?;
+    Ok(!pool.spec.shared || image.spec.pool == spec.pool)
+}
+
+/// The image disk that a volume is created from, if any.
+pub(crate) async fn image_disk(
+    node: &Node,
+    at: &Snapshot,
+    family: &Key,
+    spec: &VolumeSpec,
+) -> Result<Option<BackingImage>> {
+    let Some(name) = &spec.image else { return Ok(None) };
+    let image = object::expect::<Image>(at, Some(project_of(family)?), name.as_str())?;
+    let pool = node.pool(at, image.spec.pool.as_str()).await?;
+    let files = pool.image(image.meta.uid).await?;
+    let Some(wanted) = &spec.image_disk else {
+        let bare = || Error::conflict(format!("image \"{name}\" has no disk"));
+        return files.disk.ok_or_else(bare).map(Some);
+    };
+    let absent = || Error::conflict(format!("image \"{name}\" has no disk \"{wanted}\""));
+    files.disks.get(wanted).cloned().ok_or_else(absent).map(Some)
+}
+
+/// Whether a retry can help: space is freed and pools come back, but an invalid request stays
+/// invalid until it is changed.
+fn worth_another_try(error: &Error) -> bool {
+    !matches!(error.code, Code::Invalid | Code::Unsupported | Code::TooLarge | Code::Conflict)
+}
+
+fn committed(seat: &ActorSlot, result: Result<(), novacron_store::CommitError>) -> Turn {
+    match result {
+        Ok(()) => Turn::Rest,
+        Err(error) => {
+            report::warn(seat.object_key(), &error);
+            Turn::Retry
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Volume cloning: when a copy may be made, and what waits for it.
+//!
+//! The current content is copied only while nothing writes to it: the source's volume lock is held,
+//! and its VM does not start until the last copy of its disks is ready. A snapshot does not change
+//! while its VM runs, so copying one blocks nothing.
+
+use novacron_model::compute::vm::Disk;
+use novacron_model::key::COPIES_INDEX;
+use novacron_model::storage::volume::{Attachment, Copying, VolumeSource};
+use novacron_model::task::{Live, step};
+use novacron_model::{Error, Object, Result, Vm, Volume};
+use novacron_store::{Key, Snapshot, object};
+use uuid::Uuid;
+
+use crate::actors::ActorSlot;
+use crate::node::{Node, project_of};
+use crate::storage::image::progress;
+use crate::storage::pool::{CopySource, Pool, PoolVolumeRequest};
+
+pub(crate) enum Copied {
+    Whole,
+    /// A guest still has the source open.
+    InUse,
+    /// The copy was deleted, or the agent is shutting down.
+    GivenUp,
+}
+
+/// Creates the volume's file as a copy of its source.
+pub(crate) async fn clone_volume(
+    node: &Node,
+    seat: &ActorSlot,
+    pool: &dyn Pool,
+    volume: &Object<Volume>,
+    order: &PoolVolumeRequest,
+) -> Result<Copied> {
+    let (source, copying) = parts(volume)?;
+    let original = CopySource { uid: copying.volume_uid, snapshot: copying.snapshot_uid };
+    let _turn = match original.snapshot {
+        None => node.turns.take(vec![original.uid]).await,
+        Some(_) => Vec::new(),
+    };
+    let source = source_of(node, seat.object_key(), source, copying)?;
+    if original.snapshot.is_none() && is_in_use(node, &source).await? {
+        return Ok(Copied::InUse);
+    }
+    inherit(node, seat.object_key(), &source, volume).await?;
+    node.board.set(order.uid, Live::at(step::COPY_DISK, 0, order.size.0));
+    let copied = tokio::select! {
+        copied = pool.ensure_copy(order, &original, progress(node, order.uid)) => {
+            copied.map(|()| Copied::Whole)
+        }
+        () = deleted(node, seat, order.uid) => Ok(Copied::GivenUp),
+        () = node.ending.cancelled() => Ok(Copied::GivenUp),
+    };
+    node.board.pause(order.uid);
+    copied
+}
+
+/// Returns once the copy is being deleted.
+async fn deleted(node: &Node, seat: &ActorSlot, uid: Uuid) {
+    loop {
+        let volume = object::by_key::<Volume>(&node.store.snapshot(), seat.object_key().as_str());
+        let volume = volume.ok().flatten().filter(|volume| volume.meta.uid == uid);
+        if volume.is_none_or(|volume| volume.meta.deleting.is_some()) {
+            return;
+        }
+        seat.wait_for_wakeup().await;
+    }
+}
+
+fn parts(volume: &Object<Volume>) -> Result<(&VolumeSource, &Copying)> {
+    let parts = volume.spec.source.as_ref().zip(volume.status.copying.as_ref());
+    parts.ok_or_else(|| {
+        // Creating an empty disk instead would look like data loss.
+        Error::conflict(format!("the source of volume \"{}\" is unknown", volume.name()))
+    })
+}
+
+/// The source volume of the copy.
+fn source_of(
+    node: &Node,
+    family: &Key,
+    source: &VolumeSource,
+    copying: &Copying,
+) -> Result<Object<Volume>> {
+    let (at, project) = (node.store.snapshot(), project_of(family)?);
+    let found = object::expect::<Volume>(&at, Some(project), source.volume.as_str())?;
+    if found.meta.uid == copying.volume_uid {
+        return Ok(found);
+    }
+    let message = format!("source volume \"{}\" was replaced by another volume", source.volume);
+    Err(Error::conflict(message))
+}
+
+/// Whether a guest has the source open although its VM was stopped when the copy was requested: the
+/// guest is still shutting down, or was just starting.
+async fn is_in_use(node: &Node, source: &Object<Volume>) -> Result<bool> {
+    match &source.status.attachment {
+        Some(attachment) => Ok(node.config.hypervisor.find(attachment.vm_uid).await?.is_some()),
+        None => Ok(false),
+    }
+}
+
+/// When a disk is cloned with its VM, also copies the VM's driver state. The source VM exists until
+/// the copy is ready.
+async fn inherit(
+    node: &Node,
+    family: &Key,
+    source: &Object<Volume>,
+    copy: &Object<Volume>,
+) -> Result<()> {
+    let ends = source.status.attachment.as_ref().zip(copy.status.attachment.as_ref());
+    let Some((from, to)) = ends else { return Ok(()) };
+    if !is_owned(node, family, to, copy)? {
+        return Ok(());
+    }
+    node.config.hypervisor.inherit(from.vm_uid, to.vm_uid).await
+}
+
+/// Whether the copy was created with its VM. A copy that was attached later inherits nothing.
+fn is_owned(
+    node: &Node,
+    family: &Key,
+    attachment: &Attachment,
+    copy: &Object<Volume>,
+) -> Result<bool> {
+    let at = node.store.snapshot();
+    let vm = object::get::<Vm>(&at, Some(project_of(family)?), attachment.vm.as_str())?;
+    let disks = vm.map(|vm| vm.spec.disks).unwrap_or_default();
+    let made_with = |disk: &Disk| {
+        disk.owned && disk.volume.as_ref().is_some_and(|name| name.as_str() == copy.name())
+    };
+    Ok(disks.iter().any(made_with))
+}
+
+/// The name of a volume that this volume's current content is being copied into.
+pub(crate) fn in_progress(at: &Snapshot, volume: &Object<Volume>) -> Option<String> {
+    let uid = volume.meta.uid.to_string();
+    let copies = object::indexed::<Volume>(at, COPIES_INDEX, &uid);
+    let present = |copy: &&Object<Volume>| {
+        copy.status.copying.as_ref().is_some_and(|copying| copying.snapshot_uid.is_none())
+    };
+    copies.iter().find(present).map(|copy| copy.meta.name.clone())
+}

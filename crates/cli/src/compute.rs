@@ -1,0 +1,5 @@
+//! Virtual machines: their lifecycle, placement and migration.
+
+pub mod group;
+pub mod vm;
+pub mod what_if;

@@ -1,0 +1,179 @@
+//! Virtual hardware flags for `create`, `launch` and `set`, and the display of pending changes.
+
+use clap::{Args, ValueEnum};
+use novacron_model::compute::vm::Cpu;
+use serde_json::{Value, json};
+
+use super::NOUN;
+use crate::args::put;
+use crate::client::ApiRequest;
+use crate::failure::Result;
+use crate::session::Session;
+use crate::storage::image;
+use crate::table::{NONE, text};
+
+#[derive(Debug, Clone, Default, Args)]
+#[command(next_help_heading = "Machine")]
+pub struct HardwareArgs {
+    /// Hardware preset for the guest OS; windows uses SATA disks, an e1000e NIC and a local-time
+    /// clock
+    #[arg(long, value_enum)]
+    pub preset: Option<Preset>,
+    /// Boot firmware
+    #[arg(long, value_enum)]
+    pub firmware: Option<Firmware>,
+    /// CPU model: the features common to all nodes (baseline), or all features of the host
+    #[arg(long, value_enum)]
+    pub cpu_model: Option<CpuModel>,
+    /// Add a virtual TPM 2.0
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    pub tpm: Option<bool>,
+    /// ISO for a CD-ROM drive: an image name, or a file to import first; may be repeated
+    #[arg(long = "iso", value_name = "IMAGE|FILE")]
+    pub isos: Vec<String>,
+    /// Boot order as a list of drives (cd0,root)
+    #[arg(long, value_name = "DRIVES", value_delimiter = ',')]
+    pub boot: Vec<String>,
+    /// Protect the VM against deletion
+    #[arg(long, value_name = "true|false", num_args = 0..=1, default_missing_value = "true")]
+    pub protected: Option<bool>,
+    /// Free-form notes
+    #[arg(long, value_name = "TEXT")]
+    pub notes: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Preset {
+    Linux,
+    Windows,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum Firmware {
+    Bios,
+    Uefi,
+    /// UEFI with Secure Boot
+    UefiSecure,
+}
+
+#[derive(Debug, Clone, Copy, ValueEnum)]
+pub enum CpuModel {
+    Baseline,
+    Host,
+}
+
+pub async fn revert(session: &Session, name: &str) -> Result<()> {
+    let path = format!("{}/revert", NOUN.path(&session.project, name));
+    let answer = session.client.call(ApiRequest::post(path, &json!({}))).await?;
+    session
+        .report(&format!("pending changes of {} discarded", NOUN.display_name(name)), &answer.value)
+}
+
+/// Formats the CPU model and, if known, the guest's features: `baseline: x86-64-v3 adx aes`.
+pub fn cpu(vm: &Value) -> String {
+    let model = text(vm, "/spec/cpu_model");
+    match vm.pointer("/status/runtime/hardware/cpu") {
+        Some(cpu) => format!("{model}: {}", features(cpu)),
+        None => model,
+    }
+}
+
+/// `x86-64-v3 adx aes`
+pub fn features(cpu: &Value) -> String {
+    let cpu = serde_json::from_value::<Cpu>(cpu.clone());
+    cpu.map_or_else(|_| NONE.to_owned(), |cpu| cpu.to_string())
+}
+
+/// Formats the changes that wait for a restart, one per line; empty if there are none.
+pub fn pending(vm: &Value) -> String {
+    let pending = vm.pointer("/status/pending").and_then(Value::as_array);
+    let lines = pending.into_iter().flatten().map(|each| {
+        let why = each.pointer("/reason").and_then(Value::as_str);
+        let why = why.map(|reason| format!(" ({reason})")).unwrap_or_default();
+        format!("{} after restart{why}", text(each, "/text"))
+    });
+    lines.collect::<Vec<_>>().join("\n")
+}
+
+impl HardwareArgs {
+    /// Adds the given flags to `spec`, except the ISOs, which may need importing first.
+    pub fn put(&self, spec: &mut Value) {
+        put(spec, "preset", self.preset.as_ref().map(wire));
+        put(spec, "firmware", self.firmware.as_ref().map(wire));
+        put(spec, "cpu_model", self.cpu_model.as_ref().map(wire));
+        put(spec, "tpm", self.tpm);
+        put(spec, "boot", Some(self.boot.as_slice()).filter(|boot| !boot.is_empty()));
+        put(spec, "protected", self.protected);
+        put(spec, "notes", self.notes.as_deref());
+    }
+}
+
+/// Resolves `--iso` values to image names, importing files first.
+pub async fn images(session: &Session, isos: &[String]) -> Result<Vec<String>> {
+    let mut names = Vec::with_capacity(isos.len());
+    for iso in isos {
+        let is_file = iso.contains('/') || iso.contains('.');
+        names.push(if is_file { image::ensure_imported(session, iso).await? } else { iso.clone() });
+    }
+    Ok(names)
+}
+
+/// Inserts the ISOs into the existing CD-ROM drives, adding drives as needed. Drives without an ISO
+/// are left empty.
+pub fn cdroms(had: Option<&Value>, isos: &[String]) -> Value {
+    let had = had.and_then(Value::as_array).map(Vec::as_slice).unwrap_or_default();
+    let drives = (0..had.len().max(isos.len())).map(|n| {
+        let name = had.get(n).map_or_else(|| format!("cd{n}"), |drive| text(drive, "/name"));
+        let mut drive = json!({"name": name});
+        put(&mut drive, "image", isos.get(n).map(String::as_str));
+        drive
+    });
+    Value::Array(drives.collect())
+}
+
+/// The API's spelling of a flag value.
+pub fn wire(value: &impl ValueEnum) -> String {
+    value.to_possible_value().map(|value| value.get_name().replace('-', "_")).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn media_go_into_the_drives_that_are_there() {
+        let had = json!([{"name": "dvd", "image": "old"}, {"name": "cd1"}]);
+        let isos = ["new".to_owned()];
+        let expected = json!([{"name": "dvd", "image": "new"}, {"name": "cd1"}]);
+        assert_eq!(cdroms(Some(&had), &isos), expected);
+        assert_eq!(cdroms(None, &isos), json!([{"name": "cd0", "image": "new"}]));
+        assert_eq!(cdroms(Some(&had), &[]), json!([{"name": "dvd"}, {"name": "cd1"}]));
+    }
+
+    #[test]
+    fn flags_are_spelt_as_the_api_wants_them() {
+        let args = HardwareArgs {
+            preset: Some(Preset::Windows),
+            firmware: Some(Firmware::UefiSecure),
+            cpu_model: Some(CpuModel::Host),
+            tpm: Some(true),
+            ..HardwareArgs::default()
+        };
+        let mut spec = json!({});
+        args.put(&mut spec);
+        let expected = json!({"preset": "windows", "firmware": "uefi_secure", "cpu_model": "host",
+            "tpm": true});
+        assert_eq!(spec, expected);
+        serde_json::from_value::<novacron_model::compute::vm::VmSpec>(spec).unwrap();
+    }
+
+    #[test]
+    fn what_waits_is_a_line_each() {
+        let vm = json!({"status": {"pending": [
+            {"field": "spec.cpus", "text": "CPUs 2 → 4"},
+            {"field": "spec.disks", "text": "disk \"data\" added", "reason": "no slot"}]}});
+        let lines = "CPUs 2 → 4 after restart\ndisk \"data\" added after restart (no slot)";
+        assert_eq!(pending(&vm), lines);
+        assert_eq!(pending(&json!({})), "");
+    }
+}

@@ -1,0 +1,9 @@
+//! Users, authentication and RBAC.
+
+pub mod account;
+pub mod grant;
+pub mod login;
+pub mod provider;
+pub mod role;
+pub mod token;
+pub mod user;

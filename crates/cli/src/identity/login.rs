@@ -1,0 +1,168 @@
+//! `novacron login`, `logout` and `whoami`: login sessions, each stored in a context.
+
+use std::time::Duration;
+
+use clap::Args;
+use novacron_model::identity::provider::{PENDING, SLOW_DOWN};
+use serde_json::{Value, json};
+
+use crate::client::login::tokens;
+use crate::client::{ApiRequest, ApiResponse, Client};
+use crate::context::address::Address;
+use crate::context::file::{Context, Contexts};
+use crate::context::trust;
+use crate::failure::{DENIED, Failure, Result};
+use crate::globals::Globals;
+use crate::output;
+use crate::prompt;
+use crate::session::{LOCAL, Session, now};
+use crate::table::{self, Column, text};
+
+const DETAIL_COLUMNS: &[Column] = &[
+    Column::new("User", |session, _| text(session, "/user")),
+    Column::new("Full name", |session, _| text(session, "/account/full_name")),
+    Column::new("Kind", |session, _| text(session, "/account/kind")),
+    Column::new("Provider", |session, _| text(session, "/account/provider")),
+    Column::new("Expires", |session, _| text(session, "/expires")),
+    Column::new("2FA since", |session, _| text(session, "/account/second_factor")),
+    Column::new("Recovery codes left", |session, _| text(session, "/account/recovery_codes")),
+];
+
+#[derive(Debug, Clone, Args)]
+pub struct LoginArgs {
+    #[arg(help = "https://HOST[:7600], or http:// on loopback [default: the current context]")]
+    url: Option<String>,
+    /// User name; prompted for if omitted
+    #[arg(long, value_name = "USER")]
+    user: Option<String>,
+    /// Two-factor authentication (2FA) code; prompted for if required
+    #[arg(long, value_name = "CODE")]
+    code: Option<String>,
+    /// Sign in through this SSO provider, using a browser on any machine
+    #[arg(long, value_name = "PROVIDER", conflicts_with_all = ["user", "code"])]
+    provider: Option<String>,
+    /// Expected SHA-256 fingerprint of the certificate authority; skips the prompt
+    #[arg(long, value_name = "HEX")]
+    fingerprint: Option<String>,
+}
+
+/// Signs in and stores the session in the context named by `--context`, or else by the host name.
+/// Without a terminal, the password is read from stdin.
+pub async fn login(globals: &Globals, args: LoginArgs) -> Result<()> {
+    let (name, mut context) = target(globals, &args, &Contexts::load()?).await?;
+    let client = Client::new(context.endpoint()?, None);
+    let answer = match &args.provider {
+        Some(provider) => by_provider(&client, provider).await?,
+        None => by_password(&client, args).await?,
+    };
+    let who = text(&answer.value, "/user");
+    context.session = Some(tokens(answer.value)?);
+    context.token = None;
+    // Reload the file: another command may have changed it during the prompts.
+    let mut contexts = Contexts::load()?;
+    contexts.contexts.insert(name.clone(), context);
+    contexts.current = Some(name.clone());
+    contexts.save()?;
+    output::line(format!("signed in as {who}; context \"{name}\" is in use"))
+}
+
+async fn by_password(client: &Client, args: LoginArgs) -> Result<ApiResponse> {
+    let user = match args.user {
+        Some(user) => user,
+        None => prompt::line("Name: ")?,
+    };
+    let password = prompt::hidden("Password: ", "password")?;
+    let mut asked = json!({"user": user, "password": password, "tokens": true});
+    if let Some(code) = args.code {
+        asked["second_factor"] = code.into();
+    }
+    match client.call(ApiRequest::post("/v1/session", &asked)).await {
+        Err(failure) if failure.field.as_deref() == Some("second_factor") => {
+            asked["second_factor"] = prompt::hidden("2FA code: ", "code")?.into();
+            client.call(ApiRequest::post("/v1/session", &asked)).await
+        }
+        answer => answer,
+    }
+}
+
+/// Runs the OAuth device flow: polls until the user approves at the provider or the attempt expires
+/// (RFC 8628, section 3.5).
+async fn by_provider(client: &Client, name: &str) -> Result<ApiResponse> {
+    let call = ApiRequest::post("/v1/session/attempts", &json!({"provider": name, "device": true}));
+    let begun = client.call(call).await?.value;
+    let [url, code] = ["/url", "/user_code"].map(|field| table::one_line(&text(&begun, field)));
+    output::note(format!("open {url}\nand confirm the code {code}"));
+    let asked = json!({"provider": {"name": name, "attempt": begun["attempt"]}, "tokens": true});
+    let mut pause = Duration::from_secs(begun["interval"].as_u64().unwrap_or(0).clamp(1, 60));
+    loop {
+        tokio::time::sleep(pause).await;
+        match client.call(ApiRequest::post("/v1/session", &asked)).await {
+            Err(failure) if failure.field.as_deref() == Some(PENDING) => {}
+            Err(failure) if failure.field.as_deref() == Some(SLOW_DOWN) => {
+                pause += Duration::from_secs(5);
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// The name and settings of the existing or new context to sign in to.
+async fn target(
+    globals: &Globals,
+    args: &LoginArgs,
+    known: &Contexts,
+) -> Result<(String, Context)> {
+    let Some(url) = &args.url else {
+        let name = globals.context.clone().or_else(|| known.current.clone());
+        let found = name.and_then(|name| Some((name.clone(), known.contexts.get(&name)?.clone())));
+        return found.ok_or_else(|| {
+            Failure::usage("the local daemon needs no sign-in")
+                .hint("specify a cluster: `novacron login https://HOST:7600`")
+        });
+    };
+    let address: Address = url.parse()?;
+    let name = globals.context.clone().unwrap_or_else(|| address.host.clone());
+    if name == LOCAL {
+        return Err(Failure::usage(format!("\"{LOCAL}\" is the daemon on this machine")));
+    }
+    let before = known.contexts.get(&name).filter(|context| context.url == *url);
+    if let (Some(before), None) = (before, &args.fingerprint) {
+        return Ok((name, before.clone()));
+    }
+    let ca = trust::authority(&address, args.fingerprint.as_deref()).await?;
+    let project = globals.project.clone();
+    Ok((name, Context { url: url.clone(), project, ca, ..Context::default() }))
+}
+
+/// Revokes the session on the server and removes it from the context.
+pub async fn logout(globals: &Globals) -> Result<()> {
+    let contexts = Contexts::load()?;
+    let name = globals.context.clone().or_else(|| contexts.current.clone());
+    let context = name.as_ref().and_then(|name| contexts.contexts.get(name));
+    let session = context.and_then(|context| context.session.as_ref());
+    let (Some(name), Some(_)) = (name, session) else {
+        return Err(Failure::failed("you are not signed in anywhere")
+            .hint("`novacron context remove` removes a context and its token"));
+    };
+    let ended = Session::open(&Globals { context: Some(name.clone()), ..globals.clone() })?
+        .client
+        .call(ApiRequest::delete("/v1/session"))
+        .await;
+    // A denied request means that the session has already expired.
+    if let Err(failure) = ended
+        && failure.exit != DENIED
+    {
+        return Err(failure);
+    }
+    let mut contexts = Contexts::load()?;
+    if let Some(context) = contexts.contexts.get_mut(&name) {
+        context.session = None;
+    }
+    contexts.save()?;
+    output::line(format!("signed out; context \"{name}\" was kept"))
+}
+
+pub async fn whoami(session: &Session) -> Result<()> {
+    let who: Value = session.client.get("/v1/session").await?;
+    output::value(session.format, &who, || table::detail_view(DETAIL_COLUMNS, &who, now()))
+}

@@ -1,0 +1,186 @@
+//! `novacron provider …`: identity providers for SSO, and the roles mapped to their groups.
+
+use clap::{Args, Subcommand};
+use http::header::IF_MATCH;
+use novacron_model::Provider;
+use serde_json::{Value, json};
+
+use crate::args::{LabelArgs, draft, put};
+use crate::client::ApiRequest;
+use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::identity::grant;
+use crate::resource_kind::ResourceKind;
+use crate::session::Session;
+use crate::table::{Column, NONE, age, joined, labels, text};
+use crate::verbs::{DeleteArgs, ListArgs, delete, edit, list, set};
+use crate::{output, prompt};
+
+const NOUN: ResourceKind = ResourceKind::of::<Provider>(&[
+    Column::new("Name", |provider, _| text(provider, "/meta/name")),
+    Column::new("Issuer", |provider, _| text(provider, "/spec/issuer")),
+    Column::new("Organization", |provider, _| text(provider, "/spec/organization")),
+    Column::new("Users", |provider, _| text(provider, "/status/users")).right(),
+    Column::new("Age", |provider, now| age(provider, "/meta/created", now)).right(),
+    Column::detail("Kind", |provider, _| text(provider, "/spec/kind")),
+    Column::detail("Redirect URI", |provider, _| text(provider, "/status/redirect_uri")),
+    Column::detail("Client", |provider, _| text(provider, "/spec/client/id")),
+    Column::detail("Device client", |provider, _| text(provider, "/spec/device_client/id")),
+    Column::detail("Scopes", |provider, _| joined(provider, "/spec/scopes")),
+    Column::detail("Groups claim", |provider, _| text(provider, "/spec/groups_claim")),
+    Column::detail("Roles", |provider, _| {
+        let each: Vec<_> = roles(provider).iter().map(format_mapping).collect();
+        if each.is_empty() { NONE.to_owned() } else { each.join("; ") }
+    }),
+    Column::detail("Labels", |provider, _| labels(provider)),
+]);
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum ProviderCommand {
+    /// Add an identity provider for SSO; map its groups to roles with `role grant --group`
+    #[command(mut_arg("client_id", |id| id.required(true)))]
+    Create {
+        #[command(flatten)]
+        provider: ProviderArgs,
+        /// Issuer URL (without /.well-known/openid-configuration), or the GitHub URL
+        #[arg(long, value_name = "URL")]
+        issuer: String,
+        /// Protocol of the provider
+        #[arg(long, value_parser = ["oidc", "github"], default_value = "oidc")]
+        kind: String,
+        /// Organization that its users join; the sign-in page then does not list the provider
+        #[arg(long, value_name = "NAME")]
+        organization: Option<String>,
+    },
+    /// List identity providers
+    List(ListArgs),
+    /// Show one provider and its group-to-role mappings
+    Show {
+        /// Name of the provider
+        #[arg(value_name = "PROVIDER")]
+        name: String,
+    },
+    /// Change a provider's clients, scopes, groups claim or labels
+    Set(ProviderArgs),
+    /// Edit a provider in your text editor
+    Edit {
+        /// Name of the provider
+        #[arg(value_name = "PROVIDER")]
+        name: String,
+    },
+    /// Delete providers; --force also deletes their users
+    Delete(DeleteArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct ProviderArgs {
+    /// Name of the provider
+    #[arg(value_name = "PROVIDER")]
+    name: String,
+    /// OAuth client ID under which NovaCron is registered with the provider
+    #[arg(long, value_name = "ID")]
+    client_id: Option<String>,
+    /// Prompt for the client secret; without a terminal, read it from stdin
+    #[arg(long)]
+    client_secret: bool,
+    /// Client ID for `novacron login`, if the device flow needs a separate client
+    #[arg(long, value_name = "ID")]
+    device_client_id: Option<String>,
+    /// Prompt for the device client's secret
+    #[arg(long)]
+    device_client_secret: bool,
+    /// Scope to request in addition to openid, profile and email; may be repeated
+    #[arg(long = "scope", value_name = "SCOPE")]
+    scopes: Vec<String>,
+    /// Claim that lists the user's groups [default: groups]
+    #[arg(long, value_name = "CLAIM")]
+    groups_claim: Option<String>,
+    #[command(flatten)]
+    labels: LabelArgs,
+}
+
+impl ProviderArgs {
+    /// Builds a spec with only the fields that were given.
+    fn spec(&self) -> Result<Value> {
+        let mut spec = json!({});
+        for (field, id, secret, question) in [
+            ("client", &self.client_id, self.client_secret, "Client secret: "),
+            (
+                "device_client",
+                &self.device_client_id,
+                self.device_client_secret,
+                "Device client secret: ",
+            ),
+        ] {
+            if let Some(id) = id {
+                spec[field]["id"] = id.as_str().into();
+            }
+            if secret {
+                spec[field]["secret"] = prompt::hidden(question, "secret")?.into();
+            }
+        }
+        put(&mut spec, "scopes", Some(self.scopes.clone()).filter(|scopes| !scopes.is_empty()));
+        put(&mut spec, "groups_claim", self.groups_claim.clone());
+        Ok(spec)
+    }
+}
+
+pub async fn run(session: &Session, command: ProviderCommand) -> Result<()> {
+    match command {
+        ProviderCommand::Create { provider, issuer, kind, organization } => {
+            let mut spec = provider.spec()?;
+            (spec["issuer"], spec["kind"]) = (issuer.into(), kind.into());
+            put(&mut spec, "organization", organization);
+            create(session, &provider, &spec).await
+        }
+        ProviderCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
+        ProviderCommand::Show { name } => session.show(&NOUN, &session.read(&NOUN, &name).await?),
+        ProviderCommand::Set(args) => {
+            set::set(session, &NOUN, &args.name, &args.labels, args.spec()?).await
+        }
+        ProviderCommand::Edit { name } => edit::edit(session, &NOUN, &name).await,
+        ProviderCommand::Delete(args) => delete::delete(session, &NOUN, &args).await,
+    }
+}
+
+/// Creates the provider and starts a trial sign-in, so that a wrong issuer is reported now rather
+/// than to the first user.
+async fn create(session: &Session, args: &ProviderArgs, spec: &Value) -> Result<()> {
+    let made = session.create(&NOUN, &draft(&args.name, &args.labels, spec)).await?.value;
+    let (called, uri) = (NOUN.display_name(&args.name), text(&made, "/status/redirect_uri"));
+    session
+        .report(&format!("{called} created; register this redirect URI there:\n{uri}"), &made)?;
+    let trial = ApiRequest::post("/v1/session/attempts", &json!({"provider": args.name}));
+    if let Err(failure) = session.client.call(trial).await {
+        output::note(format!("warning: {}", failure.message));
+    }
+    Ok(())
+}
+
+/// Grants a role to a provider's group (`has`), or revokes it.
+pub async fn assign(session: &Session, name: &str, role: &Value, has: bool) -> Result<()> {
+    let path = NOUN.path("", name);
+    let read = session.client.call(ApiRequest::get(&path)).await?;
+    let mut roles = roles(&read.value).to_vec();
+    if !has && !roles.contains(role) {
+        let message = format!("group {} does not have role {} there", role["group"], role["role"]);
+        return Err(
+            Failure::new(NOT_FOUND, message).hint(format!("see `novacron provider show {name}`"))
+        );
+    }
+    roles.retain(|other| other != role);
+    roles.extend(has.then(|| role.clone()));
+    let call = ApiRequest::patch(path, &json!({"spec": {"roles": roles}}));
+    let answer = session.client.call(call.header(IF_MATCH, read.etag.unwrap_or_default())).await?;
+    let when = if has { "from the next sign-in" } else { "(revoked)" };
+    session.report(&format!("{} {when}", format_mapping(role)), &answer.value)
+}
+
+fn roles(provider: &Value) -> &[Value] {
+    provider["spec"]["roles"].as_array().map_or(&[], Vec::as_slice)
+}
+
+/// `group "ops" is admin of project "team"`
+fn format_mapping(role: &Value) -> String {
+    let place = grant::place(&json!({"spec": role}));
+    format!("group {} is {} of {place}", role["group"], text(role, "/role"))
+}

@@ -1,0 +1,6 @@
+//! Metrics, events and the audit log.
+
+pub mod audit;
+pub mod event;
+pub mod history;
+pub mod metrics;

@@ -1,0 +1,175 @@
+//! `novacron audit …`: lists, verifies and exports the hash-chained audit log.
+
+use std::fs::File;
+use std::io::{BufRead, BufReader};
+use std::path::{Path, PathBuf};
+
+use clap::{Args, Subcommand};
+use novacron_model::monitoring::chain::{ChainEntry, Head, Verification, Verifier};
+use serde_json::{Value, json};
+
+use crate::args::typed;
+use crate::client::path::query;
+use crate::failure::{FAILED, Failure, Result};
+use crate::monitoring::history::{self, ExportArgs, FindArgs, Stream};
+use crate::output;
+use crate::session::Session;
+use crate::table::{self, Column, NONE, seconds, text};
+
+const COLUMNS: &[Column] = &[
+    Column::new("Time", |entry, _| seconds(&text(entry, "/time"))),
+    Column::new("By", |entry, _| by(entry)),
+    Column::new("Action", |entry, _| action(entry)),
+    Column::new("Object", |entry, _| table::object(entry, "/object")),
+    Column::new("Changes", |entry, _| changes(entry)),
+];
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum AuditCommand {
+    /// List audit log entries: actor, action, time and source address
+    List(FindArgs),
+    /// Verify that no audit log entry was removed, altered or reordered
+    Verify(VerifyArgs),
+    /// Export the audit log as JSON Lines, including the hash chain
+    Export(ExportArgs),
+}
+
+#[derive(Debug, Clone, Args)]
+pub struct VerifyArgs {
+    /// Verify an exported file offline instead of the server's log
+    #[arg(value_name = "FILE")]
+    file: Option<PathBuf>,
+    /// Require this entry, as printed by an earlier `verify`, to be present and unchanged
+    #[arg(long, value_name = "NUMBER:HASH", value_parser = typed::<Head>)]
+    head: Option<Head>,
+}
+
+pub async fn run(session: &Session, command: AuditCommand) -> Result<()> {
+    match command {
+        AuditCommand::List(args) => {
+            history::list(session, Stream::Audit, &args, COLUMNS, "no audit log entries found")
+                .await
+        }
+        AuditCommand::Export(args) => history::save(session, Stream::Audit, &args).await,
+        AuditCommand::Verify(VerifyArgs { file: Some(file), head }) => {
+            report(session, &inspect(&file, head)?)
+        }
+        AuditCommand::Verify(VerifyArgs { file: None, head }) => {
+            let head = head.map(|head| head.to_string());
+            let pairs = head.iter().map(|head| ("head", head.as_str()));
+            let path = format!("/v1/history/audit/verification{}", query(pairs));
+            let seen = session.client.get(&path).await?;
+            let seen = serde_json::from_value(seen);
+            report(session, &seen.map_err(|error| Failure::failed(error.to_string()))?)
+        }
+    }
+}
+
+fn inspect(path: &Path, head: Option<Head>) -> Result<Verification> {
+    let unreadable = |why: &dyn std::fmt::Display| {
+        Failure::usage(format!("{} cannot be read: {why}", path.display()))
+    };
+    let file = File::open(path).map_err(|error| unreadable(&error))?;
+    let mut inspection = Verifier::expecting(head.into_iter().collect());
+    for line in BufReader::new(file).lines() {
+        let line = line.map_err(|error| unreadable(&error))?;
+        let line: ChainEntry = serde_json::from_str(&line).map_err(|error| unreadable(&error))?;
+        inspection.look(&line);
+    }
+    Ok(inspection.end())
+}
+
+/// Prints the verification result, then fails if it contains any fault.
+fn report(session: &Session, seen: &Verification) -> Result<()> {
+    output::value(session.format, &json!(seen), || format_verification(seen))?;
+    if seen.faults.is_empty() { Ok(()) } else { Err(Failure::silent(FAILED)) }
+}
+
+fn format_verification(seen: &Verification) -> String {
+    let (Some(first), Some(head)) = (seen.first, seen.head) else {
+        return "there are no entries".to_owned();
+    };
+    let mut words: Vec<String> = seen.faults.iter().map(ToString::to_string).collect();
+    if words.is_empty() {
+        words.push(format!("verified {} entries, starting at entry {first}", seen.entries));
+        words.push(
+            "this hash covers the whole log; store it elsewhere and check it later with --head"
+                .to_owned(),
+        );
+    }
+    words.push(head.to_string());
+    words.join("\n")
+}
+
+fn by(entry: &Value) -> String {
+    let (actor, user) = (text(entry, "/actor"), text(entry, "/user/name"));
+    let who = if user == NONE || user == actor { actor } else { format!("{actor} of {user}") };
+    match text(entry, "/address").as_str() {
+        NONE => who,
+        address => format!("{who} ({address})"),
+    }
+}
+
+fn action(entry: &Value) -> String {
+    let action = text(entry, "/action");
+    if text(entry, "/result") == "denied" { format!("{action} denied") } else { action }
+}
+
+/// Formats an entry's changes (`cpus 2 → 4, protected true`), or the repeat count of a denied
+/// request.
+fn changes(entry: &Value) -> String {
+    let told = |change: &Value| {
+        let field = text(change, "/field");
+        let field = field.strip_prefix("spec.").unwrap_or(&field);
+        match (change.get("before"), change.get("after")) {
+            (Some(before), Some(after)) => format!("{field} {} → {}", plain(before), plain(after)),
+            (None, Some(after)) => format!("{field} {}", plain(after)),
+            _ => format!("no {field}"),
+        }
+    };
+    if let Some(count) = entry.get("count").and_then(Value::as_u64).filter(|count| *count > 1) {
+        return format!("{count} times");
+    }
+    let changes = entry.get("changes").and_then(Value::as_array);
+    let told: Vec<String> = changes.into_iter().flatten().map(told).collect();
+    if told.is_empty() { NONE.to_owned() } else { told.join(", ") }
+}
+
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+    use novacron_model::Time;
+
+    use super::*;
+
+    #[test]
+    fn entries_are_a_line_each() {
+        let object = json!({"kind": "vm", "name": "web", "uid": ""});
+        let entries = [
+            json!({"time": "2026-01-31T12:00:00.123Z", "actor": "ana", "address": "10.0.0.7",
+                "action": "vm.update", "object": object, "result": "done",
+                "changes": [{"field": "spec.cpus", "before": 2, "after": 4},
+                    {"field": "meta.labels.tier", "before": "web"}]}),
+            json!({"time": "2026-01-31T12:00:01Z", "actor": "token ci", "user": {"name": "ana"}, "action": "vm.delete",
+                "result": "denied", "count": 17}),
+        ];
+        expect![[r"
+            TIME                  BY               ACTION            OBJECT  CHANGES
+            2026-01-31T12:00:00Z  ana (10.0.0.7)   vm.update         vm/web  cpus 2 → 4, no meta.labels.tier
+            2026-01-31T12:00:01Z  token ci of ana  vm.delete denied  -       17 times"]]
+        .assert_eq(&table::list(COLUMNS, &entries, Time(0)));
+    }
+
+    #[test]
+    fn what_was_found_is_said_with_the_head() {
+        let head = Head { sequence: 9, hash: novacron_model::monitoring::chain::Hash::default() };
+        let whole =
+            Verification { entries: 9, first: Some(1), head: Some(head), faults: Vec::new() };
+        assert!(format_verification(&whole).ends_with(&format!("--head\n9:{}", "0".repeat(64))));
+        assert_eq!(format_verification(&Verification::default()), "there are no entries");
+    }
+}

@@ -1,0 +1,6 @@
+//! Storage pools, volumes, images and snapshots.
+
+pub mod image;
+pub mod pool;
+pub mod snapshot;
+pub mod volume;

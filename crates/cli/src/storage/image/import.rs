@@ -1,0 +1,151 @@
+//! `image import`: uploads a file with progress, or has the node download a URL.
+//!
+//! Only the node validates the image format and its checksum (`--sha256`), and only once.
+
+use std::path::Path;
+
+use clap::Args;
+use novacron_model::storage::catalogue::{image_name, is_entry};
+use serde_json::{Value, json};
+
+use super::{NOUN, catalogue, upload};
+use crate::args::{LabelArgs, WaitArgs, draft, put};
+use crate::client::ApiResponse;
+use crate::failure::{Failure, NOT_FOUND, Result};
+use crate::output;
+use crate::session::Session;
+use crate::task;
+
+#[derive(Debug, Clone, Default, Args)]
+pub struct ImportArgs {
+    /// File (qcow2, raw, VMDK, VHDX, ISO or bundle), http(s) URL, or catalogue name (debian/12)
+    #[arg(value_name = "PATH|URL|NAME")]
+    source: String,
+    /// Name of the image [default: derived from the source]
+    #[arg(long, value_name = "IMAGE")]
+    name: Option<String>,
+    /// Expected SHA-256 checksum of the source (hex)
+    #[arg(long, value_name = "HEX")]
+    sha256: Option<String>,
+    /// Operating system of the image, such as "Debian 12"
+    #[arg(long, value_name = "TEXT")]
+    os: Option<String>,
+    /// Storage pool for the image
+    #[arg(long)]
+    pool: Option<String>,
+    #[command(flatten)]
+    labels: LabelArgs,
+    #[command(flatten)]
+    wait: WaitArgs,
+}
+
+pub async fn import(session: &Session, args: &ImportArgs) -> Result<()> {
+    let name = args.name.clone().map_or_else(|| name_from(&args.source), Ok)?;
+    let answer = begin(session, args, &name).await?;
+    let sentence = format!("{} is ready", NOUN.display_name(&name));
+    task::wait_and_report(session, answer, &args.wait, &sentence, Some((&NOUN, &name))).await
+}
+
+/// Imports a file or URL unless an image with the derived name exists, and returns that name.
+pub async fn ensure_imported(session: &Session, source: &str) -> Result<String> {
+    let name = name_from(source)?;
+    match session.read(&NOUN, &name).await {
+        Ok(_) => output::note(format!("using the existing {}", NOUN.display_name(&name))),
+        Err(failure) if failure.exit == NOT_FOUND => {
+            let args = ImportArgs { source: source.to_owned(), ..ImportArgs::default() };
+            let answer = begin(session, &args, &name).await?;
+            task::finish(session, answer).await?;
+        }
+        Err(failure) => return Err(failure),
+    }
+    Ok(name)
+}
+
+/// Imports an exported VM as an image. Returns the image name and the machine description that the
+/// export contains.
+pub async fn import_vm_export(
+    session: &Session,
+    source: &str,
+    name: Option<&str>,
+    pool: Option<&str>,
+) -> Result<(String, Value)> {
+    let name = name.map_or_else(|| name_from(source), |name| Ok(name.to_owned()))?;
+    let pool = pool.map(str::to_owned);
+    let args = ImportArgs { source: source.to_owned(), pool, ..ImportArgs::default() };
+    let answer = begin(session, &args, &name).await?;
+    task::finish(session, answer).await?;
+    let image = session.read(&NOUN, &name).await?;
+    let Some(machine) = image.pointer("/status/content/machine") else {
+        let message =
+            format!("{source} contains no VM; it was imported as {}", NOUN.display_name(&name));
+        let hint = format!("`novacron launch {name} VM` creates a VM from it");
+        return Err(Failure::failed(message).hint(hint));
+    };
+    Ok((name, machine.clone()))
+}
+
+async fn begin(session: &Session, args: &ImportArgs, name: &str) -> Result<ApiResponse> {
+    let mut spec = json!({});
+    put(&mut spec, "sha256", args.sha256.as_ref().map(|hex| hex.trim().to_ascii_lowercase()));
+    put(&mut spec, "os", args.os.as_deref());
+    put(&mut spec, "pool", args.pool.as_deref());
+    if is_published(&args.source) {
+        return catalogue::begin(session, &args.source, name, spec, &args.labels).await;
+    }
+    if is_url(&args.source) {
+        spec["source"] = json!({"url": args.source});
+        return session.create(&NOUN, &draft(name, &args.labels, &spec)).await;
+    }
+    spec["source"] = json!({"upload": {}});
+    let draft = draft(name, &args.labels, &spec);
+    upload::send(session, name, Path::new(&args.source), &draft).await
+}
+
+/// Whether `source` names a catalogue entry. A local file with the same name takes precedence.
+fn is_published(source: &str) -> bool {
+    is_entry(source) && !Path::new(source).exists()
+}
+
+fn is_url(source: &str) -> bool {
+    source.starts_with("http://") || source.starts_with("https://")
+}
+
+/// Derives an image name: `https://x/debian-12.qcow2?y` and `./Debian_12.qcow2` both give
+/// `debian-12`.
+fn name_from(source: &str) -> Result<String> {
+    if is_published(source) {
+        return Ok(image_name(source));
+    }
+    let plain =
+        if is_url(source) { source.split(['?', '#']).next().unwrap_or(source) } else { source };
+    let file = plain.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
+    let stem = [".gz", ".xz", ".zst", ".tar", ".qcow2", ".raw", ".img", ".iso", ".vmdk", ".vhdx"]
+        .iter()
+        .fold(file.to_ascii_lowercase(), |stem, end| {
+            stem.strip_suffix(end).map(str::to_owned).unwrap_or(stem)
+        });
+    let label: String =
+        stem.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '-' }).collect();
+    let label: String = label.trim_matches('-').chars().take(63).collect();
+    if label.is_empty() {
+        return Err(Failure::usage(format!("\"{source}\" gives no name")).hint("add --name NAME"));
+    }
+    Ok(label.trim_end_matches('-').to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_image_is_named_after_its_source() {
+        let name = |source: &str| name_from(source).unwrap();
+        assert_eq!(name("https://example.org/a/debian-12.qcow2?x=1"), "debian-12");
+        assert_eq!(name("./My Disk_2.img"), "my-disk-2");
+        assert_eq!(name("micro.tar.gz"), "micro");
+        assert_eq!(name("micro.tar"), "micro");
+        assert_eq!(name("ubuntu/24.04"), "ubuntu-24-04");
+        assert_eq!(name("Win11.ISO"), "win11");
+        assert_eq!(name_from("/").unwrap_err().exit, 2);
+    }
+}

@@ -1,0 +1,6 @@
+//! Organizations, projects, quotas and usage.
+
+pub mod organization;
+pub mod project;
+pub mod quota;
+pub mod usage;

@@ -1,0 +1,259 @@
+//! `novacron quota …`: resource quotas for projects, organizations, users and the whole system.
+
+use clap::{Args, Subcommand};
+use novacron_model::tenancy::quota::{QuotaResource, QuotaSubject};
+use novacron_model::{Bytes, Name, ProjectName, Quota, Seconds, Time};
+use serde_json::{Value, json};
+
+use crate::args::{LabelArgs, draft, put, typed};
+use crate::client::ApiRequest;
+use crate::failure::{DENIED, Failure, NOT_FOUND, Result};
+use crate::resource_kind::ResourceKind;
+use crate::session::{Session, now};
+use crate::table::{self, Column, NONE, age, text};
+use crate::tenancy::project;
+use crate::verbs::{ListArgs, list};
+use crate::{output, prompt};
+
+pub const NOUN: ResourceKind = ResourceKind::of::<Quota>(&[
+    Column::new("Scope", |quota, _| text(quota, "/meta/name")),
+    Column::new("Used", |quota, _| used(quota)),
+    Column::new("Age", |quota, now| age(quota, "/meta/created", now)).right(),
+]);
+
+#[derive(Debug, Clone, Subcommand)]
+pub enum QuotaCommand {
+    /// Set the quota of the current project, an organization, a user or the system
+    Set {
+        #[command(flatten)]
+        holder: HolderArgs,
+        /// Hard limits, such as vms=10 or memory=64GiB; `none` removes a limit
+        #[arg(long, value_name = "WHAT=AMOUNT", num_args = 1.., value_parser = limit)]
+        hard: Vec<Limit>,
+        /// Soft limits, which may be exceeded for the --burst period
+        #[arg(long, value_name = "WHAT=AMOUNT", num_args = 1.., value_parser = limit)]
+        soft: Vec<Limit>,
+        /// How long soft limits may be exceeded (12h, 7d)
+        #[arg(long, value_name = "DURATION", value_parser = typed::<Seconds>)]
+        burst: Option<Seconds>,
+        /// API rate limit in requests per second; `none` removes the limit
+        #[arg(long, value_name = "N", value_parser = rate)]
+        requests: Option<Value>,
+    },
+    /// Show usage and limits of the current project, an organization, a user or the system
+    Show {
+        #[command(flatten)]
+        holder: HolderArgs,
+    },
+    /// List quotas
+    List(ListArgs),
+    /// Remove the quota of the current project, an organization, a user or the system
+    Delete {
+        #[command(flatten)]
+        holder: HolderArgs,
+        /// Skip the confirmation prompt
+        #[arg(long)]
+        yes: bool,
+    },
+}
+
+/// Selects the quota holder; the current project by default.
+#[derive(Debug, Clone, Args)]
+#[group(multiple = false)]
+pub struct HolderArgs {
+    /// Select an organization, including all its projects
+    #[arg(long, value_name = "ORGANIZATION", value_parser = typed::<Name>)]
+    organization: Option<Name>,
+    /// Select a user: counts the resources that the user created in any project
+    #[arg(long, value_name = "USER", value_parser = typed::<Name>)]
+    user: Option<Name>,
+    /// Select the whole system
+    #[arg(long)]
+    system: bool,
+}
+
+impl HolderArgs {
+    fn holder(self, session: &Session) -> Result<QuotaSubject> {
+        Ok(match self {
+            Self { organization: Some(name), .. } => QuotaSubject::Organization(name),
+            Self { user: Some(name), .. } => QuotaSubject::User(name),
+            Self { system: true, .. } => QuotaSubject::System,
+            _ => QuotaSubject::Project(ProjectName::new(&*session.project)?),
+        })
+    }
+}
+
+/// A resource and its limit; `None` removes the limit.
+type Limit = (QuotaResource, Option<u64>);
+
+fn limit(text: &str) -> Result<Limit, String> {
+    let (what, amount) = text.split_once('=').ok_or("write WHAT=AMOUNT, such as vms=10")?;
+    let what = typed::<QuotaResource>(what)?;
+    let amount = match amount {
+        "none" => None,
+        _ if what.is_bytes() => Some(typed::<Bytes>(amount)?.0),
+        _ => Some(amount.parse().map_err(|_| format!("\"{amount}\" is not a number"))?),
+    };
+    Ok((what, amount))
+}
+
+fn rate(text: &str) -> Result<Value, String> {
+    match text {
+        "none" => Ok(Value::Null),
+        _ => text.parse::<u32>().map(Value::from).map_err(|_| "write a number, or none".to_owned()),
+    }
+}
+
+pub async fn run(session: &Session, command: QuotaCommand) -> Result<()> {
+    match command {
+        QuotaCommand::Set { holder, hard, soft, burst, requests } => {
+            set(session, &holder.holder(session)?, &hard, &soft, burst, requests).await
+        }
+        QuotaCommand::Show { holder } => show(session, &holder.holder(session)?).await,
+        QuotaCommand::List(args) => list::list(session, &NOUN, &args, |_| true).await,
+        QuotaCommand::Delete { holder, yes } => {
+            let holder = holder.holder(session)?;
+            let question = format!("Remove all limits from {}?", holder.display_name());
+            prompt::confirm_on_terminal(&question, yes)?;
+            let path = NOUN.path(&session.project, &holder.to_string());
+            let answer = session.client.call(ApiRequest::delete(path)).await?;
+            session.report(&format!("quota of {} removed", holder.display_name()), &answer.value)
+        }
+    }
+}
+
+/// Updates the quota, or creates it if it does not exist.
+async fn set(
+    session: &Session,
+    holder: &QuotaSubject,
+    hard: &[Limit],
+    soft: &[Limit],
+    burst: Option<Seconds>,
+    requests: Option<Value>,
+) -> Result<()> {
+    if hard.is_empty() && soft.is_empty() && burst.is_none() && requests.is_none() {
+        return Err(Failure::usage("nothing to set").hint("add a limit, such as --hard vms=10"));
+    }
+    let spec = |limits: fn(&[Limit]) -> Value| {
+        let mut spec = json!({"hard": limits(hard), "soft": limits(soft)});
+        put(&mut spec, "burst", burst.map(|burst| burst.0));
+        put(&mut spec, "requests", requests.clone());
+        spec
+    };
+    let name = holder.to_string();
+    let patch = json!({"spec": spec(|limits| changes(limits).collect())});
+    let answer = match session.client.call(ApiRequest::patch(NOUN.path("", &name), &patch)).await {
+        Err(failure) if failure.exit == NOT_FOUND => {
+            let spec =
+                spec(|limits| changes(limits).filter(|(_, amount)| !amount.is_null()).collect());
+            session.create(&NOUN, &draft(&name, &LabelArgs::default(), &spec)).await?
+        }
+        answer => answer?,
+    };
+    output::value(session.format, &answer.value, || sheet(&answer.value))
+}
+
+fn changes(limits: &[Limit]) -> impl Iterator<Item = (String, Value)> {
+    limits.iter().map(|(what, amount)| (what.as_str().to_owned(), json!(amount)))
+}
+
+/// Prints a quota. A caller who may not read quotas still sees those of their own projects, from
+/// the project status.
+async fn show(session: &Session, holder: &QuotaSubject) -> Result<()> {
+    let quota = match (session.read(&NOUN, &holder.to_string()).await, holder) {
+        (Err(failure), QuotaSubject::Project(name))
+            if matches!(failure.exit, NOT_FOUND | DENIED) =>
+        {
+            let project = session.read(&project::NOUN, name.as_str()).await?;
+            let status = &project["status"];
+            json!({"spec": {"hard": status["quota"]}, "status": {"used": status["used"]}})
+        }
+        (quota, _) => quota?,
+    };
+    output::value(session.format, &quota, || sheet(&quota))
+}
+
+const ROWS: &[Column] = &[
+    Column::new("Resource", |row, _| text(row, "/what")),
+    Column::new("Used", |row, _| text(row, "/used")).right(),
+    Column::new("Soft", |row, _| text(row, "/soft")).right(),
+    Column::new("Hard", |row, _| text(row, "/hard")).right(),
+    Column::new("Above the soft limit", since),
+];
+
+fn since(row: &Value, now: Time) -> String {
+    let age = age(row, "/over", now);
+    if age == NONE { age } else { format!("for {age}") }
+}
+
+/// Formats one row for each resource that is in use or limited.
+fn sheet(quota: &Value) -> String {
+    let amount = |what: QuotaResource, pointer: &str| {
+        let amount = quota.pointer(pointer)?.get(what.as_str())?.as_u64()?;
+        Some(if what.is_bytes() { Bytes(amount).to_string() } else { amount.to_string() })
+    };
+    let row = |what: QuotaResource| {
+        let used = amount(what, "/status/used");
+        let (soft, hard) = (amount(what, "/spec/soft"), amount(what, "/spec/hard"));
+        let shown = used.is_some() || soft.is_some() || hard.is_some();
+        let used = used.unwrap_or_else(|| "0".to_owned());
+        let over = quota.pointer("/status/over").and_then(|over| over.get(what.as_str()));
+        let row =
+            json!({"what": what.as_str(), "used": used, "soft": soft, "hard": hard, "over": over});
+        shown.then_some(row)
+    };
+    let rate =
+        quota["spec"].get("requests").map(|rate| json!({"what": "requests/s", "hard": rate}));
+    let rows: Vec<Value> = QuotaResource::ALL.into_iter().filter_map(row).chain(rate).collect();
+    let over = rows.iter().any(|row| row["over"].is_string());
+    let columns = if over { ROWS } else { &ROWS[..ROWS.len() - 1] };
+    table::list(columns, &rows, now())
+}
+
+/// `vms 3 of 10, memory 6 GiB of 64 GiB`
+fn used(quota: &Value) -> String {
+    let hard = quota.pointer("/spec/hard").and_then(Value::as_object);
+    let of = |(name, limit): (&String, &Value)| {
+        let what: QuotaResource = name.parse().ok()?;
+        let used = quota.pointer("/status/used").and_then(|used| used[name].as_u64());
+        let (used, limit) = (used.unwrap_or(0), limit.as_u64()?);
+        Some(if what.is_bytes() {
+            format!("{name} {} of {}", Bytes(used), Bytes(limit))
+        } else {
+            format!("{name} {used} of {limit}")
+        })
+    };
+    let used: Vec<String> = hard.into_iter().flatten().filter_map(of).collect();
+    if used.is_empty() { NONE.to_owned() } else { used.join(", ") }
+}
+
+#[cfg(test)]
+mod tests {
+    use expect_test::expect;
+
+    use super::*;
+
+    #[test]
+    fn a_limit_is_an_amount_of_something() {
+        assert_eq!(limit("vms=10"), Ok((QuotaResource::Vms, Some(10))));
+        assert_eq!(limit("memory=1GiB"), Ok((QuotaResource::Memory, Some(1 << 30))));
+        assert_eq!(limit("storage=none"), Ok((QuotaResource::Storage, None)));
+        for bad in ["vms", "vms=", "vms=-1", "cars=1", "memory=much"] {
+            assert!(limit(bad).is_err(), "{bad}");
+        }
+    }
+
+    #[test]
+    fn a_quota_is_shown_beside_what_there_is() {
+        let quota = json!({
+            "spec": {"hard": {"vms": 10, "memory": 64_u64 << 30}, "soft": {"vms": 8}},
+            "status": {"used": {"vms": 9, "volumes": 2}, "over": {}}});
+        expect![[r"
+            RESOURCE  USED  SOFT    HARD
+            vms          9     8      10
+            memory       0     -  64 GiB
+            volumes      2     -       -"]]
+        .assert_eq(&sheet(&quota));
+        assert_eq!(used(&quota), "memory 0 B of 64 GiB, vms 9 of 10");
+    }
+}

@@ -1,0 +1,78 @@
+//! The built-in objects: the default organization, project, network and pool, and the built-in
+//! roles.
+
+use novacron_model::identity::role::{RoleSpec, RoleStatus};
+use novacron_model::network;
+use novacron_model::storage::pool;
+use novacron_model::tenancy::{organization, project};
+use novacron_model::{
+    Kind, Meta, Network, Object, Organization, Pool, Project, ProjectName, Result, Role, Time,
+};
+use novacron_store::{Snapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::identity::role;
+use crate::tenancy::quota;
+
+/// Creates the missing built-in objects. Call it on every start; the transaction is empty if all of
+/// them exist.
+pub fn bootstrap(at: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
+    let mut txn = Txn::new();
+    let home = match object::get::<Project>(at, None, project::DEFAULT)? {
+        Some(project) => project.meta.uid,
+        None => add::<Project>(&mut txn, now, fresh_uid, project::DEFAULT, None)?,
+    };
+    if object::get::<Organization>(at, None, organization::DEFAULT)?.is_none() {
+        add::<Organization>(&mut txn, now, fresh_uid, organization::DEFAULT, None)?;
+    }
+    for (name, description) in role::FIXED {
+        if object::get::<Role>(at, None, name)?.is_none() {
+            let spec = RoleSpec { description: description.to_owned(), permissions: Vec::new() };
+            let meta = meta(now, fresh_uid(), name, None);
+            let role = Object::<Role> { meta, spec, status: RoleStatus::default() };
+            object::create(&mut txn, None, &role, Vec::new())?;
+        }
+    }
+    if object::get::<Pool>(at, None, pool::DEFAULT)?.is_none() {
+        add::<Pool>(&mut txn, now, fresh_uid, pool::DEFAULT, None)?;
+    }
+    if object::get::<Network>(at, Some(home), network::DEFAULT)?.is_none() {
+        let project = Some((home, ProjectName::new(project::DEFAULT)?));
+        add::<Network>(&mut txn, now, fresh_uid, network::DEFAULT, project)?;
+    }
+    quota::charge(at, &mut txn, now)?;
+    Ok(txn)
+}
+
+fn add<K: Kind>(
+    txn: &mut Txn,
+    now: Time,
+    fresh_uid: &mut dyn FnMut() -> Uuid,
+    name: &str,
+    project: Option<(Uuid, ProjectName)>,
+) -> Result<Uuid>
+where
+    K::Spec: Default,
+{
+    let uid = fresh_uid();
+    let (scope, project) = project.unzip();
+    let meta = meta(now, uid, name, project);
+    let object = Object::<K> { meta, spec: K::Spec::default(), status: K::Status::default() };
+    object::create(txn, scope, &object, Vec::new())?;
+    Ok(uid)
+}
+
+fn meta(now: Time, uid: Uuid, name: &str, project: Option<ProjectName>) -> Meta {
+    Meta {
+        name: name.to_owned(),
+        project,
+        uid,
+        owner: crate::events::CONTROL.to_owned(),
+        revision: 0,
+        generation: 1,
+        created: now,
+        deleting: None,
+        labels: std::collections::BTreeMap::new(),
+        annotations: std::collections::BTreeMap::new(),
+    }
+}

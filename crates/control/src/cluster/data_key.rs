@@ -1,0 +1,141 @@
+//! The current data key, which encrypts (seals) secrets, and its rotation.
+//!
+//! ```text
+//!  every replica has the new key on disk ─▶ switch ─▶ reseal, in batches
+//! ```
+//!
+//! No key is written to the store, not even encrypted, so a stolen old key reveals nothing about
+//! the next one. Replicas keep old keys, so every secret stays readable if a rotation is
+//! interrupted.
+
+use novacron_model::cluster::keyring::KeyStatus;
+use novacron_model::identity::token::TokenPurpose;
+use novacron_model::{DataKey, Error, Keyring, Level, Member, Object, Result, Secret, Time, Token};
+use novacron_store::{Key, Precondition, Put, Record, Snapshot, Txn, object};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::cluster::member::numbers;
+use crate::events::{self, EventDraft};
+
+/// Absent until the first rotation.
+const CURRENT: &str = "data-key/current";
+/// Occurs in the JSON of every record that contains a secret.
+const SEALED: &str = "\"sealed\":";
+/// A transaction re-encrypts records until their total size reaches this limit.
+const BATCH_BYTES: usize = 256 << 10;
+
+#[derive(Serialize, Deserialize)]
+struct Current {
+    id: String,
+    since: Time,
+}
+
+/// The key that encrypts secrets and authenticates sessions in this state.
+pub fn current(at: &Snapshot, keys: &Keyring) -> Result<DataKey> {
+    let id = at.read::<Current>(CURRENT)?.map(|current| current.id);
+    keys.find(id.as_deref()).ok_or_else(|| {
+        Error::unavailable("this node does not have the cluster's current data key").hint(
+            "copy `data.key` from the data directory of another voter, then restart this node",
+        )
+    })
+}
+
+/// If the transaction writes secrets, requires that the current key is unchanged. Otherwise a
+/// secret under the old key could be committed after the re-encryption.
+pub fn keep_current(at: &Snapshot, txn: &mut Txn) {
+    if txn.puts.iter().any(|put| put.value.get().contains(SEALED)) {
+        require_unchanged_record(txn, at, CURRENT);
+    }
+}
+
+/// The members that have data keys.
+pub fn holders(at: &Snapshot) -> Vec<Object<Member>> {
+    object::list::<Member>(at, None).into_iter().filter(|member| member.spec.replica).collect()
+}
+
+/// Makes `key` the current key; `told` are the members that have received it. Ends all sessions,
+/// because the old key authenticated them.
+pub fn switch(request: &Request<'_>, key: &DataKey, told: &[Object<Member>]) -> Result<Admitted> {
+    let lacks = |holder: &Object<Member>| told.iter().all(|it| it.meta.uid != holder.meta.uid);
+    if let Some(late) = holders(request.at).into_iter().find(lacks) {
+        let message =
+            format!("node \"{}\" joined during the rotation; the key was not changed", late.name());
+        return Err(Error::conflict(message).hint("try again"));
+    }
+    let mut txn = Txn::new();
+    numbers::unchanged(&mut txn, request.at);
+    txn.puts.push(Put::json(Key::new(CURRENT), &Current { id: key.id(), since: request.now })?);
+    let tokens = object::list::<Token>(request.at, None);
+    for session in tokens.iter().filter(|token| token.spec.purpose == TokenPurpose::Session) {
+        object::remove(&mut txn, request.at, None, session);
+    }
+    let text = format!("the data key was rotated to {}; all users must sign in again", key.id());
+    let (actor, level, kind) = (request.actor, Level::Info, "cluster.key_rotated");
+    events::note(&mut txn, request.now, EventDraft { actor, level, kind, object: None, text })?;
+    Ok(Admitted::done(txn))
+}
+
+/// Re-encrypts one batch of secrets that use old keys, beginning at record `from`. Returns the key
+/// to continue from. Generations do not change, because guests are not affected.
+pub fn reseal(
+    request: &Request<'_>,
+    keys: &Keyring,
+    from: &Key,
+) -> Result<(Admitted, Option<Key>)> {
+    let key = current(request.at, keys)?;
+    let (mut txn, mut bytes) = (Txn::new(), 0);
+    for (record, mut document) in with_secrets(request.at, from.as_str()) {
+        if bytes >= BATCH_BYTES {
+            return Ok((Admitted::done(txn), Some(record.key.clone())));
+        }
+        let mut changed = false;
+        for (place, secret) in secrets(&mut document) {
+            if let (Err(_), Ok(plain)) = (key.open(&secret), keys.open(&secret)) {
+                *place = serde_json::json!((request.seal)(&Secret::Plain(plain))?);
+                changed = true;
+            }
+        }
+        if changed {
+            bytes += record.value.get().len();
+            txn.preconditions.push(Precondition::At(record.key.clone(), record.revision));
+            let index = record.index.to_vec();
+            txn.puts.push(Put { index, ..Put::json(record.key.clone(), &document)? });
+        }
+    }
+    Ok((Admitted::done(txn), None))
+}
+
+pub fn status(at: &Snapshot, keys: &Keyring) -> Result<KeyStatus> {
+    let key = current(at, keys)?;
+    let since = at.read::<Current>(CURRENT)?.map(|current| current.since);
+    let mut status = KeyStatus { id: key.id(), since, secrets: 0, stale: 0 };
+    for (_, mut document) in with_secrets(at, "") {
+        // A value that no key decrypts is not a secret (a label named `sealed`, for example).
+        for (_, secret) in secrets(&mut document).iter().filter(|(_, it)| keys.open(it).is_ok()) {
+            status.secrets += 1;
+            status.stale += u64::from(key.open(secret).is_err());
+        }
+    }
+    Ok(status)
+}
+
+/// Records of any kind that may contain a secret.
+fn with_secrets<'a>(at: &'a Snapshot, from: &'a str) -> impl Iterator<Item = (&'a Record, Value)> {
+    let likely = at.scan("", from).filter(|record| record.value.get().contains(SEALED));
+    likely.filter_map(|record| Some((record, serde_json::from_str(record.value.get()).ok()?)))
+}
+
+/// The encrypted secrets in a document, each with a reference to its JSON value.
+fn secrets(document: &mut Value) -> Vec<(&mut Value, Secret)> {
+    let alone = document.as_object().is_some_and(|fields| fields.len() == 1);
+    if let Some(sealed) = document["sealed"].as_str().filter(|_| alone).map(str::to_owned) {
+        return vec![(document, Secret::Sealed { sealed })];
+    }
+    match document {
+        Value::Array(items) => items.iter_mut().flat_map(secrets).collect(),
+        Value::Object(fields) => fields.values_mut().flat_map(secrets).collect(),
+        _ => Vec::new(),
+    }
+}

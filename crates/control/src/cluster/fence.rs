@@ -1,0 +1,78 @@
+//! Manual fencing: an operator confirms that the machine of a lost node is powered off.
+//!
+//! ```text
+//!  lost ── fence ──▶ fenced: its VMs start elsewhere regardless of `ha`, or can be deleted
+//!    │                  │
+//!    ▼ it responds      ▼ it responds
+//!  ready  ◀── its agent has killed the guests that it no longer owns
+//! ```
+//!
+//! Every action taken without the node requires that it is still recorded as lost. A returning node
+//! therefore sees all decisions made in its absence, and none is committed afterwards. A fence
+//! applies to one loss only: if the node returns and is lost again, its power state is unknown.
+
+use novacron_model::cluster::node::{Fence, NodeState};
+use novacron_model::{Error, Level, Name, Node, Object, Result, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::cluster::health::HEALTH;
+use crate::cluster::member;
+use crate::events::{self, EventDraft};
+
+/// Status section that records the operator's confirmation.
+const FENCE: &str = "fence";
+
+/// Records the operator's confirmation that the machine of a lost node is off.
+pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
+    if node.status.is_off() {
+        return Ok(Admitted::done(Txn::new()));
+    }
+    let health = node.status.health.as_ref().filter(|health| health.state == NodeState::Lost);
+    let health = health.ok_or_else(|| refused(node))?;
+    let (name, family) = (node.name(), key::object::<Node>(None, node.name()));
+    let mut txn = Txn::new().require(Precondition::Present(Key::new(&family)));
+    while_lost(&mut txn, request.at, name);
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, FENCE));
+    let fence = Fence { since: request.now, loss: health.losses };
+    object::put_section(&mut txn, request.at, &family, FENCE, &fence, Vec::new())?;
+    // After a cluster recovery, VMs no longer need to wait for this node to report.
+    member::await_no_more(&mut txn, request.at, name);
+    let text =
+        format!("node \"{name}\" is fenced: {} confirmed that its machine is off", request.actor);
+    let (level, kind, object) = (Level::Warning, "node.fenced", Some(node.reference()));
+    events::note(
+        &mut txn,
+        request.now,
+        EventDraft { actor: request.actor, level, kind, object, text },
+    )?;
+    Ok(Admitted::done(txn))
+}
+
+fn refused(node: &Object<Node>) -> Error {
+    let name = node.name();
+    let health = node.status.health.as_ref().map_or(NodeState::Ready, |health| health.state);
+    match health {
+        NodeState::Suspect => {
+            let message = format!("node \"{name}\" is not responding, but is not lost yet");
+            Error::conflict(message).hint("try again in a few seconds")
+        }
+        NodeState::Unknown => {
+            let message = format!("node \"{name}\" is not a member of this cluster");
+            Error::conflict(message)
+        }
+        _ => Error::conflict(format!("node \"{name}\" is responding, so its machine is not off"))
+            .hint(format!("to move VMs off a running node, use `novacron node drain {name}`")),
+    }
+}
+
+/// Whether the node is fenced, so that nothing runs on it.
+pub(crate) fn is_off(at: &Snapshot, node: &Name) -> bool {
+    let node = object::get::<Node>(at, None, node.as_str()).ok().flatten();
+    node.is_some_and(|node| node.status.is_off())
+}
+
+/// Adds the precondition that the node's health record is unchanged.
+pub(crate) fn while_lost(txn: &mut Txn, at: &Snapshot, node: &str) {
+    require_unchanged_record(txn, at, &key::section(&key::object::<Node>(None, node), HEALTH));
+}

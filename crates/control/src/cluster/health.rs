@@ -1,0 +1,240 @@
+//! Node failure detection on the leader. Every node renews its lease twice a second.
+//!
+//! ```text
+//!  ready ── silent ──▶ suspect ── silent for longer than its lease ──▶ lost
+//!    ▲                    │                                              │
+//!    └───── renewal ──────┴────── renewal: ready is committed first ─────┘
+//! ```
+//!
+//! A node recorded as lost has no lease, and gets none until the store records it as ready. Code
+//! that moves its VMs therefore only needs to require that this record is unchanged.
+//!
+//! Before its daemon restarts, a node announces a planned absence (`node#absence`). It is not
+//! declared lost until that period has also expired.
+//!
+//! Each leader starts with an empty [`LeaseTable`] and writes a *tenure* record. Every health change
+//! requires that record, so changes from a deposed leader are rejected. No node is declared lost
+//! until a full lease period has passed under the new leader, because the previous one may have
+//! granted leases until the end.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use novacron_model::cluster::lease::{LEASE, SUSPECT_AFTER, with_clock_drift};
+use novacron_model::cluster::node::{Health, NodeState};
+use novacron_model::{Error, Level, Member, Node, Object, Result, Time, key};
+use novacron_store::{Key, Precondition, Put, Record, Revision, Snapshot, Txn, object};
+use serde_json::value::to_raw_value;
+
+use crate::admission::require_unchanged_record;
+use crate::events::{self, CONTROL, EventDraft};
+use crate::index::{self, OPEN, row};
+
+/// The current leader and its start time. Each leader writes it before it changes any node's
+/// health.
+const TENURE: &str = "leader/tenure";
+
+/// Status section of a node.
+pub(crate) const HEALTH: &str = "health";
+/// Status section in which a node's agent announces its absence.
+const ABSENCE: &str = "absence";
+
+/// Starts a tenure. The leader must commit this itself; it must never be forwarded.
+pub fn begin(leader: &str, now: Time) -> Result<Txn> {
+    let tenure = serde_json::json!({"leader": leader, "since": now});
+    let value = to_raw_value(&tenure).map_err(|error| Error::internal(error.to_string()))?;
+    let mut txn = Txn::new();
+    txn.puts.push(Put { key: Key::new(TENURE), value, index: Vec::new() });
+    Ok(txn)
+}
+
+/// Whether the tenure that began with this revision is the newest.
+pub fn is_current(at: &Snapshot, tenure: Revision) -> bool {
+    at.get(TENURE).is_some_and(|record| record.revision == tenure)
+}
+
+/// One leader's in-memory lease state for all nodes. Times use its monotonic clock.
+#[derive(Debug)]
+pub struct LeaseTable {
+    tenure: Revision,
+    begun: Duration,
+    nodes: BTreeMap<String, NodeLease>,
+}
+
+#[derive(Debug, Default)]
+struct NodeLease {
+    /// When the node last requested a renewal.
+    last: Option<Duration>,
+    /// The revision of the node's absence record, and when it was first seen.
+    absent: Option<(Revision, Duration)>,
+    /// The node was declared lost; that may not be committed yet.
+    condemned: bool,
+}
+
+/// A change of one node's health state, ready to commit.
+#[derive(Debug)]
+pub struct HealthChange {
+    pub node: String,
+    pub state: NodeState,
+    pub txn: Txn,
+}
+
+impl LeaseTable {
+    /// Creates the lease state for the tenure that began at this revision.
+    pub fn new(tenure: Revision, now: Duration) -> Self {
+        Self { tenure, begun: now, nodes: BTreeMap::new() }
+    }
+
+    pub fn tenure(&self) -> Revision {
+        self.tenure
+    }
+
+    /// Handles a lease renewal. Call it only after a quorum has confirmed leadership since the
+    /// request arrived. Returns the number that the lease is granted under (the node's loss count),
+    /// or `None` if the store must first record the node as ready.
+    pub fn ask(&mut self, at: &Snapshot, node: &str, now: Duration) -> Option<u64> {
+        let heard = self.nodes.entry(node.to_owned()).or_default();
+        heard.last = Some(now);
+        let family = key::object::<Node>(None, node);
+        at.get(&family)?;
+        let health: Option<Health> = object::section(at, &family, HEALTH).ok()?;
+        let lost = health.as_ref().is_some_and(|health| health.state == NodeState::Lost);
+        (!lost && !heard.condemned).then(|| health.map_or(0, |health| health.losses))
+    }
+
+    /// Returns the health changes that are due. `own` is the leader's node, which is always ready.
+    pub fn judge(
+        &mut self,
+        at: &Snapshot,
+        own: &str,
+        now: Duration,
+        time: Time,
+    ) -> Vec<HealthChange> {
+        let prefix = key::prefix::<Node>(None);
+        let records: Vec<&Record> = at.scan(&prefix, &prefix).collect();
+        let nodes: Vec<Object<Node>> = records
+            .chunk_by(|one, next| one.key.object_key() == next.key.object_key())
+            .filter(|family| {
+                !self.is_healthy(at, &family[0].key.object_key()[prefix.len()..], family, now)
+            })
+            .filter_map(|family| object::assemble(family).ok()?)
+            .collect();
+        let reported = nodes.iter().filter(|node| node.status.report.is_some());
+        reported.filter_map(|node| self.verdict(at, node, own, now, time)).collect()
+    }
+
+    /// Fast path: whether a member is ready and has renewed recently. Nearly all nodes are, and
+    /// their reports need not be decoded.
+    fn is_healthy(&self, at: &Snapshot, node: &str, family: &[&Record], now: Duration) -> bool {
+        let last =
+            self.nodes.get(node).filter(|heard| !heard.condemned).and_then(|heard| heard.last);
+        let is_calm = |record: &&Record| match record.key.section() {
+            Some(HEALTH) => serde_json::from_str::<Health>(record.value.get())
+                .is_ok_and(|health| health.state == NodeState::Ready),
+            section => section != Some(ABSENCE),
+        };
+        last.is_some_and(|last| now.saturating_sub(last) < SUSPECT_AFTER)
+            && family.iter().all(is_calm)
+            && at.get(&key::object::<Member>(None, node)).is_some()
+    }
+
+    fn verdict(
+        &mut self,
+        at: &Snapshot,
+        node: &Object<Node>,
+        own: &str,
+        now: Duration,
+        time: Time,
+    ) -> Option<HealthChange> {
+        let before = node.status.health.clone();
+        let was = before.as_ref().map_or(NodeState::Ready, |health| health.state);
+        let state = if node.name() == own {
+            NodeState::Ready
+        } else if object::get::<Member>(at, None, node.name()).ok()?.is_some() {
+            let deadline = self.deadline(at, node, now);
+            self.state(node.name(), was, now, deadline)
+        } else if node.status.report.as_ref().is_some_and(|report| report.simulated) {
+            return None;
+        } else {
+            // The node comes from a restored backup of another cluster; its state is unknown.
+            NodeState::Unknown
+        };
+        let heard = self.nodes.entry(node.name().to_owned()).or_default();
+        // Write `ready` again if a transaction that declares the node lost may still be in flight.
+        if state == was && !(heard.condemned && state == NodeState::Ready) {
+            return None;
+        }
+        heard.condemned |= state == NodeState::Lost;
+        let losses = before.map_or(0, |health| health.losses);
+        let losses = losses + u64::from(state == NodeState::Lost);
+        let health = Health { state, since: time, losses };
+        let txn = self.txn(at, node, &health, time).inspect_err(|error| {
+            tracing::warn!(%error, node = node.name(), "cannot update node health");
+        });
+        Some(HealthChange { node: node.name().to_owned(), state, txn: txn.ok()? })
+    }
+
+    /// The time at which the node is declared lost if it does not renew.
+    fn deadline(&mut self, at: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
+        let record = at.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
+        let heard = self.nodes.entry(node.name().to_owned()).or_default();
+        let deadline = heard.last.unwrap_or(self.begun) + with_clock_drift(LEASE);
+        let Some((absence, record)) = node.status.absence.zip(record) else { return deadline };
+        let known = heard.absent.filter(|(revision, _)| *revision == record.revision);
+        let (_, since) = *heard.absent.insert(known.unwrap_or((record.revision, now)));
+        deadline.max(since + with_clock_drift(Duration::from_secs(absence.seconds.0)))
+    }
+
+    fn state(&self, node: &str, was: NodeState, now: Duration, deadline: Duration) -> NodeState {
+        let last = self.nodes.get(node).and_then(|heard| heard.last);
+        let silence = now.saturating_sub(last.unwrap_or(self.begun));
+        match was {
+            _ if last.is_some() && silence < SUSPECT_AFTER => NodeState::Ready,
+            _ if now >= deadline => NodeState::Lost,
+            NodeState::Ready if silence >= SUSPECT_AFTER => NodeState::Suspect,
+            was => was,
+        }
+    }
+
+    fn txn(&self, at: &Snapshot, node: &Object<Node>, health: &Health, now: Time) -> Result<Txn> {
+        let family = key::object::<Node>(None, node.name());
+        let mut txn = Txn::new()
+            .require(Precondition::At(Key::new(TENURE), self.tenure))
+            .require(Precondition::Present(Key::new(&family)));
+        for section in [HEALTH, ABSENCE] {
+            require_unchanged_record(&mut txn, at, &key::section(&family, section));
+        }
+        let lost = (health.state == NodeState::Lost).then(|| row(index::LOST, OPEN));
+        let rows = lost.into_iter().collect();
+        object::put_section(&mut txn, at, &family, HEALTH, health, rows)?;
+        let name = node.name();
+        let (level, kind, text) = match health.state {
+            NodeState::Ready | NodeState::Fenced | NodeState::Maintenance => {
+                (Level::Info, "node.ready", format!("node \"{name}\" is responding again"))
+            }
+            NodeState::Suspect => {
+                (Level::Warning, "node.suspect", format!("node \"{name}\" is not responding"))
+            }
+            NodeState::Lost => {
+                let text = format!("node \"{name}\" is lost: its lease has expired");
+                (Level::Error, "node.lost", text)
+            }
+            NodeState::Unknown => {
+                let text = format!("node \"{name}\" is not a member of this cluster");
+                (Level::Warning, "node.unknown", text)
+            }
+        };
+        let object = Some(node.reference());
+        events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
+        Ok(txn)
+    }
+
+    /// Notes that a health change was committed, so earlier in-flight changes can no longer commit.
+    pub fn stored(&mut self, verdict: &HealthChange) {
+        if verdict.state == NodeState::Ready
+            && let Some(heard) = self.nodes.get_mut(&verdict.node)
+        {
+            heard.condemned = false;
+        }
+    }
+}

@@ -1,0 +1,149 @@
+//! Node maintenance: drains the VMs from a node and later moves them back.
+//!
+//! ```text
+//!  drain ───▶ no new VMs ─▶ VMs migrate away, a few at a time ─▶ none is left: the task ends
+//!  restore ─▶ schedulable again ─▶ the drained VMs migrate back ─▶ normal operation
+//! ```
+//!
+//! The desired state is a status section of the node. The planner takes one step per
+//! reconciliation. It makes the same requests as a user would, such as a migration, in one
+//! transaction with a record of the VM's original node ([`Away`](novacron_model::compute::vm::Away)). After
+//! a crash at any point, the next reconciliation resumes from the stored state.
+
+use novacron_model::cluster::node::Maintenance;
+use novacron_model::compute::vm::StopOrder;
+use novacron_model::request::DrainRequest;
+use novacron_model::task::Action;
+use novacron_model::{Error, Node, Object, Result, Task, Time, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::index::{self, OPEN, row};
+use crate::plan::Plan;
+use crate::task;
+
+mod dry_run;
+mod evacuate;
+mod move_back;
+mod progress;
+pub(crate) mod requests;
+
+pub use dry_run::dry_run_drain;
+pub use progress::live;
+
+pub(crate) use progress::{evaluate, log};
+
+/// Status section with the desired maintenance state.
+const MAINTENANCE: &str = "maintenance";
+/// Default number of concurrent migrations.
+const AT_ONCE: u32 = 2;
+const AT_ONCE_MAX: u32 = 64;
+
+/// Moves all VMs off a node and keeps it empty. Calling it again updates the options.
+pub fn drain(
+    request: &mut Request<'_>,
+    node: &Object<Node>,
+    body: &DrainRequest,
+) -> Result<Admitted> {
+    let at_once = body.at_once.unwrap_or(AT_ONCE);
+    if !(1..=AT_ONCE_MAX).contains(&at_once) {
+        let message = format!("concurrent migrations must be between 1 and {AT_ONCE_MAX}");
+        return Err(Error::invalid("at_once", message));
+    }
+    if body.force && !body.stop {
+        let message = "force applies only to guest shutdown, so it requires stop";
+        return Err(Error::invalid("force", message));
+    }
+    let mut txn = Txn::new();
+    let before = node.status.maintenance.as_ref().filter(|before| !before.returning);
+    let task = match before.filter(|before| is_open(request, before.task)) {
+        Some(before) => before.task,
+        None => task::begin(request, &mut txn, Action::Drain, node, 0)?,
+    };
+    let since = before.map_or(request.now, |before| before.since);
+    let stop = body.stop.then(|| StopOrder { force: body.force, ..StopOrder::default() });
+    let wanted = Maintenance { task, since, at_once, stop, returning: false };
+    put(request, txn, node, &wanted, "node.drain", "is being drained")
+}
+
+/// Makes the node schedulable again and moves the drained VMs back.
+pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
+    let before = node.status.maintenance.as_ref();
+    if let Some(before) = before.filter(|before| before.returning && is_open(request, before.task))
+    {
+        return Ok(Admitted::task(Txn::new(), before.task));
+    }
+    let mut txn = Txn::new();
+    let task = task::begin(request, &mut txn, Action::Restore, node, 0)?;
+    let at_once = before.map_or(AT_ONCE, |before| before.at_once);
+    let wanted = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
+    put(request, txn, node, &wanted, "node.restore", "leaves maintenance; its VMs move back")
+}
+
+fn put(
+    request: &Request<'_>,
+    mut txn: Txn,
+    node: &Object<Node>,
+    wanted: &Maintenance,
+    kind: &str,
+    what: &str,
+) -> Result<Admitted> {
+    let family = key::object::<Node>(None, node.name());
+    txn.preconditions.push(Precondition::Present(Key::new(&family)));
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, MAINTENANCE));
+    let rows = vec![row(index::MAINTENANCE, OPEN)];
+    object::put_section(&mut txn, request.at, &family, MAINTENANCE, wanted, rows)?;
+    let text = format!("node \"{}\" {what}", node.name());
+    request.note(&mut txn, kind, &node.reference(), text)?;
+    Ok(Admitted::task(txn, wanted.task))
+}
+
+fn is_open(request: &Request<'_>, task: Uuid) -> bool {
+    let scope = request.scope::<Task>();
+    let task = object::get::<Task>(request.at, scope, &task.to_string()).ok().flatten();
+    task.is_some_and(|task| task.status.outcome.is_none())
+}
+
+/// Handles a cancelled task: the node becomes schedulable and all VMs stay where they are. VMs that
+/// have already left return with the next [`restore`].
+pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
+    let Some(node) = object::get::<Node>(request.at, None, &task.spec.target.name)? else {
+        return Ok(());
+    };
+    if node.status.maintenance.is_some_and(|it| it.task == task.meta.uid) {
+        end(txn, request.at, &key::object::<Node>(None, &task.spec.target.name));
+    }
+    Ok(())
+}
+
+fn end(txn: &mut Txn, at: &Snapshot, family: &str) {
+    let section = key::section(family, MAINTENANCE);
+    require_unchanged_record(txn, at, &section);
+    txn.deletes.push(Key::from(section));
+}
+
+/// Plans the next step for a node that is being drained or restored.
+pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
+    let Some(node) = object::by_key::<Node>(at, family)? else { return Ok(Plan::default()) };
+    let Some(wanted) = &node.status.maintenance else { return Ok(Plan::default()) };
+    let mut plan = if wanted.returning {
+        move_back::plan(at, family, &node, wanted, now)?
+    } else {
+        evacuate::plan(at, &node, wanted, now)?
+    };
+    // Do not take the step if the drain or restore has changed meanwhile.
+    if let Some(txn) = &mut plan.txn {
+        require_unchanged_record(txn, at, &key::section(family, MAINTENANCE));
+    }
+    Ok(plan)
+}
+
+/// The objects to reconcile when a VM or node changes: nodes in maintenance and their tasks.
+pub(crate) fn concerned(at: &Snapshot) -> Vec<Key> {
+    let mut concerned = at.indexed(index::MAINTENANCE, OPEN, "");
+    let tasks = concerned.iter().flat_map(|node| at.indexed(index::WAITS_ON, node.as_str(), ""));
+    let tasks: Vec<Key> = tasks.collect();
+    concerned.extend(tasks);
+    concerned
+}

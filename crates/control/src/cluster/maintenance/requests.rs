@@ -1,0 +1,165 @@
+//! The VM requests that the maintenance and balance controllers make. They go through the same
+//! admission as user requests.
+
+use novacron_model::compute::vm::{Away, MigrationMode, StopOrder};
+use novacron_model::request::{MigrateRequest, StopRequest};
+use novacron_model::task::TaskState;
+use novacron_model::{Error, Name, Node, Object, Project, Result, Seconds, Task, Time, Vm, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{Admitted, ProjectRef, Request, require_unchanged_record};
+use crate::commit_error;
+use crate::compute::capacity::VmAllocation;
+use crate::compute::scheduler::{self, Assignment};
+use crate::compute::vm as verbs;
+use crate::index::{self, row};
+
+/// The actor shown in the tasks and events of these requests.
+pub(super) const ACTOR: &str = "maintenance";
+/// Status section of a VM with its [`Away`].
+const AWAY: &str = "away";
+/// Delay before a failed migration is retried.
+const PAUSE: Seconds = Seconds(60);
+
+fn ask(
+    at: &Snapshot,
+    vm: &Object<Vm>,
+    now: Time,
+    verb: impl FnOnce(&mut Request<'_>) -> Result<Admitted>,
+) -> Result<Admitted> {
+    let project = ProjectRef::of(at, vm)?.name;
+    let project = object::expect::<Project>(at, None, project.as_str())?;
+    let mut count = 0;
+    let mut fresh_uid = || {
+        count += 1;
+        uid(vm, now, count)
+    };
+    verb(&mut Request::by(ACTOR, at, now, &project, &mut fresh_uid))
+}
+
+/// Derives a uid that is unique to this request, because planners may not use randomness.
+fn uid(vm: &Object<Vm>, now: Time, count: u8) -> Uuid {
+    let mut tail = [0; 10];
+    tail[0] = count;
+    // Every request increments the generation.
+    tail[1] = vm.meta.generation.to_be_bytes()[7];
+    tail[2..].copy_from_slice(&vm.meta.uid.as_bytes()[8..]);
+    let millis = u64::try_from(now.0).unwrap_or(0);
+    uuid::Builder::from_unix_timestamp_millis(millis, &tail).into_uuid()
+}
+
+/// Requests a migration as a user would, with its own task.
+pub(crate) fn migrate(
+    at: &Snapshot,
+    vm: &Object<Vm>,
+    to: Option<&Name>,
+    now: Time,
+) -> Result<Admitted> {
+    // Use pre-copy: no user has accepted the risk of a post-copy for this guest.
+    let mode = Some(MigrationMode::PreCopy);
+    let body = MigrateRequest { to: to.cloned(), mode, ..MigrateRequest::default() };
+    ask(at, vm, now, |request| verbs::migrate(request, vm, &body))
+}
+
+/// Migrates a VM to the given node, or to the best one, and records `away.home` as its original
+/// node.
+pub(super) fn send(
+    at: &Snapshot,
+    vm: &Object<Vm>,
+    to: Option<&Name>,
+    away: Away,
+    now: Time,
+) -> Result<Txn> {
+    let Admitted { mut txn, task } = migrate(at, vm, to, now)?;
+    put(&mut txn, at, vm, &Away { epoch: epoch(vm) + 1, task, ..away })?;
+    Ok(txn)
+}
+
+/// Dry-runs a migration. Returns the target node and the state after the migration.
+pub(crate) fn dry_run_move(
+    at: &Snapshot,
+    vm: &Object<Vm>,
+    to: Option<&Name>,
+    now: Time,
+) -> Result<(Name, Snapshot)> {
+    let home = ProjectRef::of(at, vm)?;
+    let family = key::object::<Vm>(Some(home.uid), vm.name());
+    let after = |txn: &Txn| at.after(txn).map_err(|error| commit_error(&error));
+    let begun = after(&migrate(at, vm, to, now)?.txn)?;
+    let begun = object::by_key::<Vm>(&begun, &family)?;
+    let lost = || Error::internal(format!("VM \"{}\" has no migration target", vm.name()));
+    let begun = begun.ok_or_else(lost)?;
+    let coming = begun.status.migration.as_ref().map(|it| (&it.to, VmAllocation::reserved(it)));
+    let there = begun.status.placement.as_ref();
+    let there =
+        there.and_then(|placement| Some((placement.node.as_ref()?, VmAllocation::of(placement))));
+    let (to, share) = coming.or(there).ok_or_else(lost)?;
+    let berth = Assignment { node: object::expect::<Node>(at, None, to.as_str())?, share };
+    let ties = scheduler::moving(at, &home, vm, None)?;
+    let txn = scheduler::place(at, &family, &home, vm, &berth, &ties, now)?;
+    Ok((to.clone(), after(&txn)?))
+}
+
+/// Shuts a guest down until its node leaves maintenance.
+pub(super) fn stop(
+    at: &Snapshot,
+    vm: &Object<Vm>,
+    how: &StopOrder,
+    away: Away,
+    now: Time,
+) -> Result<Txn> {
+    let body = StopRequest { timeout: Some(how.timeout), force: how.force };
+    let mut txn = ask(at, vm, now, |request| verbs::stop(request, vm, &body))?.txn;
+    put(&mut txn, at, vm, &Away { epoch: epoch(vm), stopped: true, ..away })?;
+    Ok(txn)
+}
+
+pub(super) fn start(at: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Txn> {
+    Ok(ask(at, vm, now, |request| verbs::start(request, vm))?.txn)
+}
+
+fn put(txn: &mut Txn, at: &Snapshot, vm: &Object<Vm>, away: &Away) -> Result<()> {
+    let family = key::object::<Vm>(Some(ProjectRef::of(at, vm)?.uid), vm.name());
+    object::put_section(txn, at, &family, AWAY, away, vec![row(index::AWAY, &away.home)])
+}
+
+/// Deletes the record of the VM's original node, so the VM stays where it is.
+pub(super) fn forget(txn: &mut Txn, at: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let family = key::object::<Vm>(Some(ProjectRef::of(at, vm)?.uid), vm.name());
+    let section = key::section(&family, AWAY);
+    require_unchanged_record(txn, at, &section);
+    txn.deletes.push(Key::from(section));
+    Ok(())
+}
+
+pub(super) fn epoch(vm: &Object<Vm>) -> u64 {
+    vm.status.placement.as_ref().map_or(0, |placement| placement.epoch)
+}
+
+/// The failure of the last migration that maintenance requested for a VM.
+pub(super) struct FailedMove {
+    pub why: Error,
+    finished: Time,
+    /// A user cancelled the migration.
+    pub cancelled: bool,
+}
+
+impl FailedMove {
+    /// The time of the next retry, or `None` to retry now. A failure time in the future was
+    /// recorded before the clock was set back and causes no delay.
+    pub fn pause(&self, now: Time) -> Option<Time> {
+        let again = self.finished.plus(PAUSE);
+        (self.finished <= now && now < again).then_some(again)
+    }
+}
+
+pub(super) fn failed_move(at: &Snapshot, vm: &Object<Vm>) -> Option<FailedMove> {
+    let away = vm.status.away.as_ref().filter(|away| away.epoch > epoch(vm))?;
+    let scope = ProjectRef::of(at, vm).ok()?.uid;
+    let task = object::get::<Task>(at, Some(scope), &away.task?.to_string()).ok()??;
+    let outcome = task.status.outcome?;
+    let why = outcome.error.unwrap_or_else(|| Error::conflict("its migration was cancelled"));
+    let cancelled = outcome.state == TaskState::Cancelled;
+    Some(FailedMove { why, finished: outcome.finished, cancelled })
+}

@@ -1,0 +1,242 @@
+//! Cluster membership: members, voters, joining and removal.
+//!
+//! ```text
+//!  register ─▶ first member ──┐
+//!  join token ─▶ join ────────┼─▶ role: promote, demote ─▶ remove: deletes member and node
+//! ```
+//!
+//! These records are the desired state: the server reconciles Raft's voters with the result of
+//! [`voters`]. Every membership change writes the `roll` record, so of two changes planned on the
+//! same state, one is rejected and planned again.
+
+mod join;
+mod learner;
+pub(crate) mod numbers;
+mod recover;
+mod remove;
+pub mod version;
+mod voters;
+
+pub use join::{Joined, Joining, join};
+pub use learner::add_learner;
+pub use numbers::was_given;
+pub use recover::recover;
+pub use voters::{Candidate, voters};
+
+pub(crate) use recover::await_no_more;
+
+use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus, check_address};
+use novacron_model::request::{DeletePreview, Draft};
+use novacron_model::{Error, Level, Member, Name, Node, Object, Result, Time};
+use novacron_store::version::{KNOWN, RECRUITS};
+use novacron_store::{Snapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field, rewrite};
+use crate::cluster::node;
+use crate::events::{self, EventDraft};
+
+/// Creates the node's member if the cluster has no members yet, or updates its address; otherwise
+/// the transaction is empty. An empty address is ignored. Fails if the cluster does not know the
+/// node by this name and number.
+pub fn register(
+    at: &Snapshot,
+    now: Time,
+    uid: Uuid,
+    name: &Name,
+    number: u64,
+    address: &str,
+) -> Result<Txn> {
+    if !address.is_empty() {
+        check_address("address", address)?;
+    }
+    // Avoid listing all members for a known one: a thousand may reconnect when a voter fails.
+    let known = object::get::<Member>(at, None, name.as_str())?;
+    let known = known.filter(|member| member.spec.number == number);
+    let members = known.map_or_else(|| object::list(at, None), |known| vec![known]);
+    if members.is_empty() {
+        return first(at, now, uid, name, number, address);
+    }
+    let Some(own) = members.iter().find(|member| member.spec.number == number) else {
+        return Err(Error::conflict(format!("node \"{name}\" does not belong to the cluster"))
+            .hint("it was removed; join it again with an empty data directory"));
+    };
+    if own.name() != name.as_str() {
+        return Err(Error::conflict(format!("this node is member \"{}\"", own.name()))
+            .hint(format!("a member keeps its name: start it with --name {}", own.name())));
+    }
+    let mut txn = Txn::new();
+    if !address.is_empty() && own.spec.address != address {
+        let mut moved = own.clone();
+        address.clone_into(&mut moved.spec.address);
+        rewrite(&mut txn, at, None, own, &moved, None)?;
+    }
+    Ok(txn)
+}
+
+/// Makes this node the only member of a state restored from a backup. The other members are
+/// removed; their nodes and the objects on them stay listed. VM epochs start a new era, because the
+/// VMs may have moved since the backup.
+pub fn start_over(at: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
+    let mut txn = settle_in(at, now, uid, name, number)?;
+    recover::begin_eras(&mut txn, at, now)?;
+    Ok(txn)
+}
+
+fn settle_in(at: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
+    let members = object::list::<Member>(at, None);
+    let is_own =
+        |member: &Object<Member>| member.name() == name.as_str() && member.spec.number == number;
+    if members.iter().all(is_own) && members.len() == 1 {
+        let mut txn = Txn::new();
+        numbers::leap(&mut txn, at)?;
+        return Ok(txn);
+    }
+    let namesake = members.iter().find(|member| member.name() == name.as_str());
+    let mut txn = match namesake {
+        Some(namesake) => {
+            let mut txn = Txn::new();
+            numbers::leap(&mut txn, at)?;
+            let mut own = namesake.clone();
+            own.spec = MemberSpec {
+                number,
+                address: String::new(),
+                role: MemberRole::Auto,
+                replica: true,
+            };
+            rewrite(&mut txn, at, None, namesake, &own, None)?;
+            txn
+        }
+        None => first(at, now, uid, name, number, "")?,
+    };
+    for member in members.iter().filter(|member| member.name() != name.as_str()) {
+        object::remove(&mut txn, at, None, member);
+    }
+    Ok(txn)
+}
+
+fn first(
+    at: &Snapshot,
+    now: Time,
+    uid: Uuid,
+    name: &Name,
+    number: u64,
+    address: &str,
+) -> Result<Txn> {
+    let mut txn = Txn::new();
+    if object::list::<Member>(at, None).is_empty() {
+        numbers::enter(&mut txn, at, number)?;
+        version::raise(&mut txn, KNOWN)?;
+    } else {
+        numbers::leap(&mut txn, at)?;
+    }
+    let meta = node::registered(name, uid, now);
+    let role = MemberRole::Auto;
+    let spec = MemberSpec { number, address: address.to_owned(), role, replica: true };
+    let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
+    object::create(&mut txn, None, &member, Vec::new())?;
+    let formed = EventDraft {
+        actor: &member.meta.owner,
+        level: Level::Info,
+        kind: "member.joined",
+        object: Some(member.reference()),
+        text: format!("node \"{name}\" formed the cluster"),
+    };
+    events::note(&mut txn, now, formed)?;
+    Ok(txn)
+}
+
+/// Makes a member a voter, regardless of automatic voter selection.
+pub fn promote(request: &mut Request<'_>, member: &Object<Member>) -> Result<Admitted> {
+    give(request, member, MemberRole::Voter)
+}
+
+/// Makes a member a non-voting worker.
+pub fn demote(request: &mut Request<'_>, member: &Object<Member>) -> Result<Admitted> {
+    give(request, member, MemberRole::Worker)
+}
+
+fn give(request: &mut Request<'_>, member: &Object<Member>, role: MemberRole) -> Result<Admitted> {
+    let spec = MemberSpec { role, ..member.spec.clone() };
+    Member::update(request, member, Object { spec, ..member.clone() })
+}
+
+impl Resource for Member {
+    fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
+        Err(Error::unsupported("members cannot be created directly")
+            .hint("run `novacron cluster token create`, then `novacron server --join`"))
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        if old.spec.number != new.spec.number {
+            return Err(immutable_field("spec.number"));
+        }
+        if old.spec.address != new.spec.address {
+            return Err(
+                immutable_field("spec.address").hint("a node reports its address when it starts")
+            );
+        }
+        if old.spec.replica != new.spec.replica {
+            return Err(
+                immutable_field("spec.replica").hint("a member gets a replica to become a voter")
+            );
+        }
+        let mut txn = Txn::new();
+        if old.spec.role != new.spec.role {
+            check_role(request, &mut txn, old, new.spec.role)?;
+            numbers::touch(&mut txn, request.at)?;
+        }
+        request.put_changed(&mut txn, old, &new, None)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        options: DeleteOptions,
+    ) -> Result<Admitted> {
+        remove::remove(request, old, options)
+    }
+
+    fn preview_delete(at: &Snapshot, object: &Object<Self>) -> DeletePreview {
+        let node = object::get::<Node>(at, None, object.name()).ok().flatten();
+        DeletePreview {
+            goes: node.iter().map(Object::reference).collect(),
+            stays: remove::vms_on(at, object.name()).iter().map(Object::reference).collect(),
+        }
+    }
+}
+
+fn check_role(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    member: &Object<Member>,
+    role: MemberRole,
+) -> Result<()> {
+    if !role.may_vote() {
+        check_others(request.at, member, "spec.role")?;
+    } else if !member.spec.replica {
+        version::require(request.at, RECRUITS, "promoting a worker")?;
+    }
+    if role == MemberRole::Witness {
+        remove::check_empty(request.at, txn, member.name())?;
+    }
+    Ok(())
+}
+
+/// Rejects the demotion or removal of the last member that can vote.
+fn check_others(at: &Snapshot, member: &Object<Member>, field: &str) -> Result<()> {
+    let members = object::list::<Member>(at, None);
+    let mut others = members.iter().filter(|other| other.spec.number != member.spec.number);
+    if others.any(|other| other.spec.replica && other.spec.role.may_vote()) {
+        return Ok(());
+    }
+    let message = format!("\"{}\" is the only member that can vote", member.name());
+    Err(Error::conflict(message)
+        .at(field)
+        .hint("join another node, or promote a worker with `novacron cluster promote`"))
+}

@@ -1,0 +1,63 @@
+//! Disaster recovery: after a permanent loss of quorum, one member's replica becomes the cluster
+//! state.
+//!
+//! The other members and their guests may still be running. No VM starts until each of them has
+//! either returned and killed the guests it no longer owns, or been fenced or removed by an
+//! operator who knows that it is off.
+
+use novacron_model::cluster::member::{Awaited, MemberRole};
+use novacron_model::compute::vm::{Placement, begin_era};
+use novacron_model::{Kind, Level, Member, Result, Time, Vm, key};
+use novacron_store::{Snapshot, Txn, object};
+
+use super::numbers;
+use crate::compute::migration;
+use crate::compute::vm::PLACEMENT;
+use crate::events::{self, EventDraft};
+
+/// Status section of a member that has not come back yet.
+const AWAITED: &str = "awaited";
+
+/// Recovers the cluster from the replica of member `own`.
+pub fn recover(at: &Snapshot, now: Time, own: &str) -> Result<Txn> {
+    let mut txn = Txn::new();
+    // The lost members may have admitted new members, so skip member numbers.
+    numbers::leap(&mut txn, at)?;
+    for member in object::list::<Member>(at, None) {
+        // A witness runs no VMs.
+        if member.name() != own && member.spec.role != MemberRole::Witness {
+            let family = key::object::<Member>(None, member.name());
+            let awaited = Awaited { since: now };
+            object::put_section(&mut txn, at, &family, AWAITED, &awaited, Vec::new())?;
+        }
+    }
+    begin_eras(&mut txn, at, now)?;
+    let text = format!("the cluster was recovered from the replica on node \"{own}\"");
+    let (actor, level, kind) = (events::CONTROL, Level::Warning, "cluster.recovered");
+    events::note(&mut txn, now, EventDraft { actor, level, kind, object: None, text })?;
+    Ok(txn)
+}
+
+/// Stops waiting for a member that has not returned, so that VMs can start.
+pub(crate) fn await_no_more(txn: &mut Txn, at: &Snapshot, member: &str) {
+    let awaited = key::section(&key::object::<Member>(None, member), AWAITED);
+    txn.deletes.extend(at.get(&awaited).map(|record| record.key.clone()));
+}
+
+/// Raises every VM's epoch above any that was assigned after this state, and aborts the migrations
+/// recorded in it.
+pub(super) fn begin_eras(txn: &mut Txn, at: &Snapshot, now: Time) -> Result<()> {
+    let prefix = format!("{}/", Vm::KIND);
+    for record in at.scan(&prefix, &prefix) {
+        if record.key.section() != Some(PLACEMENT) {
+            continue;
+        }
+        let family = record.key.object_key();
+        let Some(vm) = object::by_key::<Vm>(at, family)? else { continue };
+        migration::void(txn, at, family, &vm, now);
+        let placement = vm.status.placement.unwrap_or_default();
+        let raised = Placement { epoch: begin_era(placement.epoch, now), ..placement };
+        object::put_section(txn, at, family, PLACEMENT, &raised, record.index.to_vec())?;
+    }
+    Ok(())
+}

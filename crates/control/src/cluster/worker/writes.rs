@@ -1,0 +1,213 @@
+//! Authorizes a worker's transactions. A worker may write only the status sections that it owns.
+//!
+//! | section | for |
+//! |---|---|
+//! | `node#report`, `#absence`, `#hold`; deleting `node#fence` and `member#awaited` | itself |
+//! | `pool#nodes/NODE`, `#founder`, `network#nodes/NODE`, `image#copies/NODE` | itself |
+//! | deleting `vm#left/NODE` | itself |
+//! | `vm#runtime`, `volume#data`, `image#content`, `snapshot#data`, `#cleaned` | objects on it |
+//! | `vm#departure`, `#arrival`; the prepared switch transaction | VMs migrating from or to it |
+//! | `task#log` | tasks that wait for objects on it |
+//!
+//! A pool's founder can be replaced only after its node is removed. Events must name the node as
+//! their actor. The records that a permission depends on must be unchanged at commit, and the
+//! worker's own preconditions may refer only to objects that it writes.
+
+use std::collections::BTreeSet;
+
+use novacron_model::compute::vm::Migration;
+use novacron_model::compute::vm::migration::{ARRIVAL, DEPARTURE, LEFT, SWITCH};
+use novacron_model::monitoring::event::{self, Event};
+use novacron_model::storage::pool::Founder;
+use novacron_model::storage::{image, pool};
+use novacron_model::{
+    Image, Kind, Member, Network, Node, ObjectRef, Pool, Project, Scope, Snapshot as VmSnapshot,
+    Task, Vm, Volume, key, network,
+};
+use novacron_store::txn::Append;
+use novacron_store::{Key, Precondition, Put, Snapshot, Txn, object};
+
+use super::kind;
+use crate::admission::require_unchanged_record;
+use crate::compute::vm::PLACEMENT;
+use crate::index::{self, row};
+use crate::storage::storage_placement::LOCATION;
+
+/// Returns the preconditions that the node's permission depends on, or the reason for denial.
+pub(super) fn check(at: &Snapshot, node: &str, txn: &Txn) -> Result<Vec<Precondition>, String> {
+    let mut still = Txn::new();
+    if let Some(prepared) = prepared(at, node, txn) {
+        require_unchanged_record(&mut still, at, &prepared);
+        return Ok(still.preconditions);
+    }
+    if let Some(counter) = txn.counters.first() {
+        return Err(format!("node \"{node}\" may not change {}: it is a worker", counter.name));
+    }
+    let writer = Writer { at, node };
+    let mut touched = BTreeSet::from([key::object::<Node>(None, node)]);
+    let written = txn.puts.iter().map(|put| (&put.key, Some(put)));
+    for (key, put) in written.chain(txn.deletes.iter().map(|key| (key, None))) {
+        let right = writer.right(key, put).ok_or_else(|| {
+            format!(
+                "node \"{node}\" may not write {key}: a worker writes only its own status and \
+                 that of its objects"
+            )
+        })?;
+        if let Right::As(record) = right {
+            require_unchanged_record(&mut still, at, &record);
+        }
+        if put.is_some() {
+            still.preconditions.push(Precondition::Present(Key::new(key.object_key())));
+        }
+        touched.insert(key.object_key().to_owned());
+    }
+    txn.appends.iter().try_for_each(|append| writer.check_event(append, &touched))?;
+    match txn.preconditions.iter().find(|it| !asks_about(it, &touched)) {
+        Some(question) => {
+            Err(format!("node \"{node}\" may not use precondition {question:?}: it is a worker"))
+        }
+        None => Ok(still.preconditions),
+    }
+}
+
+/// The key of the switch record, if it contains exactly this transaction and the node is the
+/// migration's target.
+fn prepared(at: &Snapshot, node: &str, txn: &Txn) -> Option<String> {
+    let placing = |put: &&Put| put.key.section() == Some(PLACEMENT);
+    let family = txn.puts.iter().find(placing)?.key.object_key().to_owned();
+    let switch = key::section(&family, SWITCH);
+    let prepared: serde_json::Value = serde_json::from_str(at.get(&switch)?.value.get()).ok()?;
+    let is_same = serde_json::to_value(txn).is_ok_and(|asked| asked == prepared);
+    let goes_there = migration(at, &family)?.to.as_str() == node;
+    (is_same && goes_there).then_some(switch)
+}
+
+fn migration(at: &Snapshot, family: &str) -> Option<Migration> {
+    let record = at.get(&key::section(family, "migration"))?;
+    serde_json::from_str(record.value.get()).ok()
+}
+
+/// The basis of a node's permission to write a record.
+enum Right {
+    /// The permission is unconditional.
+    Own,
+    /// The permission holds while this record is unchanged.
+    As(String),
+}
+
+struct Writer<'a> {
+    at: &'a Snapshot,
+    node: &'a str,
+}
+
+impl Writer<'_> {
+    /// `put` is the write, or `None` for a deletion.
+    fn right(&self, key: &Key, put: Option<&Put>) -> Option<Right> {
+        let (family, section) = (key.object_key(), key.section()?);
+        let kind = kind(family);
+        let rows = put.map_or(&[][..], |put| &put.index);
+        if let Some((list, node)) = section.split_once('/') {
+            let (known, may) = match kind {
+                Pool::KIND => (pool::NODES, rows.is_empty()),
+                Network::KIND => (network::NODES, rows.is_empty()),
+                Image::KIND => (image::COPIES, rows.iter().all(|it| *it == row(index::COPY, node))),
+                Vm::KIND => (LEFT, put.is_none()),
+                _ => return None,
+            };
+            return (list == known && node == self.node && may).then_some(Right::Own);
+        }
+        let own = family.rsplit('/').next() == Some(self.node);
+        match (kind, section) {
+            _ if !rows.is_empty() => None,
+            (Node::KIND, "report" | "absence" | "hold") => own.then_some(Right::Own),
+            (Node::KIND, "fence") | (Member::KIND, "awaited") => {
+                (own && put.is_none()).then_some(Right::Own)
+            }
+            (Pool::KIND, "founder") => {
+                let founder: Founder = serde_json::from_str(put?.value.get()).ok()?;
+                let may = founder.node.as_str() == self.node && self.may_initialize(key);
+                may.then(|| Right::As(key.to_string()))
+            }
+            (Vm::KIND, DEPARTURE | ARRIVAL) => {
+                let migration = migration(self.at, family)?;
+                let side = if section == DEPARTURE { &migration.from } else { &migration.to };
+                let record = key::section(family, "migration");
+                (side.as_str() == self.node).then_some(Right::As(record))
+            }
+            (Vm::KIND, "runtime" | key::CLEANED)
+            | (Volume::KIND | VmSnapshot::KIND, "data" | key::CLEANED)
+            | (Image::KIND, "content" | key::CLEANED) => self.here(family).map(Right::As),
+            (Task::KIND, "log") => self.awaited(family).map(Right::As),
+            _ => None,
+        }
+    }
+
+    /// Whether the pool has no founder yet, or its founder is this node or has been removed.
+    fn may_initialize(&self, founder: &Key) -> bool {
+        let Some(record) = self.at.get(founder.as_str()) else { return true };
+        let known = serde_json::from_str::<Founder>(record.value.get());
+        known.is_ok_and(|Founder { node, .. }| {
+            node.as_str() == self.node
+                || self.at.get(&key::object::<Node>(None, node.as_str())).is_none()
+        })
+    }
+
+    /// The key of the record that places the object on this node, if it is here.
+    fn here(&self, family: &str) -> Option<String> {
+        let record = match kind(family) {
+            Vm::KIND => key::section(family, PLACEMENT),
+            Volume::KIND | Image::KIND => key::section(family, LOCATION),
+            // A snapshot is named `VM.SNAPSHOT` and is on its VM's node.
+            VmSnapshot::KIND => {
+                let (vm, _) = family.strip_prefix(VmSnapshot::KIND)?.split_once('.')?;
+                key::section(&format!("{}{vm}", Vm::KIND), PLACEMENT)
+            }
+            _ => return None,
+        };
+        let placed = self.at.get(&record)?.index.contains(&row(index::NODE, self.node));
+        placed.then_some(record)
+    }
+
+    /// The key of the task's `open` section, if the task waits for an object on this node.
+    fn awaited(&self, task: &str) -> Option<String> {
+        let open = key::section(task, "open");
+        let rows = &self.at.get(&open)?.index;
+        let mut awaited = rows.iter().filter(|(name, _)| name == index::WAITS_ON);
+        awaited.any(|(_, family)| self.here(family).is_some()).then_some(open)
+    }
+
+    fn check_event(&self, append: &Append, touched: &BTreeSet<String>) -> Result<(), String> {
+        let (node, event) = (self.node, serde_json::from_str::<Event>(append.value.get()));
+        let own = event.is_ok_and(|event| {
+            event.actor == format!("node {node}")
+                && event.object.is_none_or(|it| self.knows(&it, touched))
+        });
+        if append.stream == event::STREAM && append.keep == event::KEEP && own {
+            return Ok(());
+        }
+        Err(format!("node \"{node}\" may append only its own events to {}", append.stream))
+    }
+
+    /// Whether the node may report an event about an object: the transaction writes it, or it is
+    /// indexed under this node.
+    fn knows(&self, about: &ObjectRef, touched: &BTreeSet<String>) -> bool {
+        let project = about.project.as_ref();
+        let project =
+            project.and_then(|name| object::get::<Project>(self.at, None, name.as_str()).ok()?);
+        let scope = if about.project.is_some() { Scope::Project } else { Scope::Cluster };
+        let family =
+            key::prefix_of(&about.kind, scope, project.map(|it| it.meta.uid)) + &about.name;
+        let here = row(index::NODE, self.node);
+        touched.contains(&family)
+            || self.at.object_records(&family).iter().any(|it| it.index.contains(&here))
+    }
+}
+
+fn asks_about(precondition: &Precondition, touched: &BTreeSet<String>) -> bool {
+    match precondition {
+        Precondition::Absent(key) | Precondition::At(key, _) | Precondition::Present(key) => {
+            touched.contains(key.object_key())
+        }
+        Precondition::NoIndex(..) | Precondition::NoIndexBeside(..) => false,
+    }
+}

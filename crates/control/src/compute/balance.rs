@@ -1,0 +1,216 @@
+//! Load balancing: finds a few migrations that even out the load of the nodes, and runs them.
+//!
+//! ```text
+//!  propose ─▶ a list of moves (changes nothing) ─▶ apply ─▶ a task runs them, a few at a time,
+//!                                                           and reports the result
+//! ```
+//!
+//! Every move is a migration that a user could request. Each is dry-run on a copy of the state that
+//! includes the earlier moves, so group, zone and pool constraints hold. VMs of bin-packing
+//! projects are not moved, nor are VMs that would lose a preferred placement.
+
+use novacron_model::compute::balance::{Balance, Move};
+use novacron_model::request::BalanceRequest;
+use novacron_model::tenancy::project::PlacementPolicy;
+use novacron_model::{Error, Name, Node, Object, Project, Result, Time, Vm};
+use novacron_store::{Snapshot, object};
+
+use crate::admission::ProjectRef;
+use crate::cluster::maintenance::requests;
+use crate::compute::capacity::{self, Capacity};
+use crate::compute::scheduler;
+use crate::compute::vm::node as node_of;
+use crate::index;
+use crate::storage::storage_placement;
+
+mod execute;
+
+pub use execute::apply;
+pub(crate) use execute::plan;
+
+/// Minimum reduction of the imbalance, in thousandths, that justifies a move.
+const WORTH: u32 = 5;
+/// Maximum number of moves in one proposal.
+const MOVES_MAX: usize = 32;
+/// Maximum number of candidate moves that are dry-run in one step.
+const TRIES: usize = 32;
+
+/// Greedily picks the best move until the requested gain is reached or no move helps.
+pub fn propose(at: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Balance> {
+    if body.gain.is_some_and(|gain| !(1..=100).contains(&gain)) {
+        return Err(Error::invalid("gain", "the gain must be between 1 and 100 percentage points"));
+    }
+    let gain = body.gain.map(|gain| gain * 10);
+    let mut scene = BalanceContext::of(at);
+    let before = scene.imbalance();
+    let (mut moves, mut predicted) = (Vec::new(), before);
+    let enough = |predicted: u32| gain.is_some_and(|gain| predicted + gain <= before);
+    while moves.len() < MOVES_MAX && !enough(predicted) {
+        let Some(next) = scene.step(now)? else { break };
+        predicted = next.predicted;
+        moves.push(next);
+    }
+    let reached = gain.is_none() || enough(predicted);
+    let summary = summary(moves.len(), before, predicted, reached);
+    Ok(Balance { summary, before, predicted, measured: None, moves })
+}
+
+fn summary(moves: usize, before: u32, after: u32, reached: bool) -> String {
+    let bring = match moves {
+        0 => return format!("the imbalance is {}; no move would help", percent(before)),
+        1 => "1 move brings".to_owned(),
+        count => format!("{count} moves bring"),
+    };
+    let less = if reached { "" } else { "; no further improvement is possible" };
+    format!("{bring} the imbalance from {} to {}{less}", percent(before), percent(after))
+}
+
+/// Formats thousandths as a percentage: `41.9 %`.
+fn percent(thousandths: u32) -> String {
+    format!("{}.{} %", thousandths / 10, thousandths % 10)
+}
+
+/// The mean absolute deviation of the nodes' loads.
+fn spread(shares: &[u64]) -> u32 {
+    let count = u64::try_from(shares.len()).unwrap_or(1).max(1);
+    let mean = shares.iter().sum::<u64>() / count;
+    let sum: u64 = shares.iter().map(|share| share.abs_diff(mean)).sum();
+    u32::try_from(sum / count).unwrap_or(u32::MAX)
+}
+
+/// The capacity and allocation of one node.
+#[derive(Debug, Clone)]
+struct Load {
+    node: Name,
+    all: Capacity,
+    held: Capacity,
+}
+
+impl Load {
+    /// The allocated fraction of the node's scarcer resource, in thousandths.
+    fn share(&self) -> u64 {
+        let share = |held: u64, all: u64| held.saturating_mul(1000) / all.max(1);
+        share(self.held.cpu.0, self.all.cpu.0).max(share(self.held.memory.0, self.all.memory.0))
+    }
+}
+
+struct BalanceContext {
+    /// The state with all moves found so far applied.
+    at: Snapshot,
+    loads: Vec<Load>,
+    /// VMs that can still be moved, each with the index of its node in `loads`.
+    vms: Vec<(Object<Vm>, usize)>,
+}
+
+impl BalanceContext {
+    fn of(at: &Snapshot) -> Self {
+        let load = |node: Object<Node>| {
+            let runs = node.status.report.as_ref().is_some_and(|it| !it.hypervisors.is_empty());
+            let held = capacity::allocated(at, node.name());
+            Some(Load {
+                node: Name::new(node.name()).ok()?,
+                all: capacity::of(&node).filter(|_| runs)?,
+                held: Capacity { cpu: held.cpu, memory: held.memory },
+            })
+        };
+        let loads: Vec<Load> =
+            storage_placement::ready_nodes(at).into_iter().filter_map(load).collect();
+        let mut vms = Vec::new();
+        for (number, load) in loads.iter().enumerate() {
+            let mut here = object::indexed::<Vm>(at, index::NODE, load.node.as_str());
+            here.retain(|vm| node_of(vm) == Some(&load.node) && may_move(at, vm));
+            vms.extend(here.into_iter().map(|vm| (vm, number)));
+        }
+        Self { at: at.clone(), loads, vms }
+    }
+
+    fn imbalance(&self) -> u32 {
+        spread(&self.loads.iter().map(Load::share).collect::<Vec<_>>())
+    }
+
+    /// Applies the best move, if any gains enough.
+    fn step(&mut self, now: Time) -> Result<Option<Move>> {
+        for Candidate { predicted, vm, to } in self.candidates().into_iter().take(TRIES) {
+            let ((vm, from), target) = (&self.vms[vm], self.loads[to].node.clone());
+            let Ok((_, next)) = requests::dry_run_move(&self.at, vm, Some(&target), now) else {
+                continue;
+            };
+            if !suits(&self.at, vm, &target)? {
+                continue;
+            }
+            let (from, vm) = (self.loads[*from].node.clone(), vm.reference());
+            self.vms.retain(|(each, _)| each.meta.uid != vm.uid);
+            self.at = next;
+            for load in &mut self.loads {
+                let held = capacity::allocated(&self.at, load.node.as_str());
+                load.held = Capacity { cpu: held.cpu, memory: held.memory };
+            }
+            return Ok(Some(Move { vm, from, to: target, predicted, task: None, refused: None }));
+        }
+        Ok(None)
+    }
+
+    /// The moves that gain enough, best first. Ties go to the emptier target node, then to the
+    /// smaller VM, which migrates faster.
+    fn candidates(&self) -> Vec<Candidate> {
+        let shares: Vec<u64> = self.loads.iter().map(Load::share).collect();
+        let before = spread(&shares);
+        let mut found = Vec::new();
+        for (vm, (object, from)) in self.vms.iter().enumerate() {
+            let Some(placement) = &object.status.placement else { continue };
+            let mut left = self.loads[*from].clone();
+            left.held.cpu.0 = left.held.cpu.0.saturating_sub(placement.cpu.0);
+            left.held.memory.0 = left.held.memory.0.saturating_sub(placement.memory.0);
+            for (to, load) in self.loads.iter().enumerate().filter(|(to, _)| to != from) {
+                let mut joined = load.clone();
+                joined.held.cpu.0 += placement.cpu.0;
+                joined.held.memory.0 += placement.memory.0;
+                let mut after = shares.clone();
+                (after[*from], after[to]) = (left.share(), joined.share());
+                let predicted = spread(&after);
+                if predicted + WORTH <= before {
+                    found.push(Candidate { predicted, vm, to });
+                }
+            }
+        }
+        found.sort_by_key(|it| {
+            (it.predicted, shares[it.to], self.vms[it.vm].0.spec.memory, it.vm, it.to)
+        });
+        found
+    }
+}
+
+/// A candidate move: the resulting imbalance, and the indexes of the VM and its target node.
+struct Candidate {
+    predicted: u32,
+    vm: usize,
+    to: usize,
+}
+
+fn may_move(at: &Snapshot, vm: &Object<Vm>) -> bool {
+    let stays = vm.meta.deleting.is_some() || vm.status.away.is_some();
+    let project = ProjectRef::of(at, vm)
+        .and_then(|home| object::expect::<Project>(at, None, home.name.as_str()));
+    let spreads = project.is_ok_and(|it| it.spec.placement == PlacementPolicy::Spread);
+    spreads && !stays && vm.status.migration.is_none()
+}
+
+/// Whether the target node satisfies the VM's preferences at least as well as its current node.
+fn suits(at: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<bool> {
+    const PREFERENCES: [&str; 2] = ["groups", "preference"];
+    if vm.spec.on.is_none() && vm.spec.groups.is_empty() {
+        return Ok(true);
+    }
+    let nodes = scheduler::explain(at, vm)?.nodes;
+    let points = |node: Option<&Name>| {
+        let fit = nodes.iter().find(|fit| Some(&fit.node) == node);
+        let scores = fit.into_iter().flat_map(|fit| &fit.scores);
+        scores.filter(|it| PREFERENCES.contains(&&*it.name)).map(|it| it.points).sum::<u32>()
+    };
+    Ok(points(Some(to)) >= points(node_of(vm)))
+}
+
+/// The imbalance of the schedulable nodes.
+fn imbalance(at: &Snapshot) -> u32 {
+    BalanceContext::of(at).imbalance()
+}

@@ -1,0 +1,52 @@
+//! Chooses the memory transfer method that meets a migration's limits with the least risk.
+//!
+//! Pre-copy is preferred, with throttling if necessary, because the guest survives any failure.
+//! Otherwise post-copy is used, which sends no page more than twice, however busy the guest is.
+
+use novacron_model::compute::vm::migration::Pace;
+use novacron_model::compute::vm::{Migration, MigrationMethod, MigrationMode, MigrationStep};
+use novacron_model::{Bytes, Time};
+
+use super::forecast;
+
+/// A multifd channel keeps about two CPUs busy on each node, and most CPUs must be left to guests.
+const CPUS_PER_CHANNEL: u32 = 8;
+const CHANNELS_MAX: u32 = 8;
+/// Minimum compression throughput of one channel, per second. On a faster link, compression would
+/// be the bottleneck.
+const COMPRESSES: Bytes = Bytes::mib(125);
+
+/// The number of multifd channels, given the CPU count of the smaller node.
+pub(crate) fn channels(cpus: u32) -> u32 {
+    (cpus / CPUS_PER_CHANNEL).clamp(1, CHANNELS_MAX)
+}
+
+/// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met.
+pub(super) fn choose_method(migration: &Migration, pace: Option<Pace>, now: Time) -> Migration {
+    let planned = |post_copy| plan(migration, post_copy, pace, now);
+    let wished = planned(migration.mode == MigrationMode::PostCopy);
+    if wished.failure.is_none() || migration.mode != MigrationMode::Auto {
+        return wished;
+    }
+    Some(planned(true)).filter(|riskier| riskier.failure.is_none()).unwrap_or(wished)
+}
+
+fn plan(migration: &Migration, post_copy: bool, pace: Option<Pace>, now: Time) -> Migration {
+    // QEMU supports multifd together with post-copy only since 10.1.
+    let channels = if post_copy { 0 } else { migration.method.channels };
+    let method = MigrationMethod { post_copy, channels, compressed: false };
+    let step =
+        if migration.has_snapshots() { MigrationStep::Snapshots } else { MigrationStep::Copy };
+    let mut planned = Migration { step, method, ..migration.clone() };
+    let Some(pace) = pace else { return planned };
+    let of_memory = forecast::of_memory(migration, &pace);
+    planned.method.compressed = of_memory.line.0 < COMPRESSES.0 * u64::from(channels);
+    planned.calm = forecast::is_calm(&of_memory, migration.max_downtime_ms);
+    planned.pause_ms = Some(forecast::pause(&of_memory, migration.max_downtime_ms));
+    planned.forecast = forecast::of(&planned, &pace);
+    planned.failure = forecast::against(&planned, &pace, planned.forecast, now);
+    if planned.failure.is_some() {
+        planned.step = MigrationStep::Undo;
+    }
+    planned
+}

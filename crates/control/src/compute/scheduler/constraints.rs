@@ -1,0 +1,195 @@
+//! The placement constraints of a VM: storage, networks, machine features and user rules.
+
+use std::collections::BTreeSet;
+
+use novacron_model::compute::vm::{Firmware, On, VmSpec};
+use novacron_model::network::NetworkKind;
+use novacron_model::storage::catalogue::ImageName;
+use novacron_model::tenancy::project::PlacementPolicy;
+use novacron_model::{Bytes, Image, Name, Network, Object, Pool, Project, Result, Vm, Volume, key};
+use novacron_store::{Snapshot, object};
+
+use crate::admission::ProjectRef;
+use crate::compute::group::{self, GroupMembers};
+use crate::compute::migration;
+use crate::events::display_ref;
+use crate::index;
+use crate::storage::{storage_placement, volume_copy};
+
+#[derive(Debug, Default)]
+pub(crate) struct PlacementConstraints {
+    /// The sources that the VM's volumes are being copied from: (`volume "data"`, its node).
+    pub(super) fixed: Vec<(String, Name)>,
+    /// Volumes in node-local pools.
+    pub local: Vec<Local>,
+    /// Disks of other VMs that are migrating into the same destination pools: (pool, node, bytes).
+    pub(super) brought: Vec<(Name, Name, Bytes)>,
+    /// Volumes that have no node yet, with their object keys.
+    pub(super) free: Vec<(String, Object<Volume>)>,
+    /// Keys of the volumes in shared pools. They are reassigned to the VM's node.
+    pub(super) follow: Vec<String>,
+    /// The shared pools that the VM's volumes and images are in.
+    pub(super) pools: Vec<Object<Pool>>,
+    /// For each image in a local pool, the nodes that have a copy.
+    pub(super) holders: Vec<BTreeSet<Name>>,
+    /// Bridge networks, which some nodes may lack.
+    pub(super) networks: Vec<Object<Network>>,
+    /// Machine features that some nodes lack, named as in node reports.
+    pub(super) parts: Vec<&'static str>,
+    pub(super) on: Option<On>,
+    pub(super) companies: Vec<GroupMembers>,
+    /// The project's placement policy.
+    pub(super) policy: PlacementPolicy,
+    /// Excluded nodes, each with the reason.
+    pub barred: Vec<(Name, String)>,
+}
+
+/// A volume in a node-local pool.
+#[derive(Debug)]
+pub(crate) struct Local {
+    pub volume: Object<Volume>,
+    /// `volume "data"`
+    pub(super) called: String,
+    pub(super) node: Name,
+    /// The destination pool on the VM's next node. If `None`, the volume pins the VM to its node.
+    pub into: Option<Object<Pool>>,
+}
+
+/// The constraints of a migrating VM. Its local volumes are copied to the pool `into`, or else to
+/// pools of the same names.
+pub(crate) fn moving(
+    at: &Snapshot,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+    into: Option<&Name>,
+) -> Result<PlacementConstraints> {
+    let mut ties = placement_constraints(at, home, vm)?;
+    for local in &mut ties.local {
+        let pool = into.unwrap_or(&local.volume.spec.pool);
+        local.into = object::get::<Pool>(at, None, pool.as_str())?;
+    }
+    let mut pools: Vec<&str> =
+        ties.local.iter().filter_map(|local| Some(local.into.as_ref()?.name())).collect();
+    pools.sort_unstable();
+    pools.dedup();
+    for pool in pools {
+        ties.brought.extend(brought(at, vm, pool)?);
+    }
+    Ok(ties)
+}
+
+/// The used bytes of other VMs' disks that are migrating into a pool, with their target nodes.
+fn brought(at: &Snapshot, vm: &Object<Vm>, pool: &str) -> Result<Vec<(Name, Name, Bytes)>> {
+    let prefix = key::prefix::<Vm>(None);
+    let keys = at.index_keys(index::POOL, pool, &prefix);
+    let under_way = keys
+        .take_while(|key| key.as_str().starts_with(&prefix))
+        .filter(|key| key.section() == Some(migration::MIGRATION));
+    let mut found = Vec::new();
+    for key in under_way {
+        let Some(other) = object::by_key::<Vm>(at, key.object_key())? else { continue };
+        let Some(migration) = other.status.migration.as_ref() else { continue };
+        if other.meta.uid == vm.meta.uid {
+            continue;
+        }
+        let home = ProjectRef::of(at, &other)?;
+        for disk in migration.disks.iter().filter(|disk| migration.pool_of(disk).as_str() == pool) {
+            let volume = object::get::<Volume>(at, Some(home.uid), disk.volume.as_str())?;
+            let held = volume.and_then(|volume| volume.status.data).map(|data| data.used);
+            let into = migration.pool_of(disk).clone();
+            found.push((into, migration.to.clone(), held.unwrap_or_default()));
+        }
+    }
+    Ok(found)
+}
+
+pub(crate) fn placement_constraints(
+    at: &Snapshot,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<PlacementConstraints> {
+    let project = object::expect::<Project>(at, None, home.name.as_str())?;
+    let mut ties = PlacementConstraints {
+        parts: parts(&vm.spec),
+        on: vm.spec.on.clone(),
+        companies: group::members_by_group(at, home, vm)?,
+        policy: project.spec.placement,
+        barred: unclean(vm),
+        ..PlacementConstraints::default()
+    };
+    let media = vm.spec.cdroms.iter().filter_map(|cdrom| cdrom.image.clone());
+    let media = media.map(ImageName::from);
+    let mut images: Vec<ImageName> = vm.spec.image.clone().into_iter().chain(media).collect();
+    for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
+        if let Some(volume) = object::get::<Volume>(at, Some(home.uid), name.as_str())? {
+            constrain_by_volume(at, home, volume, &mut ties, &mut images)?;
+        }
+    }
+    for name in vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.as_ref()) {
+        let network = object::get::<Network>(at, Some(home.uid), name.as_str())?;
+        ties.networks.extend(network.filter(|network| network.spec.kind == NetworkKind::Bridge));
+    }
+    images.sort();
+    images.dedup();
+    for name in images {
+        // An image in a local pool is copied to any node that needs it.
+        if let Some(image) = object::get::<Image>(at, Some(home.uid), name.as_str())? {
+            match storage_placement::shared(at, &image.spec.pool)? {
+                Some(pool) => ties.pools.push(pool),
+                None => ties.holders.push(holders(image)),
+            }
+        }
+    }
+    Ok(ties)
+}
+
+fn holders(image: Object<Image>) -> BTreeSet<Name> {
+    let copies = image.status.copies.into_iter().filter(|copy| copy.ready.is_some());
+    let first = image.status.location.map(|location| location.node);
+    copies.map(|copy| copy.node).chain(first).collect()
+}
+
+/// Nodes that have not cleaned up after the VM. A leftover process could be mistaken for its guest.
+fn unclean(vm: &Object<Vm>) -> Vec<(Name, String)> {
+    let why = "it has not finished cleaning up after this VM";
+    vm.status.left.iter().map(|left| (left.node.clone(), why.to_owned())).collect()
+}
+
+fn constrain_by_volume(
+    at: &Snapshot,
+    home: &ProjectRef,
+    volume: Object<Volume>,
+    ties: &mut PlacementConstraints,
+    images: &mut Vec<ImageName>,
+) -> Result<()> {
+    let family = key::object::<Volume>(Some(home.uid), volume.name());
+    let shared = storage_placement::shared(at, &volume.spec.pool)?;
+    if let Some(location) = &volume.status.location {
+        if let Some(pool) = shared {
+            ties.follow.push(family);
+            ties.pools.push(pool);
+        } else {
+            let (called, node) = (display_ref(&volume.reference()), location.node.clone());
+            ties.local.push(Local { volume, called, node, into: None });
+        }
+        return Ok(());
+    }
+    ties.pools.extend(shared);
+    if let Some(source) = volume_copy::source(at, home, &volume)?
+        && let Some(location) = &source.status.location
+    {
+        ties.fixed.push((display_ref(&source.reference()), location.node.clone()));
+    }
+    images.extend(volume.spec.image.clone());
+    ties.free.push((family, volume));
+    Ok(())
+}
+
+fn parts(spec: &VmSpec) -> Vec<&'static str> {
+    let firmware = match spec.firmware {
+        Firmware::Bios => None,
+        Firmware::Uefi => Some("uefi"),
+        Firmware::UefiSecure => Some("uefi_secure"),
+    };
+    firmware.into_iter().chain(spec.tpm.then_some("tpm")).collect()
+}

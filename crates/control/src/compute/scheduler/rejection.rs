@@ -1,0 +1,75 @@
+//! The user-facing reasons why a VM cannot run on a node. They contain no free amounts, which would
+//! change with every placement and force constant rewrites of pending VMs.
+
+use std::fmt;
+
+use novacron_model::{Bytes, Name};
+
+use crate::compute::capacity::cells::NumaMisfit;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Rejection<'a> {
+    /// (`volume "data"`, its node)
+    Elsewhere(&'a str, &'a Name),
+    Unreported,
+    NotReady,
+    Maintenance,
+    Witness,
+    /// The node has not returned since the cluster was recovered.
+    Awaited,
+    NoHypervisor,
+    /// A dry run assumes that the node is down.
+    Supposed,
+    /// The node lacks this machine feature.
+    Lacks(&'static str),
+    /// The node cannot access this pool.
+    Pool(&'a str),
+    /// This pool has no space for the disks to copy.
+    Full(&'a str),
+    /// A free-form reason, from the node or the caller.
+    Said(&'a str),
+    Zone(&'a Name),
+    Label(&'a str, &'a str),
+    /// (group, a conflicting VM, where that VM is)
+    Apart(&'a str, &'a str, &'static str),
+    /// (group, `node` or `zone`, the name of that node or zone)
+    Together(&'a str, &'static str, &'a str),
+    /// The group keeps VMs apart by zone.
+    NoZone(&'a str),
+    Memory(Bytes),
+    Cpus(u32),
+    Cells(NumaMisfit),
+}
+
+impl fmt::Display for Rejection<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Elsewhere(what, node) => write!(f, "{what} is on node \"{node}\""),
+            Self::Unreported => f.write_str("it has not reported yet"),
+            Self::NotReady => f.write_str("it is not ready"),
+            Self::Maintenance => f.write_str("it is in maintenance"),
+            Self::Witness => f.write_str("it is a witness"),
+            Self::Awaited => f.write_str("it has not come back since the cluster was recovered"),
+            Self::NoHypervisor => f.write_str("it has no hypervisor"),
+            Self::Supposed => f.write_str("it is down"),
+            Self::Lacks("tpm") => f.write_str("it has no swtpm, which a TPM needs"),
+            Self::Lacks("uefi_secure") => f.write_str("it has no UEFI firmware with secure boot"),
+            Self::Lacks(_) => f.write_str("it has no UEFI firmware"),
+            Self::Pool(pool) => write!(f, "it cannot access pool \"{pool}\""),
+            Self::Full(pool) => write!(f, "its pool \"{pool}\" has no space for the VM's disks"),
+            Self::Said(reason) => f.write_str(reason),
+            Self::Zone(zone) => write!(f, "it is not in zone \"{zone}\""),
+            Self::Label(key, value) => write!(f, "it does not carry the label {key}={value}"),
+            Self::Apart(group, vm, place) => {
+                write!(f, "VM \"{vm}\" of its group \"{group}\" is {place}")
+            }
+            Self::Together(group, word, place) => {
+                write!(f, "its group \"{group}\" is on {word} \"{place}\"")
+            }
+            Self::NoZone(group) => write!(f, "it has no zone, which group \"{group}\" requires"),
+            Self::Memory(asked) => write!(f, "it has less than {asked} of memory left"),
+            Self::Cpus(asked) => write!(f, "it has less than {asked} CPUs left"),
+            Self::Cells(lack) => lack.fmt(f),
+        }
+    }
+}

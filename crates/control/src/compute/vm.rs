@@ -1,0 +1,155 @@
+//! VMs: admission of all lifecycle operations, and the VM planner.
+//!
+//! `spec.run` is the desired state; restart, reset and restore are commands with sequence numbers.
+//! Every operation increments the VM's generation, which shows whether a node's report is newer
+//! than the request. A long-running operation creates a task that watches for its goal; nothing
+//! here blocks.
+//!
+//! Forwarded host ports are index rows of the VM: `ADDRESS:PORT/PROTOCOL` (with `*` for a wildcard
+//! address) and `any:PORT/PROTOCOL`, so two VMs can never commit the same port. Ports are unique
+//! across the cluster.
+
+use novacron_model::compute::vm::{Run, VmState};
+use novacron_model::request::{DeletePreview, Draft};
+use novacron_model::{Object, Result, Time, Vm};
+use novacron_store::{Snapshot, Txn, object};
+use serde_json::Value;
+
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, check_alive};
+use crate::compute::migration;
+use crate::compute::scheduler::{self, NodeCache};
+use crate::plan::Plan;
+use crate::storage::pending_image;
+
+mod attach;
+mod check;
+mod clone;
+mod create;
+mod delete;
+mod disks;
+mod finalise;
+mod ha;
+mod hardware;
+mod image_defaults;
+mod migrate;
+mod ports;
+mod power;
+mod schedule;
+mod storage_migration;
+mod sync_spec;
+mod update;
+
+pub use attach::{attach, detach};
+pub use clone::clone;
+pub use migrate::migrate;
+pub use power::{pause, reset, restart, restore, resume, start, stop};
+pub(crate) use power::{stop_order, turn};
+pub use update::revert;
+
+/// Status section with the one-shot commands, such as restart and reset.
+pub(crate) const ORDERS: &str = "orders";
+/// Status section with the VM's node.
+pub(crate) const PLACEMENT: &str = "placement";
+
+impl Resource for Vm {
+    fn fill_draft(request: &Request<'_>, draft: &mut Value) -> Result<()> {
+        image_defaults::fill(request, draft)
+    }
+
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        create::create(request, draft)
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        update::update(request, old, new)
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        options: DeleteOptions,
+    ) -> Result<Admitted> {
+        delete::delete(request, old, options)
+    }
+
+    fn preview_delete(at: &Snapshot, vm: &Object<Self>) -> DeletePreview {
+        delete::preview(at, vm)
+    }
+}
+
+/// The VM planner. Handles deletion, migration, guest-initiated state changes, released resources,
+/// placement and scheduled snapshots.
+pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut NodeCache) -> Result<Plan> {
+    let Some(vm) = object::by_key::<Vm>(at, family)? else { return Ok(Plan::default()) };
+    if vm.meta.deleting.is_some() {
+        return Ok(finalise::plan(at, family, &vm, now)?.map(Plan::commit).unwrap_or_default());
+    }
+    if let Some(migration) = &vm.status.migration {
+        return migration::plan(at, family, &vm, migration, now);
+    }
+    if let Some(txn) = migration::forget_lost(at, family, &vm) {
+        return Ok(Plan::commit(txn));
+    }
+    if let Some(txn) = sync_spec::plan(at, &vm, now)? {
+        return Ok(Plan::commit(txn));
+    }
+    if let Some(txn) = attach::release_detached(at, &vm, now)? {
+        return Ok(Plan::commit(txn));
+    }
+    if let Some(txn) = hardware::resolve_hardware(at, family, &vm)? {
+        return Ok(Plan::commit(txn));
+    }
+    if let Some(txn) = scheduler::settle(at, family, &vm)? {
+        return Ok(Plan::commit(txn));
+    }
+    if node(&vm).is_some() {
+        return schedule::plan(at, family, &vm, now);
+    }
+    if let Some(txn) = pending_image::resolve_pending(at, &vm)? {
+        return Ok(Plan::commit(txn));
+    }
+    scheduler::plan(at, family, &vm, now, fleet)
+}
+
+/// Rejects a VM that is being deleted or migrated.
+pub(crate) fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
+    check_alive(vm)?;
+    migration::check_none(vm)
+}
+
+/// The node's name, once it has one.
+pub(crate) fn node(vm: &Object<Vm>) -> Option<&novacron_model::Name> {
+    vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref())
+}
+
+/// Whether a guest process may exist.
+pub(crate) fn is_live(vm: &Object<Vm>) -> bool {
+    let state = vm.status.runtime.as_ref().map(|runtime| runtime.state);
+    matches!(
+        state,
+        Some(VmState::Starting | VmState::Running | VmState::Paused | VmState::Stopping)
+    )
+}
+
+/// Whether no guest process exists and none should be started.
+pub(crate) fn is_stopped(vm: &Object<Vm>) -> bool {
+    vm.spec.run == Run::Stopped && !is_live(vm)
+}
+
+/// Rewrites the spec record with a higher generation, whether or not the spec differs.
+pub(crate) fn put_spec(
+    txn: &mut Txn,
+    at: &Snapshot,
+    old: &Object<Vm>,
+    mut new: Object<Vm>,
+    rows: Option<Vec<crate::index::Row>>,
+) -> Result<Object<Vm>> {
+    let home = crate::admission::ProjectRef::of(at, old)?;
+    new.meta.generation = old.meta.generation + 1;
+    crate::admission::rewrite(txn, at, Some(home.uid), old, &new, rows)?;
+    Ok(new)
+}

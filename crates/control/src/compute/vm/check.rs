@@ -1,0 +1,173 @@
+//! Validates a VM's spec against itself and the nodes, and encrypts its secrets.
+
+use novacron_model::compute::vm::{CloudInit, VmSpec};
+use novacron_model::meta::check_labels;
+use novacron_model::yaml::{self, YamlError};
+use novacron_model::{Bytes, Error, MilliCpu, Node, Object, Result, key};
+use novacron_store::{Snapshot, object};
+
+use crate::admission::Request;
+use crate::compute::capacity::cells::pinnable;
+use crate::compute::capacity::{self, Capacity};
+
+const MEMORY_MIN: Bytes = Bytes::mib(16);
+const CPUS_MAX: u32 = 1024;
+const TEXT_BYTES_MAX: usize = 64 << 10;
+const KEYS_MAX: usize = 64;
+const KEY_BYTES_MAX: usize = 16 << 10;
+
+/// CPUs and memory must be sane, and some node must be able to give them when it is empty.
+pub(super) fn size(at: &Snapshot, spec: &VmSpec) -> Result<()> {
+    if !(1..=CPUS_MAX).contains(&spec.cpus) {
+        let message = format!("a VM has between 1 and {CPUS_MAX} CPUs");
+        return Err(Error::invalid("spec.cpus", message));
+    }
+    if spec.memory < MEMORY_MIN {
+        let message = format!("{} of memory is too little; {MEMORY_MIN} is the least", spec.memory);
+        return Err(Error::invalid("spec.memory", message));
+    }
+    if !spec.memory.0.is_multiple_of(Bytes::MIB) {
+        let message = "the memory of a VM is a whole number of MiB";
+        return Err(Error::invalid("spec.memory", message));
+    }
+    if spec.pinned {
+        pinned(at, spec)?;
+    }
+    if some_node_has(at, MilliCpu(u64::from(spec.cpus) * 1000), spec.memory) {
+        return Ok(());
+    }
+    let nodes = object::list::<Node>(at, None);
+    let known: Vec<_> = nodes.iter().filter_map(|node| Some((node, capacity::of(node)?))).collect();
+    largest(&known, |capacity| capacity.cpu.0, u64::from(spec.cpus) * 1000).map_or(
+        Ok(()),
+        |(node, most)| {
+            let (asked, most) = (spec.cpus, MilliCpu(most).0 / 1000);
+            let message = format!("{asked} CPUs are more than any node has (\"{node}\": {most})");
+            Err(Error::invalid("spec.cpus", message))
+        },
+    )?;
+    largest(&known, |capacity| capacity.memory.0, spec.memory.0).map_or(Ok(()), |(node, most)| {
+        let (asked, most) = (spec.memory, Bytes(most));
+        let message = format!("{asked} of memory is more than any node has (\"{node}\": {most})");
+        Err(Error::invalid("spec.memory", message))
+    })
+}
+
+/// Among thousands the first will do.
+fn some_node_has(at: &Snapshot, cpu: MilliCpu, memory: Bytes) -> bool {
+    let prefix = key::prefix::<Node>(None);
+    let families = at.scan(&prefix, &prefix).map(|record| &record.key);
+    let families = families.filter(|key| key.section().is_none());
+    let mut nodes = families.filter_map(|key| object::by_key::<Node>(at, key.as_str()).ok()?);
+    nodes.any(|node| capacity::of(&node).is_some_and(|all| all.cpu >= cpu && all.memory >= memory))
+}
+
+/// Some node must have as many CPUs as are to belong to the VM.
+fn pinned(at: &Snapshot, spec: &VmSpec) -> Result<()> {
+    let nodes = object::list::<Node>(at, None);
+    let most = nodes.iter().rev().filter_map(|node| {
+        let cells = &node.status.report.as_ref()?.cells;
+        Some((cells.iter().map(|cell| pinnable(&cell.cpus).count()).sum::<u32>(), node.name()))
+    });
+    // Of equals the first by name.
+    let largest = most.max_by_key(|(cpus, _)| *cpus);
+    let Some((most, node)) = largest.filter(|(most, _)| *most < spec.cpus) else {
+        return Ok(());
+    };
+    let message = format!(
+        "{} CPUs of its own are more than a VM can have on any node (\"{node}\": {most})",
+        spec.cpus
+    );
+    Err(Error::invalid("spec.pinned", message).hint("ask for fewer, or share CPUs with other VMs"))
+}
+
+/// Labels of nodes are like any others.
+pub(super) fn on(spec: &VmSpec) -> Result<()> {
+    let Some(on) = &spec.on else { return Ok(()) };
+    check_labels(&on.labels).map_err(|error| error.at("spec.on.labels"))
+}
+
+/// The node with the most of something, if even that is less than `asked`.
+fn largest(
+    known: &[(&Object<Node>, Capacity)],
+    of: impl Fn(&Capacity) -> u64,
+    asked: u64,
+) -> Option<(String, u64)> {
+    let (node, capacity) = known.iter().max_by_key(|(_, capacity)| of(capacity))?;
+    (of(capacity) < asked).then(|| (node.name().to_owned(), of(capacity)))
+}
+
+/// Validates the cloud-init settings and encrypts the password; `{set: true}` keeps the old one.
+pub(super) fn cloud_init(
+    request: &Request<'_>,
+    new: &mut CloudInit,
+    old: Option<&CloudInit>,
+) -> Result<()> {
+    hostname(new.hostname.as_deref())?;
+    ssh_keys(&new.ssh_keys)?;
+    let old_text =
+        |field: fn(&CloudInit) -> &Option<String>| old.and_then(|it| field(it).as_deref());
+    let mapping = |text: &str| yaml::parse_mapping(text).map(drop);
+    document("user_data", new.user_data.as_deref(), old_text(|it| &it.user_data), user_data)?;
+    document("meta_data", new.meta_data.as_deref(), old_text(|it| &it.meta_data), mapping)?;
+    let old_network = old_text(|it| &it.network_config);
+    document("network_config", new.network_config.as_deref(), old_network, mapping)?;
+    new.password = request.secret(
+        "spec.cloud_init.password",
+        new.password.take(),
+        old.and_then(|old| old.password.clone()),
+    )?;
+    Ok(())
+}
+
+/// Checks a cloud-init document. An unchanged one passes, so that a VM that an older version stored
+/// with an invalid document can still be updated.
+fn document(
+    name: &str,
+    new: Option<&str>,
+    old: Option<&str>,
+    check: fn(&str) -> Result<(), YamlError>,
+) -> Result<()> {
+    let Some(text) = new.filter(|_| new != old) else { return Ok(()) };
+    let field = format!("spec.cloud_init.{name}");
+    if text.len() > TEXT_BYTES_MAX {
+        let message = format!("{field} is longer than {TEXT_BYTES_MAX} bytes");
+        return Err(Error::invalid(field, message));
+    }
+    check(text).map_err(|error| Error::invalid(field.as_str(), format!("{field} {error}")))
+}
+
+/// User data is YAML only if it has the `#cloud-config` header; it may also be a script or MIME.
+fn user_data(text: &str) -> Result<(), YamlError> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    if text.trim_start().starts_with("#cloud-config") { yaml::check(text) } else { Ok(()) }
+}
+
+fn hostname(name: Option<&str>) -> Result<()> {
+    let Some(name) = name else { return Ok(()) };
+    let label = |label: &str| {
+        let plain = label.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-');
+        plain && (1..=63).contains(&label.len()) && !label.starts_with('-') && !label.ends_with('-')
+    };
+    if name.len() > 253 || !name.split('.').all(label) {
+        let field = "spec.cloud_init.hostname";
+        return Err(Error::invalid(field, "this is not a host name")
+            .hint("use letters, digits and -, in parts joined by dots"));
+    }
+    Ok(())
+}
+
+fn ssh_keys(keys: &[String]) -> Result<()> {
+    if keys.len() > KEYS_MAX {
+        let message = format!("more than {KEYS_MAX} SSH keys");
+        return Err(Error::invalid("spec.cloud_init.ssh_keys", message));
+    }
+    for (at, key) in keys.iter().enumerate() {
+        let odd = key.trim().is_empty() || key.chars().any(|c| c.is_control() && c != '\t');
+        if odd || key.len() > KEY_BYTES_MAX {
+            let field = format!("spec.cloud_init.ssh_keys[{at}]");
+            return Err(Error::invalid(field, "an SSH key is one line of authorized_keys"));
+        }
+    }
+    Ok(())
+}

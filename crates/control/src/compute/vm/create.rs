@@ -1,0 +1,97 @@
+//! Creation of a VM: its volumes, its attachments and its task, all in one transaction.
+
+use novacron_model::compute::vm::{Nic, Run, VmSpec, VmStatus};
+use novacron_model::request::Draft;
+use novacron_model::task::Action;
+use novacron_model::{Error, Image, Object, Result, Vm, Volume, key};
+use novacron_store::{Txn, object};
+
+use super::{check, disks, ha, hardware, schedule};
+use crate::admission::{Admitted, ProjectRef, Request};
+use crate::events::display_ref;
+use crate::index::{self, row};
+use crate::storage::{catalogue, volume, volume_copy};
+use crate::{reference, task};
+
+pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
+    let home = request.home()?;
+    let mut txn = Txn::new();
+    let mut spec = draft.spec;
+    let meta = request.new_meta::<Vm>(&mut txn, draft.meta)?;
+    if spec.run == Run::Paused {
+        return Err(Error::invalid("spec.run", "a new VM must be running or stopped"));
+    }
+    check::size(request.at, &spec)?;
+    // A guest created from an image always gets cloud-init data, at least its host name.
+    if spec.image.is_some() {
+        spec.cloud_init.get_or_insert_default();
+    }
+    if let Some(told) = &mut spec.cloud_init {
+        check::cloud_init(request, told, None)?;
+    }
+    let image = image(request, &mut txn, &home, &mut spec)?;
+    if let Some(image) = &image {
+        volume::refuse_iso(image, "spec.image")?;
+    }
+    spec.nics.get_or_insert_with(|| vec![Nic::default()]);
+    let mut rows = hardware::rows(request.at, &mut txn, &home, &mut spec, None)?;
+    let own = image.iter().map(|image| row(index::IMAGE, &image.meta.uid));
+    let own: Vec<_> = own.filter(|row| !rows.contains(row)).collect();
+    rows.extend(own);
+    let disks =
+        disks::resolve_disks(request, &mut txn, &home, &meta.name, &mut spec, image.as_ref())?;
+    hardware::check(&spec)?;
+    schedule::check(&spec)?;
+    ha::check(request.at, &home, &spec, &disks.made)?;
+    check::on(&spec)?;
+
+    let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
+    request.put_new(&mut txn, &vm, rows)?;
+    attach_all(request, &mut txn, &home, &vm, disks)?;
+    if ha::leaves_ports(&vm.spec) {
+        let about = vm.reference();
+        let text = format!(
+            "{} may fail over to another node; its forwarded ports then move to that node",
+            display_ref(&about)
+        );
+        request.note(&mut txn, "vm.ports_stay", &about, text)?;
+    }
+    let task = task::begin(request, &mut txn, Action::Create, &vm, 0)?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// Resolves the VM's image, and turns catalogue entries into images.
+fn image(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    home: &ProjectRef,
+    spec: &mut VmSpec,
+) -> Result<Option<Object<Image>>> {
+    catalogue::settle(request, txn, &mut spec.image, "spec.image")?;
+    for (n, disk) in spec.disks.iter_mut().enumerate() {
+        catalogue::settle(request, txn, &mut disk.image, &format!("spec.disks[{n}].image"))?;
+    }
+    let Some(name) = &spec.image else { return Ok(None) };
+    reference::image_to_come(request, txn, home, name, "spec.image").map(Some)
+}
+
+pub(super) fn attach_all(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+    disks: disks::Disks,
+) -> Result<()> {
+    for (made, rows) in disks.made {
+        object::create(txn, Some(home.uid), &made, rows)?;
+        let family = key::object::<Volume>(Some(home.uid), made.name());
+        volume::attach(txn, request.at, &family, vm)?;
+        if let Some(copying) = &made.status.copying {
+            volume_copy::begin(txn, request.at, home, &made, copying)?;
+        }
+    }
+    for family in disks.taken {
+        volume::attach(txn, request.at, &family, vm)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,53 @@
+//! Admission of VM deletion. [`super::finalise`] completes it.
+
+use novacron_model::request::DeletePreview;
+use novacron_model::task::Action;
+use novacron_model::{Error, Object, Result, Snapshot, Vm, Volume};
+use novacron_store::{Snapshot as At, Txn, object};
+
+use super::is_live;
+use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request};
+use crate::compute::migration;
+use crate::index;
+use crate::storage::{storage_placement, volume_copy};
+use crate::task;
+
+pub(super) fn delete(
+    request: &mut Request<'_>,
+    old: &Object<Vm>,
+    options: DeleteOptions,
+) -> Result<Admitted> {
+    if old.meta.deleting.is_some() {
+        return task::again(request, old, Action::Delete);
+    }
+    migration::check_none(old)?;
+    if old.spec.protected && !options.unprotect {
+        let message = format!("VM \"{}\" is protected against deletion", old.name());
+        let hint = "to delete it anyway, use --unprotect";
+        return Err(Error::conflict(message).at("spec.protected").hint(hint));
+    }
+    if is_live(old) && !options.force {
+        return Err(Error::conflict(format!("VM \"{}\" is running", old.name()))
+            .hint("stop it first, or delete it with --force"));
+    }
+    let mut txn = Txn::new();
+    volume_copy::none_of_disks(request.at, &mut txn, &request.home()?, old)?;
+    let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+    Ok(Admitted::task(txn, task))
+}
+
+/// Volumes created with the VM and its snapshots are deleted; other volumes are kept.
+pub(super) fn preview(at: &At, vm: &Object<Vm>) -> DeletePreview {
+    let mut preview = DeletePreview::default();
+    let Ok(home) = ProjectRef::of(at, vm) else { return preview };
+    for disk in &vm.spec.disks {
+        let Some(name) = &disk.volume else { continue };
+        let volume = object::get::<Volume>(at, Some(home.uid), name.as_str());
+        let Ok(Some(volume)) = volume else { continue };
+        let list = if disk.owned { &mut preview.goes } else { &mut preview.stays };
+        list.push(volume.reference());
+    }
+    let snapshots = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
+    preview.goes.extend(snapshots.iter().map(Object::reference));
+    preview
+}

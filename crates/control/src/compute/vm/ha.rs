@@ -1,0 +1,53 @@
+//! High availability checks: whether a VM can be restarted on another node when its node is lost.
+
+use novacron_model::compute::vm::{Ha, VmSpec};
+use novacron_model::{Error, Name, Pool, Result, Volume};
+use novacron_store::{Snapshot, object};
+
+use super::disks::Made;
+use crate::admission::ProjectRef;
+
+const ORDERS: std::ops::RangeInclusive<i32> = -1000..=1000;
+
+/// `made` are the volumes that are created together with the VM.
+pub(super) fn check(at: &Snapshot, home: &ProjectRef, spec: &VmSpec, made: &[Made]) -> Result<()> {
+    if !ORDERS.contains(&spec.restart_order) {
+        let (min, max) = (ORDERS.start(), ORDERS.end());
+        let message = format!("the restart order must be between {min} and {max}");
+        return Err(Error::invalid("spec.restart_order", message));
+    }
+    if spec.ha == Ha::None {
+        return Ok(());
+    }
+    for disk in &spec.disks {
+        let Some(volume) = &disk.volume else { continue };
+        let Some(pool) = pool_of(at, home, volume, made)? else { continue };
+        let found = object::get::<Pool>(at, None, pool.as_str())?;
+        if found.is_some_and(|pool| !pool.spec.shared) {
+            let message = format!(
+                "disk \"{}\" is on local pool \"{pool}\"; move it to a shared pool",
+                disk.name
+            );
+            return Err(Error::conflict(message).at("spec.ha"));
+        }
+    }
+    if spec.tpm {
+        let message = "a VM with a TPM cannot fail over: the TPM state is stored on one node";
+        return Err(Error::conflict(message).at("spec.ha"));
+    }
+    Ok(())
+}
+
+fn pool_of(at: &Snapshot, home: &ProjectRef, name: &Name, made: &[Made]) -> Result<Option<Name>> {
+    let new = made.iter().find(|(volume, _)| volume.name() == name.as_str());
+    if let Some((volume, _)) = new {
+        return Ok(Some(volume.spec.pool.clone()));
+    }
+    let there = object::get::<Volume>(at, Some(home.uid), name.as_str())?;
+    Ok(there.map(|volume| volume.spec.pool))
+}
+
+/// Whether the VM has forwarded host ports that would move to another node on failover.
+pub(super) fn leaves_ports(spec: &VmSpec) -> bool {
+    spec.ha == Ha::Restart && spec.nics.iter().flatten().any(|nic| !nic.ports.is_empty())
+}

@@ -1,0 +1,127 @@
+//! Admission of storage migration: which node-local disks are copied with a VM, into which pools,
+//! and what prevents it.
+
+use std::collections::BTreeSet;
+
+use novacron_model::compute::vm::{Disk, MovingDisk};
+use novacron_model::storage::volume::{DiskFormat, VolumeState};
+use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Snapshot, Vm};
+use novacron_store::{Precondition, Snapshot as At, Txn, object};
+
+use super::migrate::refused;
+use crate::admission::{ProjectRef, require_unchanged};
+use crate::compute::scheduler::PlacementConstraints;
+use crate::index::{self, row};
+use crate::storage::volume_copy;
+
+/// Validates the destination pool.
+pub(super) fn check_pool(
+    at: &At,
+    vm: &Object<Vm>,
+    ties: &PlacementConstraints,
+    pool: Option<&Name>,
+) -> Result<()> {
+    let Some(name) = pool else { return Ok(()) };
+    let bad = |message: String| Err(Error::invalid("pool", message));
+    let Some(pool) = object::get::<Pool>(at, None, name.as_str())? else {
+        let error = Error::invalid("pool", format!("pool \"{name}\" does not exist"));
+        return Err(error.hint("see `novacron pool list`"));
+    };
+    if pool.spec.shared {
+        return bad(format!("pool \"{name}\" is shared; disks migrate only into local pools"));
+    }
+    if ties.local.is_empty() {
+        let vm = vm.name();
+        return bad(format!(
+            "VM \"{vm}\" has no local disks to migrate; its disks stay in their pools"
+        ));
+    }
+    Ok(())
+}
+
+/// Rejects a migration that could lose disk data.
+pub(super) fn check(vm: &Object<Vm>, ties: &PlacementConstraints, live: bool) -> Result<()> {
+    for volume in ties.local.iter().map(|local| &local.volume) {
+        if volume.status.state != VolumeState::Ready {
+            let why = format!("has a disk that is not ready: volume \"{}\"", volume.name());
+            return Err(refused(vm, &why).hint("try again in a moment"));
+        }
+    }
+    if live && !ties.local.is_empty() && has_others(vm) {
+        let why = "has disk changes that its guest has not applied";
+        return Err(refused(vm, why).hint("restart the VM, then migrate it"));
+    }
+    Ok(())
+}
+
+/// Whether the spec's disks differ from those of the running guest.
+fn has_others(vm: &Object<Vm>) -> bool {
+    let names = |disks: &[Disk]| -> BTreeSet<Name> {
+        disks.iter().filter_map(|disk| disk.volume.clone()).collect()
+    };
+    let runtime = vm.status.runtime.as_ref();
+    let has = runtime.and_then(|runtime| runtime.hardware.as_ref());
+    has.is_some_and(|has| names(&has.disks) != names(&vm.spec.disks))
+}
+
+/// Whether any of the disks contains a snapshot, including one of a VM that had the volume earlier.
+fn have_snapshots(
+    at: &At,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+    ties: &PlacementConstraints,
+) -> bool {
+    let snapshots = object::list::<Snapshot>(at, Some(home.uid));
+    let covers = |snapshot: &Object<Snapshot>| {
+        let mut volumes = snapshot.status.data.iter().flat_map(|data| &data.volumes);
+        let is_ours =
+            |name: &Name| ties.local.iter().any(|local| local.volume.name() == name.as_str());
+        snapshot.spec.vm.as_str() == vm.name() || volumes.any(is_ours)
+    };
+    snapshots.iter().any(covers)
+}
+
+/// Lists the disks to copy and requires that they are unchanged at commit. For a live migration
+/// without snapshots, also requires that none is created, because it would not be copied.
+pub(super) fn take(
+    at: &At,
+    txn: &mut Txn,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+    ties: &PlacementConstraints,
+    live: bool,
+) -> Result<Vec<MovingDisk>> {
+    if !ties.local.is_empty() {
+        volume_copy::none_of_disks(at, txn, home, vm)?;
+    }
+    let mirrored = live && !ties.local.is_empty();
+    let snapshots = mirrored && have_snapshots(at, home, vm, ties);
+    if mirrored && !snapshots {
+        let (name, value) = row(index::VM, &vm.meta.uid);
+        txn.preconditions.push(Precondition::NoIndex(name, value));
+    }
+    let mut disks = Vec::with_capacity(ties.local.len());
+    for volume in ties.local.iter().map(|local| &local.volume) {
+        require_unchanged(txn, Some(home.uid), volume);
+        let image = match volume.spec.image.as_ref() {
+            Some(name) if volume.spec.format == DiskFormat::Qcow2 => {
+                object::get::<Image>(at, Some(home.uid), name.as_str())?
+            }
+            _ => None,
+        };
+        disks.push(MovingDisk {
+            volume: Name::new(volume.name())?,
+            uid: volume.meta.uid,
+            pool: volume.spec.pool.clone(),
+            image: image.map(|image| image.meta.uid),
+            snapshots: snapshots && volume.spec.format == DiskFormat::Qcow2,
+        });
+    }
+    Ok(disks)
+}
+
+/// The total used bytes of the local disks.
+pub(super) fn held(ties: &PlacementConstraints) -> Bytes {
+    let data = ties.local.iter().filter_map(|local| local.volume.status.data.as_ref());
+    Bytes(data.map(|data| data.used.0).sum())
+}

@@ -1,0 +1,175 @@
+//! Updates to a VM's spec. Changes are applied to a running guest where possible; the rest stay
+//! pending until its next start.
+
+use novacron_model::compute::vm::{Run, StopOrder, VmSpec};
+use novacron_model::tenancy::quota::QuotaResource;
+use novacron_model::{Error, Node, Object, Result, Vm, key};
+use novacron_store::{Txn, object};
+
+use super::{
+    ORDERS, PLACEMENT, check, check_not_deleting_or_migrating, ha, hardware, is_live, is_stopped,
+    schedule,
+};
+use crate::admission::{
+    Admitted, ProjectRef, Request, immutable_field, require_unchanged, require_unchanged_record,
+};
+use crate::compute::{capacity, scheduler};
+use crate::tenancy::quota;
+
+pub(super) fn update(
+    request: &mut Request<'_>,
+    old: &Object<Vm>,
+    mut new: Object<Vm>,
+) -> Result<Admitted> {
+    check_not_deleting_or_migrating(old)?;
+    check_fixed(old, &new)?;
+    hardware::check(&new.spec)?;
+    schedule::check(&new.spec)?;
+    check::on(&new.spec)?;
+    let home = request.home()?;
+    let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.tpm);
+    if ha(&old.spec) != ha(&new.spec) {
+        ha::check(request.at, &home, &new.spec, &[])?;
+    }
+    let mut txn = Txn::new();
+    if let Some(told) = &mut new.spec.cloud_init {
+        check::cloud_init(request, told, old.spec.cloud_init.as_ref())?;
+    }
+    let size = |spec: &VmSpec| (spec.cpus, spec.memory, spec.numa, spec.pinned);
+    if size(&old.spec) != size(&new.spec) {
+        check::size(request.at, &new.spec)?;
+        check_counted(request, old, &new.spec)?;
+        resize(request, &mut txn, &home, old, &new)?;
+    }
+    let rows = hardware::changed_rows(request, &mut txn, &home, old, &mut new)?;
+    if old.spec.run != new.spec.run {
+        turn_by_hand(request, &mut txn, &home, old, &new)?;
+    }
+    request.put_changed(&mut txn, old, &new, rows)?;
+    Ok(Admitted::done(txn))
+}
+
+fn check_fixed(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
+    if old.spec.image != new.spec.image {
+        return Err(immutable_field("spec.image").hint("create another VM"));
+    }
+    if old.spec.disks != new.spec.disks {
+        return Err(immutable_field("spec.disks").hint("use `novacron volume attach` and `detach`"));
+    }
+    Ok(())
+}
+
+/// Quotas count specs, so shrinking the spec of a running guest would release quota that is still
+/// in use.
+fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
+    let held = hardware::still_held(old).unwrap_or_else(|| old.spec.hardware());
+    let shrinks = [
+        (QuotaResource::Cpus, new.cpus < held.cpus),
+        (QuotaResource::Memory, new.memory < held.memory),
+    ];
+    for (what, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
+        if quota::limits(request.at, old, what) {
+            let message =
+                format!("VM \"{}\" is under a quota and cannot shrink while it runs", old.name());
+            return Err(Error::conflict(message)
+                .at(format!("spec.{}", what.as_str()))
+                .hint("stop it first"));
+        }
+    }
+    Ok(())
+}
+
+/// Grows a placed VM's allocation immediately. It shrinks only when the guest no longer uses it.
+fn resize(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    home: &ProjectRef,
+    old: &Object<Vm>,
+    new: &Object<Vm>,
+) -> Result<()> {
+    let Some(placement) = &old.status.placement else { return Ok(()) };
+    let Some(name) = &placement.node else { return Ok(()) };
+    let node = object::expect::<Node>(request.at, None, name.as_str())?;
+    let Some(all) = capacity::of(&node) else {
+        return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
+    };
+    check_affinity(old, &new.spec)?;
+    // A running guest keeps its resources until it stops.
+    let ask = hardware::needs(old, &new.spec);
+    let size = capacity::size(&node, &ask);
+    let promised = capacity::allocated(request.at, name.as_str());
+    if size.memory > placement.memory
+        && promised.memory.0.saturating_sub(placement.memory.0) + size.memory.0 > all.memory.0
+    {
+        return Err(capacity::exhausted(&format!("memory/{name}")).at("spec.memory"));
+    }
+    if size.cpu > placement.cpu
+        && promised.cpu.0.saturating_sub(placement.cpu.0) + size.cpu.0 > all.cpu.0
+    {
+        return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
+    }
+    let share = capacity::reallocate(request.at, &node, &ask, placement, is_live(old));
+    let share = share.map_err(|lack| {
+        let error = capacity::unfit(name.as_str(), lack);
+        let hint = "a running VM can grow only within its NUMA cells; stop it first";
+        if is_live(old) { error.hint(hint) } else { error }
+    })?;
+    require_unchanged(txn, None, &node);
+    let family = key::object::<Vm>(Some(home.uid), old.name());
+    require_unchanged_record(txn, request.at, &key::section(&family, PLACEMENT));
+    // A guest that starts concurrently may use more.
+    require_unchanged_record(txn, request.at, &key::section(&family, "runtime"));
+    txn.counters.extend(capacity::resize(&node, placement, &share));
+    let mut placement = placement.clone();
+    share.write(&mut placement);
+    let rows = scheduler::rows_of(request.at, &family);
+    object::put_section(txn, request.at, &family, PLACEMENT, &placement, rows)
+}
+
+/// Rejects changes to NUMA policy and CPU pinning while the guest runs; both are fixed at start.
+fn check_affinity(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
+    let field = match &old.spec {
+        spec if spec.numa != new.numa => "spec.numa",
+        spec if spec.pinned != new.pinned => "spec.pinned",
+        _ => return Ok(()),
+    };
+    if !is_live(old) {
+        return Ok(());
+    }
+    let message = format!("{field} cannot change while VM \"{}\" runs", old.name());
+    Err(Error::conflict(message).at(field).hint("stop the VM first"))
+}
+
+/// Handles a direct write of `spec.run`, which acts like the matching operation without a task.
+fn turn_by_hand(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    home: &ProjectRef,
+    old: &Object<Vm>,
+    new: &Object<Vm>,
+) -> Result<()> {
+    if new.spec.run == Run::Paused && !is_live(old) {
+        return Err(Error::invalid("spec.run", "only a running VM can be paused"));
+    }
+    let mut orders = old.status.orders.clone();
+    orders.stop = StopOrder::default();
+    if orders != old.status.orders {
+        let family = key::object::<Vm>(Some(home.uid), old.name());
+        object::put_section(txn, request.at, &family, ORDERS, &orders, Vec::new())?;
+    }
+    Ok(())
+}
+
+/// Discards pending changes: resets the spec to the running guest's hardware.
+pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
+    check_not_deleting_or_migrating(vm)?;
+    let mut new = vm.clone();
+    if let Some(has) = hardware::still_held(vm) {
+        new.spec.revert_to(&has);
+    }
+    if new.spec == vm.spec {
+        let message = format!("VM \"{}\" has no pending changes", vm.name());
+        return Err(Error::conflict(message));
+    }
+    update(request, vm, new)
+}

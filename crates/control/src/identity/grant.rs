@@ -1,0 +1,125 @@
+//! Grants (RBAC role bindings): a user's role on the system, an organization or a project.
+
+use novacron_model::identity::grant::{GRANTEE_INDEX, GrantSpec, GrantStatus, PLACE_INDEX};
+use novacron_model::request::Draft;
+use novacron_model::{Error, Grant, Meta, Name, Object, Project, ProjectName, Result, Role};
+use novacron_store::{Snapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, require_unchanged};
+use crate::identity::{provider, user};
+use crate::index::{self, Row, row};
+use crate::tenancy::organization;
+
+/// The value of [`PLACE_INDEX`] of a grant on the whole system.
+const SYSTEM: &str = "system";
+
+/// Deletes the grants of a deleted user, organization or project, and the tokens limited to that
+/// project.
+pub(crate) fn forget(at: &Snapshot, txn: &mut Txn, uid: Uuid) {
+    for name in [GRANTEE_INDEX, PLACE_INDEX] {
+        txn.deletes.extend(at.indexed(name, &uid.to_string(), ""));
+    }
+}
+
+impl Resource for Grant {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let mut spec = draft.spec;
+        spec.user = user::named(request.at, &mut txn, &spec.user)?;
+        let rows = rows(request.at, &mut txn, &spec)?;
+        let held = object::indexed::<Self>(request.at, GRANTEE_INDEX, &spec.user.uid.to_string());
+        if held.iter().any(|grant| grant.spec == spec && !provider::is_owner(&grant.meta.owner)) {
+            return Err(Error::conflict(format!("{} already", sentence(&spec))));
+        }
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        add(request, &mut txn, meta, spec, rows)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn update(
+        _request: &mut Request<'_>,
+        _old: &Object<Self>,
+        _new: Object<Self>,
+    ) -> Result<Admitted> {
+        Err(Error::unsupported("a grant cannot be changed").hint("delete it and create another"))
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let mut txn = Txn::new().freeing();
+        object::remove(&mut txn, request.at, None, old);
+        let text = format!("{} no more", sentence(&old.spec));
+        request.note(&mut txn, "grant.deleted", &old.reference(), text)?;
+        Ok(Admitted::done(txn))
+    }
+}
+
+/// The index rows of a grant. Requires that its role and scope still exist at commit.
+pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<[Row; 3]> {
+    let role = role(at, txn, &spec.role)?;
+    let place = place(at, txn, spec.organization.as_ref(), spec.project.as_ref())?;
+    Ok([row(GRANTEE_INDEX, &spec.user.uid), place, role])
+}
+
+pub(crate) fn add(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    meta: Meta,
+    spec: GrantSpec,
+    rows: [Row; 3],
+) -> Result<()> {
+    let grant = Object::<Grant> { meta, spec, status: GrantStatus::default() };
+    let rows = object::label_rows(&grant.meta).into_iter().chain(rows).collect();
+    object::create(txn, None, &grant, rows)?;
+    request.note(txn, "grant.created", &grant.reference(), sentence(&grant.spec))
+}
+
+pub(crate) fn role(at: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
+    let Some(found) = object::get::<Role>(at, None, role.as_str())? else {
+        let message = format!("role \"{role}\" does not exist");
+        return Err(
+            Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
+        );
+    };
+    require_unchanged(txn, None, &found);
+    Ok(row(index::ROLE, &found.meta.uid))
+}
+
+pub(crate) fn place(
+    at: &Snapshot,
+    txn: &mut Txn,
+    organization: Option<&Name>,
+    project: Option<&ProjectName>,
+) -> Result<Row> {
+    match (organization, project) {
+        (None, None) => Ok(row(PLACE_INDEX, SYSTEM)),
+        (Some(name), None) => {
+            let (_, uid) = organization::kept_by(at, txn, name, "spec.organization")?;
+            Ok(row(PLACE_INDEX, &uid))
+        }
+        (None, Some(name)) => {
+            let found = object::get::<Project>(at, None, name.as_str())?;
+            let found = found.ok_or_else(|| {
+                Error::invalid("spec.project", format!("project \"{name}\" does not exist"))
+            })?;
+            require_unchanged(txn, None, &found);
+            Ok(row(PLACE_INDEX, &found.meta.uid))
+        }
+        (Some(_), Some(_)) => Err(Error::invalid("spec.project", "a grant has only one scope")
+            .hint("omit the organization; the project name determines it")),
+    }
+}
+
+/// `user "ana" is member of project "team"`
+fn sentence(spec: &GrantSpec) -> String {
+    let place = match (&spec.organization, &spec.project) {
+        (_, Some(project)) => format!("project \"{project}\""),
+        (Some(organization), None) => format!("organization \"{organization}\""),
+        (None, None) => "the whole system".to_owned(),
+    };
+    format!("user \"{}\" is {} of {place}", spec.user.name, spec.role)
+}

@@ -1,0 +1,165 @@
+//! Admission of identity providers (SSO). The submodules handle sign-in and role mapping.
+
+mod roles;
+pub mod sign_in;
+
+use novacron_model::identity::provider::{
+    ProviderClient, ProviderSpec, ProviderStatus, is_confidential,
+};
+use novacron_model::request::{DeletePreview, Draft};
+use novacron_model::{Error, Object, Provider, Result, User};
+use novacron_store::version::SHARING;
+use novacron_store::{Key, Put, Snapshot, Txn, object};
+
+use crate::admission::{
+    Admitted, DeleteOptions, Request, Resource, immutable_field, require_unchanged_record,
+};
+use crate::cluster::member::version;
+use crate::index;
+use crate::tenancy::organization;
+
+pub(crate) use roles::is_owner;
+
+const TEXT_BYTES_MAX: usize = 512;
+/// Maximum number of role mappings, and of scopes.
+const LISTED_MAX: usize = 256;
+
+impl Resource for Provider {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        version::require(request.at, SHARING, "an identity provider")?;
+        let (mut txn, mut spec) = (Txn::new(), draft.spec);
+        let rows = admit(request, &mut txn, &mut spec, None)?;
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let provider = Object::<Self> { meta, spec, status: ProviderStatus::default() };
+        request.put_new(&mut txn, &provider, rows)?;
+        Ok(Admitted::done(txn))
+    }
+
+    /// Users immediately lose the roles that are removed from their groups.
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        mut new: Object<Self>,
+    ) -> Result<Admitted> {
+        if old.spec.kind != new.spec.kind || old.spec.issuer != new.spec.issuer {
+            return Err(immutable_field("spec.issuer")
+                .hint("a different issuer has different users; create a new provider for it"));
+        }
+        if old.spec.organization != new.spec.organization {
+            return Err(immutable_field("spec.organization"));
+        }
+        let mut txn = Txn::new();
+        let rows = admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
+        request.put_changed(&mut txn, old, &new, Some(rows))?;
+        require_unchanged_record(&mut txn, request.at, changes(old).as_str());
+        for user in users(request.at, old) {
+            roles::withdraw(request, &mut txn, &new, &user)?;
+        }
+        Ok(Admitted::done(txn))
+    }
+
+    /// Also deletes the provider's users, who have no other way to sign in.
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let (mut txn, users) = (Txn::new().delete(changes(old)), users(request.at, old));
+        if !users.is_empty() && !options.force {
+            let message = format!("provider \"{}\" has users: {}", old.name(), users.len());
+            return Err(
+                Error::conflict(message).hint("--force deletes them too and keeps their objects")
+            );
+        }
+        require_unchanged_record(&mut txn, request.at, changes(old).as_str());
+        for user in &users {
+            txn.merge(User::delete(request, user, options)?.txn);
+        }
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn preview_delete(at: &Snapshot, provider: &Object<Self>) -> DeletePreview {
+        let goes = users(at, provider).iter().map(Object::reference).collect();
+        DeletePreview { goes, stays: Vec::new() }
+    }
+
+    fn complete(at: &Snapshot, provider: &mut Object<Self>) {
+        let uid = provider.meta.uid.to_string();
+        provider.status.users = at.index_keys(index::PROVIDER, &uid, "").count() as u64;
+    }
+}
+
+fn users(at: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {
+    object::indexed(at, index::PROVIDER, &provider.meta.uid.to_string())
+}
+
+/// The key of a record that every sign-in writes. A precondition on it guarantees that a pass over
+/// the provider's users missed none.
+fn changes(provider: &Object<Provider>) -> Key {
+    Key::from(format!("sign-ins/{}", provider.meta.uid))
+}
+
+fn note_sign_in(request: &Request<'_>, txn: &mut Txn, provider: &Object<Provider>) -> Result<()> {
+    txn.puts.push(Put::json(changes(provider), &request.now)?);
+    Ok(())
+}
+
+/// Validates a spec, encrypts its secrets and returns its index rows.
+fn admit(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    spec: &mut ProviderSpec,
+    old: Option<&ProviderSpec>,
+) -> Result<Vec<index::Row>> {
+    check_line("spec.issuer", &spec.issuer)?;
+    if !is_confidential(&spec.issuer) || spec.issuer.contains(['?', '#', ' ']) {
+        return Err(Error::invalid("spec.issuer", "the issuer must be an https:// URL")
+            .hint("use the part of the URL before /.well-known/openid-configuration"));
+    }
+    for (field, count) in [("spec.roles", spec.roles.len()), ("spec.scopes", spec.scopes.len())] {
+        if count > LISTED_MAX {
+            return Err(Error::invalid(field, format!("{field} has at most {LISTED_MAX} entries")));
+        }
+    }
+    spec.scopes.iter().try_for_each(|scope| check_line("spec.scopes", scope))?;
+    spec.groups_claim.iter().try_for_each(|claim| check_line("spec.groups_claim", claim))?;
+    let mut rows = organization::rows(request.at, txn, spec.organization.as_ref())?;
+    for (number, role) in spec.roles.iter().enumerate() {
+        let field = format!("spec.roles[{number}]");
+        check_line(&format!("{field}.group"), &role.group)?;
+        rows.extend(roles::rows(request.at, txn, spec, role).map_err(|error| error.at(field))?);
+    }
+    seal(request, "spec.client", &mut spec.client, old.map(|old| &old.client))?;
+    if let Some(client) = &mut spec.device_client {
+        seal(
+            request,
+            "spec.device_client",
+            client,
+            old.and_then(|old| old.device_client.as_ref()),
+        )?;
+    }
+    Ok(rows)
+}
+
+fn seal(
+    request: &Request<'_>,
+    field: &str,
+    client: &mut ProviderClient,
+    old: Option<&ProviderClient>,
+) -> Result<()> {
+    check_line(&format!("{field}.id"), &client.id)?;
+    let kept = old.and_then(|old| old.secret.clone());
+    client.secret = request.secret(&format!("{field}.secret"), client.secret.take(), kept)?;
+    Ok(())
+}
+
+fn check_line(field: &str, text: &str) -> Result<()> {
+    if text.is_empty() || text.len() > TEXT_BYTES_MAX || text.chars().any(char::is_control) {
+        return Err(Error::invalid(
+            field,
+            format!("{field} must be one line of 1 to {TEXT_BYTES_MAX} bytes"),
+        ));
+    }
+    Ok(())
+}

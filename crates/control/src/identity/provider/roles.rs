@@ -1,0 +1,111 @@
+//! Maps a provider's groups to roles. The results are ordinary grants owned by the provider, which
+//! creates and revokes only its own.
+
+use novacron_model::identity::grant::{GRANTEE_INDEX, GrantSpec};
+use novacron_model::identity::provider::{EVERYBODY, GroupRole, ProviderSpec};
+use novacron_model::request::DraftMeta;
+use novacron_model::tenancy::project::organization_of;
+use novacron_model::{Error, Grant, Meta, Name, Object, Provider, Result, User};
+use novacron_store::{Snapshot, Txn, object};
+
+use crate::admission::{DeleteOptions, Request, Resource};
+use crate::identity::{grant, session};
+use crate::index::{self, Row, row};
+
+/// Prefix of a provider's owner name. It contains a space, so it cannot match a user name.
+const OWNER: &str = "provider ";
+
+/// The owner name of the objects that a provider creates.
+pub(super) fn owner(provider: &Object<Provider>) -> String {
+    format!("{OWNER}{}", provider.name())
+}
+
+pub(crate) fn is_owner(owner: &str) -> bool {
+    owner.starts_with(OWNER)
+}
+
+/// The index rows that block deletion of the mapped role and scope; otherwise another tenant could
+/// reuse their names. An organization's provider cannot grant roles outside that organization.
+pub(super) fn rows(
+    at: &Snapshot,
+    txn: &mut Txn,
+    spec: &ProviderSpec,
+    given: &GroupRole,
+) -> Result<[Row; 2]> {
+    let role = grant::role(at, txn, &given.role)?;
+    let (_, place) = grant::place(at, txn, given.organization.as_ref(), given.project.as_ref())?;
+    let within = given.project.as_ref().map(|project| organization_of(project.as_str()));
+    let within = within.or(given.organization.as_ref().map(Name::as_str));
+    match &spec.organization {
+        Some(own) if within != Some(own.as_str()) => {
+            let message = format!("a provider of organization \"{own}\" grants roles only there");
+            Err(Error::invalid("spec.roles", message).hint("specify it or one of its projects"))
+        }
+        _ if given.project.is_some() => Ok([role, row(index::PROJECT, &place)]),
+        _ => Ok([role, row(index::ORGANIZATION, &place)]),
+    }
+}
+
+/// The role mappings that apply to members of these groups.
+pub(super) fn of<'a>(
+    provider: &'a Object<Provider>,
+    groups: &'a [String],
+) -> impl Iterator<Item = &'a GroupRole> {
+    let roles = provider.spec.roles.iter();
+    roles.filter(|given| given.group == EVERYBODY || groups.contains(&given.group))
+}
+
+/// Revokes the provider's grants that the user's groups no longer map to. A user left with no role
+/// loses all sessions and tokens.
+pub(super) fn withdraw(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    user: &Object<User>,
+) -> Result<()> {
+    let wanted = wanted(provider, user)?;
+    for grant in held(request.at, user).iter().filter(|grant| !wanted.contains(&grant.spec)) {
+        txn.merge(Txn {
+            frees: false,
+            ..Grant::delete(request, grant, DeleteOptions::default())?.txn
+        });
+    }
+    if wanted.is_empty() {
+        session::end_all(txn, request.at, user, |_| true);
+    }
+    Ok(())
+}
+
+/// Creates the missing grants that the user's groups map to.
+pub(super) fn give(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    provider: &Object<Provider>,
+    user: &Object<User>,
+) -> Result<()> {
+    let mut held: Vec<_> = held(request.at, user).into_iter().map(|grant| grant.spec).collect();
+    for spec in wanted(provider, user)? {
+        if held.contains(&spec) {
+            continue;
+        }
+        let rows = grant::rows(request.at, txn, &spec)?;
+        let draft = DraftMeta { name: (request.fresh_uid)().to_string(), ..DraftMeta::default() };
+        let meta = Meta { owner: owner(provider), ..request.new_meta::<Grant>(txn, draft)? };
+        grant::add(request, txn, meta, spec.clone(), rows)?;
+        held.push(spec);
+    }
+    Ok(())
+}
+
+fn wanted(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec<GrantSpec>> {
+    let groups = user.status.identity.as_ref().map_or(&[][..], |identity| &identity.groups);
+    let spec = |GroupRole { role, organization, project, .. }| {
+        Ok(GrantSpec { role, user: session::reference(user)?, organization, project })
+    };
+    of(provider, groups).cloned().map(spec).collect()
+}
+
+fn held(at: &Snapshot, user: &Object<User>) -> Vec<Object<Grant>> {
+    let all = object::indexed(at, GRANTEE_INDEX, &user.meta.uid.to_string());
+    all.into_iter().filter(|grant: &Object<Grant>| is_owner(&grant.meta.owner)).collect()
+}

@@ -1,0 +1,192 @@
+//! Sessions: opened after authentication, renewed repeatedly, and ended.
+//!
+//! A session is a token without a stored secret. The API issues its holder an access token for
+//! requests and a refresh token that obtains the next pair. The refresh token carries a sequence
+//! number, which must be the latest. Reuse of an older one means that a token was stolen, so the
+//! session ends for both holders.
+
+use std::net::IpAddr;
+
+use novacron_model::identity::token::{Renewed, TokenPurpose, TokenSpec, TokenStatus};
+use novacron_model::identity::user::LastSignIn;
+use novacron_model::request::DraftMeta;
+use novacron_model::{
+    Code, Error, Level, Name, Object, Result, Seconds, Time, Token, User, UserRef, key,
+};
+use novacron_store::{Snapshot, Txn, object};
+
+use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
+use crate::events::{self, EventDraft};
+use crate::identity::token;
+use crate::identity::user::sign_in::from;
+use crate::index;
+
+/// Maximum session lifetime; then the user must sign in again.
+pub const LIFETIME: Seconds = Seconds(7 * 24 * 60 * 60);
+/// The lifetime of sessions opened locally without a user, and of SSO sessions, because the
+/// provider may revoke access at any time.
+const SHORT_LIFETIME: Seconds = Seconds(24 * 60 * 60);
+/// Maximum number of sessions per user. The oldest ones are ended.
+const SESSIONS_MAX: usize = 50;
+/// How long the previous sequence number stays valid: a response may be lost, or two tabs may
+/// refresh at once.
+const GRACE: Seconds = Seconds(30);
+
+/// Status sections.
+const RENEWED: &str = "renewed";
+const SIGN_IN: &str = "sign_in";
+
+/// The result of presenting a refresh token.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Renewal {
+    /// The new sequence number.
+    Next(u64),
+    /// The refresh token was reused, and the session has been ended.
+    Stolen,
+}
+
+/// Exchanges the one-time code of a sign-in link for a session, and returns the session's name. The
+/// same transaction deletes the code's token, so only one of two concurrent exchanges succeeds.
+pub fn exchange_code(
+    request: &mut Request<'_>,
+    code_hash: &str,
+    address: Option<IpAddr>,
+) -> Result<(Admitted, String)> {
+    let link = token::find(request.at, request.now, code_hash)
+        .filter(|token| token.spec.purpose == TokenPurpose::SignIn);
+    let link = link.ok_or_else(|| {
+        Error::new(Code::Unauthenticated, "the sign-in link is used up, expired or wrong")
+            .hint("run `novacron web` for a new one")
+    })?;
+    let user = link
+        .spec
+        .user
+        .as_ref()
+        .map(|user| object::expect::<User>(request.at, None, user.name.as_str()));
+    let user = user.transpose()?;
+    let mut txn = Txn::new();
+    object::remove(&mut txn, request.at, None, &link);
+    let session = open(request, &mut txn, user.as_ref(), &link.spec.description, address)?;
+    Ok((Admitted::done(txn), session))
+}
+
+/// Adds a session and returns its name. The user may be created by the same transaction.
+pub(crate) fn open(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    user: Option<&Object<User>>,
+    description: &str,
+    address: Option<IpAddr>,
+) -> Result<String> {
+    let name = format!("session-{}", (request.fresh_uid)().simple());
+    let who = user.map_or_else(|| "a browser".to_owned(), |user| user.name().to_owned());
+    if let Some(user) = user {
+        let family = key::object::<User>(None, user.name());
+        require_unchanged_record(txn, request.at, &family);
+        let last = LastSignIn { at: request.now, address };
+        object::put_section(txn, request.at, &family, SIGN_IN, &last, Vec::new())?;
+        evict_oldest(txn, request.at, user);
+    }
+    let local = user.is_some_and(|user| user.status.identity.is_none());
+    let lifetime = if local { LIFETIME } else { SHORT_LIFETIME };
+    let spec = TokenSpec {
+        purpose: TokenPurpose::Session,
+        user: user.map(reference).transpose()?,
+        description: description.to_owned(),
+        expires: Some(request.now.plus(lifetime)),
+        ..TokenSpec::default()
+    };
+    let meta = DraftMeta { name: name.clone(), ..DraftMeta::default() };
+    let meta = request.new_meta::<Token>(txn, meta)?;
+    let rows = user.map(|user| index::row(index::USER, &user.meta.uid)).into_iter().collect();
+    object::create(
+        txn,
+        None,
+        &Object::<Token> { meta, spec, status: TokenStatus::default() },
+        rows,
+    )?;
+    let text = format!("{who} signed in{}", from(address));
+    let (object, kind, level) = (user.map(Object::reference), "user.signed_in", Level::Info);
+    let actor = user.map_or(request.actor, Object::name);
+    events::note(txn, request.now, EventDraft { actor, level, kind, object, text })?;
+    Ok(name)
+}
+
+fn evict_oldest(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
+    let mut sessions = tokens(at, user);
+    sessions.retain(|token| token.spec.purpose == TokenPurpose::Session);
+    sessions.sort_by_key(|session| session.meta.created);
+    let over = (sessions.len() + 1).saturating_sub(SESSIONS_MAX);
+    sessions.iter().take(over).for_each(|oldest| object::remove(txn, at, None, oldest));
+}
+
+fn tokens(at: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
+    object::indexed::<Token>(at, index::USER, &user.meta.uid.to_string())
+}
+
+pub(crate) fn reference(user: &Object<User>) -> Result<UserRef> {
+    Ok(UserRef { name: Name::new(user.name())?, uid: user.meta.uid })
+}
+
+/// Renews a session, given the sequence number of its refresh token.
+pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admitted, Renewal)> {
+    let session = object::get::<Token>(request.at, None, name)?;
+    let session = session.filter(|session| {
+        session.spec.purpose == TokenPurpose::Session
+            && token::is_valid(request.at, request.now, session)
+    });
+    let ended = || Error::new(Code::Unauthenticated, "the session has ended").hint("sign in again");
+    let session = session.ok_or_else(ended)?;
+    let newest =
+        session.status.renewed.clone().unwrap_or(Renewed { number: 0, at: session.meta.created });
+    let mut txn = Txn::new();
+    if number.checked_add(1) == Some(newest.number) && request.now < newest.at.plus(GRACE) {
+        return Ok((Admitted::done(txn), Renewal::Next(newest.number)));
+    }
+    let family = key::object::<Token>(None, name);
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, RENEWED));
+    // A higher number is valid too: this snapshot may be stale or restored from a backup.
+    if number < newest.number {
+        object::remove(&mut txn, request.at, None, &session);
+        txn.frees = true;
+        stolen(request, &mut txn, &session)?;
+        return Ok((Admitted::done(txn), Renewal::Stolen));
+    }
+    let next = Renewed { number: number + 1, at: request.now };
+    require_unchanged(&mut txn, None, &session);
+    object::put_section(&mut txn, request.at, &family, RENEWED, &next, Vec::new())?;
+    Ok((Admitted::done(txn), Renewal::Next(next.number)))
+}
+
+fn stolen(request: &Request<'_>, txn: &mut Txn, session: &Object<Token>) -> Result<()> {
+    let user = session.spec.user.as_ref().map(|user| user.name.as_str());
+    let who = user.unwrap_or("a browser");
+    let text =
+        format!("a session of {who} was ended: its refresh token was reused and may be stolen");
+    let (kind, level) = ("session.stolen", Level::Warning);
+    let object = Some(session.reference());
+    events::note(txn, request.now, EventDraft { actor: request.actor, level, kind, object, text })
+}
+
+/// Whether the session is valid and this is its latest sequence number.
+pub fn is_newest(at: &Snapshot, now: Time, name: &str, number: u64) -> bool {
+    let session = object::get::<Token>(at, None, name).ok().flatten();
+    session.is_some_and(|session| {
+        let newest = session.status.renewed.as_ref().map_or(0, |renewed| renewed.number);
+        token::is_valid(at, now, &session) && newest == number
+    })
+}
+
+/// Deletes the user's sessions, tokens and unused links that match `which`. Conflicts with a
+/// concurrent sign-in, so one of the two is retried.
+pub(crate) fn end_all(
+    txn: &mut Txn,
+    at: &Snapshot,
+    user: &Object<User>,
+    which: impl Fn(&Object<Token>) -> bool,
+) {
+    let family = key::object::<User>(None, user.name());
+    require_unchanged_record(txn, at, &key::section(&family, SIGN_IN));
+    let ended = tokens(at, user).into_iter().filter(which);
+    ended.for_each(|token| object::remove(txn, at, None, &token));
+}

@@ -1,0 +1,137 @@
+//! Tokens: issuing, revocation and expiry. This module sees only the hash of a token's secret.
+
+use novacron_model::identity::grant::PLACE_INDEX;
+use novacron_model::identity::token::{
+    HASH_INDEX, TokenLimits, TokenPurpose, TokenSpec, TokenStatus,
+};
+use novacron_model::request::Draft;
+use novacron_model::{Error, Object, Project, Result, Role, Seconds, Time, Token, User};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use crate::admission::{Admitted, Request, Resource, immutable_field, require_unchanged};
+use crate::identity::user;
+use crate::index::{self, Row, row};
+use crate::plan::Plan;
+
+const DESCRIPTION_BYTES_MAX: usize = 1024;
+/// How long an SSO user's tokens stay valid after their last sign-in.
+const VOUCHED: Seconds = Seconds(30 * 24 * 60 * 60);
+
+/// Creates a token whose secret has this hex SHA-256.
+pub fn issue(
+    request: &mut Request<'_>,
+    draft: Draft<Token>,
+    secret_hash: &str,
+) -> Result<Admitted> {
+    let mut txn = Txn::new();
+    add(request, &mut txn, draft, secret_hash)?;
+    Ok(Admitted::done(txn))
+}
+
+/// Finds the valid token whose secret has this hex SHA-256.
+pub fn find(at: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Token>> {
+    let token = object::indexed::<Token>(at, HASH_INDEX, secret_hash).into_iter().next()?;
+    is_valid(at, now, &token).then_some(token)
+}
+
+/// Whether a token is valid: it has not expired, and its user, if any, is active.
+pub fn is_valid(at: &Snapshot, now: Time, token: &Object<Token>) -> bool {
+    token.spec.expires.is_none_or(|expires| expires > now)
+        && token
+            .spec
+            .user
+            .as_ref()
+            .is_none_or(|user| user::active(at, user).is_some_and(|it| is_vouched_for(&it, now)))
+}
+
+/// Providers do not report removed users, so an SSO user must have signed in recently.
+fn is_vouched_for(user: &Object<User>, now: Time) -> bool {
+    let last = user.status.sign_in.as_ref();
+    user.status.identity.is_none() || last.is_some_and(|last| now < last.at.plus(VOUCHED))
+}
+
+/// Removes a token when it expires.
+pub(crate) fn plan(at: &Snapshot, token: &Object<Token>, now: Time) -> Plan {
+    let Some(expires) = token.spec.expires else { return Plan::default() };
+    if expires > now {
+        return Plan::wake(expires);
+    }
+    let mut txn = Txn { frees: true, ..Txn::new() };
+    object::remove(&mut txn, at, None, token);
+    Plan::commit(txn)
+}
+
+impl Resource for Token {
+    fn create(_request: &mut Request<'_>, _draft: Draft<Self>) -> Result<Admitted> {
+        Err(Error::internal("a token is issued with the hash of its secret"))
+    }
+
+    fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+        if old.spec.purpose != new.spec.purpose {
+            return Err(immutable_field("spec.purpose"));
+        }
+        if old.spec.expires != new.spec.expires {
+            return Err(immutable_field("spec.expires").hint("create a new token"));
+        }
+        if old.spec.user != new.spec.user {
+            return Err(immutable_field("spec.user").hint("create a new token"));
+        }
+        if TokenLimits::of(&old.spec) != TokenLimits::of(&new.spec) {
+            return Err(immutable_field("spec.role").hint("create a new token"));
+        }
+        check_description(&new.spec.description)
+    }
+}
+
+pub(crate) fn add(
+    request: &mut Request<'_>,
+    txn: &mut Txn,
+    mut draft: Draft<Token>,
+    secret_hash: &str,
+) -> Result<()> {
+    check_description(&draft.spec.description)?;
+    if draft.spec.expires.is_some_and(|expires| expires <= request.now) {
+        return Err(Error::invalid("spec.expires", "the expiry time is in the past"));
+    }
+    if draft.spec.purpose != TokenPurpose::Api && draft.spec.expires.is_none() {
+        return Err(Error::invalid("spec.expires", "sign-in codes and sessions must expire"));
+    }
+    let mut rows = vec![row(HASH_INDEX, secret_hash)];
+    txn.preconditions.push(Precondition::NoIndex(HASH_INDEX.to_owned(), secret_hash.to_owned()));
+    if let Some(user) = &mut draft.spec.user {
+        *user = user::named(request.at, txn, user)?;
+        rows.push(row(index::USER, &user.uid));
+    }
+    rows.extend(limits(request.at, txn, &draft.spec)?);
+    let meta = request.new_meta::<Token>(txn, draft.meta)?;
+    let token = Object::<Token> { meta, spec: draft.spec, status: TokenStatus::default() };
+    request.put_new(txn, &token, rows)
+}
+
+/// Checks that a new token's role and project exist. The token is deleted with its project; if its
+/// role is deleted, it permits nothing.
+fn limits(at: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>> {
+    if let Some(role) = &spec.role
+        && object::get::<Role>(at, None, role.as_str())?.is_none()
+    {
+        let message = format!("role \"{role}\" does not exist");
+        return Err(
+            Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
+        );
+    }
+    let Some(name) = &spec.project else { return Ok(None) };
+    let Some(project) = object::get::<Project>(at, None, name.as_str())? else {
+        let message = format!("project \"{name}\" does not exist");
+        return Err(Error::invalid("spec.project", message));
+    };
+    require_unchanged(txn, None, &project);
+    Ok(Some(row(PLACE_INDEX, &project.meta.uid)))
+}
+
+pub(crate) fn check_description(description: &str) -> Result<()> {
+    if description.len() > DESCRIPTION_BYTES_MAX {
+        let message = format!("the description is longer than {DESCRIPTION_BYTES_MAX} bytes");
+        return Err(Error::invalid("spec.description", message));
+    }
+    Ok(())
+}

@@ -1,0 +1,188 @@
+//! Changes to a user's credentials: invitations, passwords and the second factor (MFA).
+
+use std::net::IpAddr;
+
+use novacron_model::identity::session::ResetPassword;
+use novacron_model::identity::token::{TokenPurpose, TokenSpec};
+use novacron_model::identity::user::UserKind;
+use novacron_model::request::{Draft, DraftMeta};
+use novacron_model::{Code, Error, Object, Result, Seconds, Time, Token, User, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::credentials::{Credentials, PresentedFactor, SecondFactor};
+use super::sign_in::{Account, clear_failures, used_up};
+use crate::admission::{Admitted, Request};
+use crate::identity::{session, token};
+
+/// How long an invitation may be used.
+pub const INVITATION_LIFETIME: Seconds = Seconds(3 * 24 * 60 * 60);
+
+/// Status sections.
+const PASSWORD: &str = "password";
+const SECOND_FACTOR: &str = "second_factor";
+
+/// Clears a user's password, ends their sessions, and creates an invitation: the holder of the code
+/// with this hash can set a new password.
+pub fn invite(
+    request: &mut Request<'_>,
+    name: &str,
+    reset: &ResetPassword,
+    code_hash: &str,
+) -> Result<Admitted> {
+    let account = Account::find(request.at, name)?;
+    let Account { user, mut credentials } =
+        account.ok_or_else(|| Error::not_found("user", name))?;
+    check_has_password(&user)?;
+    let mut txn = Txn::new();
+    credentials.password = None;
+    txn.deletes.push(section(name, PASSWORD));
+    if reset.second_factor {
+        credentials.second_factor = None;
+        txn.deletes.push(section(name, SECOND_FACTOR));
+    }
+    credentials.put(&mut txn, request.at, &user)?;
+    clear_failures(&mut txn, request.at, &user);
+    // Revoke tokens too: anyone who was signed in as this user could have created them.
+    session::end_all(&mut txn, request.at, &user, |_| true);
+    let meta = DraftMeta {
+        name: format!("invitation-{}", (request.fresh_uid)().simple()),
+        ..DraftMeta::default()
+    };
+    let spec = TokenSpec {
+        purpose: TokenPurpose::Invitation,
+        user: Some(session::reference(&user)?),
+        description: format!("made by {}", request.actor),
+        expires: Some(request.now.plus(INVITATION_LIFETIME)),
+        ..TokenSpec::default()
+    };
+    token::add(request, &mut txn, Draft { meta, spec }, code_hash)?;
+    let text = format!("user \"{name}\" may choose a password");
+    request.note(&mut txn, "user.invited", &user.reference(), text)?;
+    Ok(Admitted::done(txn))
+}
+
+fn check_has_password(user: &Object<User>) -> Result<()> {
+    let name = user.name();
+    if user.spec.kind == UserKind::Service {
+        return Err(Error::conflict(format!("service account \"{name}\" cannot sign in"))
+            .hint(format!("give it a token: `novacron token create NAME --user {name}`")));
+    }
+    let Some(identity) = &user.status.identity else { return Ok(()) };
+    let message = format!("user \"{name}\" signs in through provider \"{}\"", identity.provider);
+    Err(Error::conflict(message).hint("reset the password at that provider"))
+}
+
+/// Finds the invitation and account for the code with this hash.
+pub fn invited(at: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<Token>, Account)> {
+    let invitation = token::find(at, now, code_hash)
+        .filter(|token| token.spec.purpose == TokenPurpose::Invitation);
+    let account = |invitation: &Object<Token>| {
+        Account::find(at, invitation.spec.user.as_ref()?.name.as_str()).ok()?
+    };
+    let found = invitation.and_then(|it| account(&it).map(|account| (it, account)));
+    found.ok_or_else(|| {
+        Error::new(Code::Unauthenticated, "the invitation is used up, expired or wrong")
+            .hint("an administrator can create a new one with `novacron user reset-password`")
+    })
+}
+
+/// Sets the password that an invited user has chosen, and opens a session.
+pub fn accept(
+    request: &mut Request<'_>,
+    code_hash: &str,
+    account: &Account,
+    (password, shown): (&str, &PresentedFactor),
+    address: Option<IpAddr>,
+) -> Result<(Admitted, String)> {
+    let mut txn = Txn::new();
+    let (invitation, _) = invited(request.at, request.now, code_hash)?;
+    let Account { user, mut credentials } = account.again(request, &mut txn)?;
+    if !credentials.spend(shown) {
+        return Err(used_up());
+    }
+    object::remove(&mut txn, request.at, None, &invitation);
+    choose(request, &mut txn, &user, credentials, password)?;
+    let session = session::open(request, &mut txn, Some(&user), "", address)?;
+    Ok((Admitted::done(txn), session))
+}
+
+/// Sets a user's new password; all sessions but `kept` end.
+pub fn change_password(
+    request: &mut Request<'_>,
+    account: &Account,
+    password: &str,
+    kept: Option<&str>,
+) -> Result<Admitted> {
+    let mut txn = Txn::new();
+    let Account { user, credentials } = account.again(request, &mut txn)?;
+    session::end_all(&mut txn, request.at, &user, |token| {
+        token.spec.purpose != TokenPurpose::Api && Some(token.name()) != kept
+    });
+    choose(request, &mut txn, &user, credentials, password)?;
+    Ok(Admitted::done(txn))
+}
+
+fn choose(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    user: &Object<User>,
+    credentials: Credentials,
+    password: &str,
+) -> Result<()> {
+    let credentials = Credentials { password: Some(password.to_owned()), ..credentials };
+    credentials.put(txn, request.at, user)?;
+    let family = key::object::<User>(None, user.name());
+    object::put_section(txn, request.at, &family, PASSWORD, &request.now, Vec::new())?;
+    let text = format!("user \"{}\" has chosen a password", user.name());
+    request.note(txn, "user.password_chosen", &user.reference(), text)
+}
+
+/// Enables or disables the second factor. The user must present the current one, if any.
+pub fn set_second_factor(
+    request: &mut Request<'_>,
+    account: &Account,
+    shown: &PresentedFactor,
+    second_factor: Option<SecondFactor>,
+) -> Result<Admitted> {
+    let mut txn = Txn::new();
+    let Account { user, mut credentials } = account.again(request, &mut txn)?;
+    if !credentials.spend(shown) {
+        return Err(used_up());
+    }
+    let name = user.name();
+    let text = if second_factor.is_some() {
+        let family = key::object::<User>(None, name);
+        object::put_section(
+            &mut txn,
+            request.at,
+            &family,
+            SECOND_FACTOR,
+            &request.now,
+            Vec::new(),
+        )?;
+        format!("user \"{name}\" signs in with a second factor")
+    } else {
+        txn.deletes.push(section(name, SECOND_FACTOR));
+        format!("user \"{name}\" signs in without a second factor")
+    };
+    credentials.second_factor = second_factor;
+    credentials.put(&mut txn, request.at, &user)?;
+    request.note(&mut txn, "user.second_factor", &user.reference(), text)?;
+    Ok(Admitted::done(txn))
+}
+
+/// Clears the failed sign-in count, so that the user can sign in immediately.
+pub fn unlock(request: &mut Request<'_>, user: &Object<User>) -> Result<Admitted> {
+    let mut txn = Txn::new();
+    if user.status.lock.is_none() {
+        return Ok(Admitted::done(txn));
+    }
+    clear_failures(&mut txn, request.at, user);
+    let text = format!("user \"{}\" was unlocked", user.name());
+    request.note(&mut txn, "user.unlocked", &user.reference(), text)?;
+    Ok(Admitted::done(txn))
+}
+
+fn section(user: &str, section: &str) -> Key {
+    Key::from(key::section(&key::object::<User>(None, user), section))
+}

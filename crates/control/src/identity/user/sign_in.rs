@@ -1,0 +1,156 @@
+//! Password sign-in: the state changes after a successful or failed attempt.
+//!
+//! ```text
+//!  account ─▶ the API verifies password and MFA ─┬─ right ─▶ let_in ─▶ a session, or locked
+//!                                                └─ wrong ─▶ refuse ─▶ a longer backoff
+//! ```
+//!
+//! Verification is slow, so the account is checked again afterwards. Of many concurrent guesses,
+//! all but the first few get a backoff error, whether right or wrong.
+
+use std::net::IpAddr;
+
+use novacron_model::identity::user::UserKind;
+use novacron_model::{Code, Error, Level, Object, Result, Time, User, key};
+use novacron_store::{Key, Snapshot, Txn, object};
+
+use super::backoff;
+use super::credentials::{self, Credentials, PresentedFactor};
+use crate::admission::{Admitted, Request, require_unchanged_record};
+use crate::events::{self, EventDraft};
+use crate::identity::session;
+
+/// Status section with the recent failed sign-ins.
+const LOCK: &str = "lock";
+
+/// A user and their credentials.
+#[derive(Clone)]
+pub struct Account {
+    pub user: Object<User>,
+    pub credentials: Credentials,
+}
+
+impl Account {
+    pub fn find(at: &Snapshot, name: &str) -> Result<Option<Self>> {
+        let Some(user) = object::get::<User>(at, None, name)? else { return Ok(None) };
+        let credentials = Credentials::of(at, &user)?;
+        Ok(Some(Self { user, credentials }))
+    }
+
+    /// The password hash, if this user may sign in.
+    pub fn password(&self) -> Option<&str> {
+        let spec = &self.user.spec;
+        let open = spec.kind == UserKind::Person && !spec.disabled;
+        self.credentials.password.as_deref().filter(|_| open)
+    }
+
+    pub fn locked(&self, now: Time) -> Option<Time> {
+        self.user.status.lock.as_ref().map(|lock| lock.until).filter(|until| *until > now)
+    }
+
+    /// Reads the account again, and fails if it has changed or is locked. Requires that the
+    /// credentials are unchanged at commit.
+    pub(super) fn again(&self, request: &Request<'_>, txn: &mut Txn) -> Result<Self> {
+        let found = Self::find(request.at, self.user.name())?;
+        let same = found.filter(|found| {
+            found.user.meta.uid == self.user.meta.uid
+                && found.user.spec == self.user.spec
+                && found.credentials == self.credentials
+        });
+        let same = same.ok_or_else(|| {
+            Error::new(Code::Unauthenticated, "the account was changed meanwhile").hint("try again")
+        })?;
+        if let Some(until) = same.locked(request.now) {
+            return Err(backoff::too_early(until, request.now));
+        }
+        require_unchanged_record(txn, request.at, &credentials::key(same.user.meta.uid));
+        Ok(same)
+    }
+}
+
+/// Records a failed sign-in. `account` is `None` for an unknown user; the typed name is then not
+/// logged, because it may have been a password.
+pub fn refuse(
+    request: &mut Request<'_>,
+    account: Option<&Account>,
+    address: Option<IpAddr>,
+) -> Result<Admitted> {
+    let mut txn = Txn::new();
+    let from = from(address);
+    let Some(account) = account else {
+        let text = format!("sign-in failed for an unknown user{from}");
+        warn(request, &mut txn, "user.refused", None, text)?;
+        return Ok(Admitted::done(txn));
+    };
+    let name = account.user.name();
+    let user = object::expect::<User>(request.at, None, name)?;
+    // Concurrent failures locked the account: respond as for a correct password.
+    if let Some(lock) = user.status.lock.as_ref().filter(|lock| lock.until > request.now) {
+        return Err(backoff::too_early(lock.until, request.now));
+    }
+    let lock = backoff::next(user.status.lock.as_ref(), backoff::FREE_FOR_USER, request.now);
+    let family = key::object::<User>(None, name);
+    require_unchanged_record(&mut txn, request.at, &key::section(&family, LOCK));
+    object::put_section(&mut txn, request.at, &family, LOCK, &lock, Vec::new())?;
+    let (kind, text) = if lock.until > request.now {
+        let wait = lock.until.since(request.now) / 1000;
+        ("user.locked", format!("sign-in failed for {name}{from}; {name} is locked for {wait} s"))
+    } else {
+        ("user.refused", format!("sign-in failed for {name}{from}"))
+    };
+    warn(request, &mut txn, kind, Some(&user), text)?;
+    Ok(Admitted::done(txn))
+}
+
+/// Opens a session after a correct password and consumes the second factor. Returns the session's
+/// name.
+pub fn complete_sign_in(
+    request: &mut Request<'_>,
+    account: &Account,
+    shown: &PresentedFactor,
+    address: Option<IpAddr>,
+) -> Result<(Admitted, String)> {
+    let mut txn = Txn::new();
+    let Account { user, mut credentials } = account.again(request, &mut txn)?;
+    if !credentials.spend(shown) {
+        return Err(used_up());
+    }
+    if *shown != PresentedFactor::Nothing {
+        credentials.put(&mut txn, request.at, &user)?;
+    }
+    clear_failures(&mut txn, request.at, &user);
+    let session = session::open(request, &mut txn, Some(&user), "", address)?;
+    Ok((Admitted::done(txn), session))
+}
+
+/// The error for a second-factor code that was already used.
+pub(super) fn used_up() -> Error {
+    Error::new(Code::Unauthenticated, "this code was used already")
+        .at("second_factor")
+        .hint("wait for the next one")
+}
+
+/// Clears the failed sign-in count. The commit fails if another failure is recorded first.
+pub(super) fn clear_failures(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
+    if user.status.lock.is_some() {
+        let lock = key::section(&key::object::<User>(None, user.name()), LOCK);
+        require_unchanged_record(txn, at, &lock);
+        txn.deletes.push(Key::from(lock));
+    }
+}
+
+/// ` from 10.0.0.1`
+pub(crate) fn from(address: Option<IpAddr>) -> String {
+    address.map(|address| format!(" from {address}")).unwrap_or_default()
+}
+
+fn warn(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    kind: &str,
+    user: Option<&Object<User>>,
+    text: String,
+) -> Result<()> {
+    let (object, level) = (user.map(Object::reference), Level::Warning);
+    events::note(txn, request.now, EventDraft { actor: request.actor, level, kind, object, text })
+}

@@ -1,0 +1,10 @@
+//! Storage pools, volumes, images and snapshots.
+
+pub mod catalogue;
+pub mod image;
+pub mod pending_image;
+pub mod pool;
+pub mod snapshot;
+pub(crate) mod storage_placement;
+pub mod volume;
+pub(crate) mod volume_copy;

@@ -1,0 +1,266 @@
+//! Handles images that are still being imported: which VMs and volumes wait for them, why an import
+//! failed, and the disk properties that are known only after the import.
+
+use novacron_model::compute::vm::{Disk, ROOT_DISK, VmState};
+use novacron_model::storage::catalogue::ImageName;
+use novacron_model::storage::image::{ImageKind, ImageSource, ImageState};
+use novacron_model::storage::volume::VolumeSpec;
+use novacron_model::task::{Action, TaskSpec};
+use novacron_model::{Bytes, Error, Image, Kind, Name, Object, Project, Result, Vm, Volume, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+use uuid::Uuid;
+
+use crate::admission::{ProjectRef, kept_by_project, rewrite};
+use crate::compute::vm::put_spec;
+use crate::index::{self, row};
+use crate::storage::storage_placement::LOCATION;
+use crate::storage::volume::{disk_of, refuse_iso, size_from};
+use crate::storage::volume_copy;
+
+/// The availability of the image or source that a VM or volume is created from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum SourceState {
+    Here,
+    Waiting(String),
+    Failed(Error),
+}
+
+/// Whether the image is still being imported.
+pub(crate) fn is_awaited(image: &Object<Image>) -> bool {
+    image.status.state == ImageState::Importing
+}
+
+/// The availability of an unplaced VM's image and of the sources of its volumes.
+pub(crate) fn of_vm(at: &Snapshot, home: &ProjectRef, vm: &Object<Vm>) -> Result<SourceState> {
+    if resolve_pending(at, vm)?.is_some() {
+        return Ok(SourceState::Waiting("waiting for its disks".to_owned()));
+    }
+    if let Some(name) = &vm.spec.image {
+        let image = get(at, home, name)?;
+        let coming = of_image(image.as_ref());
+        if coming != SourceState::Here {
+            return Ok(coming);
+        }
+        if let Some(Err(error)) = image.map(|image| refuse_iso(&image, "spec.image")) {
+            return Ok(SourceState::Failed(error));
+        }
+    }
+    for volume in volumes(at, home, vm)?.into_iter().map(|(_, volume)| volume) {
+        let coming = of_volume(at, home, &volume)?;
+        if coming != SourceState::Here {
+            return Ok(coming);
+        }
+    }
+    Ok(SourceState::Here)
+}
+
+/// The availability of an unplaced volume's source.
+pub(crate) fn of_volume(
+    at: &Snapshot,
+    home: &ProjectRef,
+    volume: &Object<Volume>,
+) -> Result<SourceState> {
+    if let Some(coming) = volume_copy::coming(at, home, volume)? {
+        return Ok(coming);
+    }
+    let Some(name) = &volume.spec.image else { return Ok(SourceState::Here) };
+    let image = get(at, home, name)?;
+    let coming = of_image(image.as_ref());
+    match image.filter(|_| coming == SourceState::Here) {
+        None => Ok(coming),
+        Some(image) => Ok(match size_from(&image, &volume.spec, "spec") {
+            Ok(_) => SourceState::Here,
+            Err(error) => SourceState::Failed(error),
+        }),
+    }
+}
+
+/// Why a volume cannot be created on its node yet, if its image is still being transferred there.
+pub(crate) fn to_node(
+    at: &Snapshot,
+    home: &ProjectRef,
+    volume: &Object<Volume>,
+    node: &Name,
+) -> Result<Option<String>> {
+    let Some(name) = &volume.spec.image else { return Ok(None) };
+    let image = get(at, home, name)?;
+    let copies = image.into_iter().flat_map(|image| image.status.copies);
+    let own = copies.into_iter().find(|copy| copy.node == *node && copy.ready.is_none());
+    Ok(own.map(|copy| match copy.error {
+        Some(error) => format!("image \"{name}\" cannot be copied to node \"{node}\": {error}"),
+        None => format!("image \"{name}\" is being copied to node \"{node}\""),
+    }))
+}
+
+/// A missing image does not block here; the code that needs it reports the error.
+fn of_image(image: Option<&Object<Image>>) -> SourceState {
+    let Some(image) = image else { return SourceState::Here };
+    match image.status.state {
+        ImageState::Ready => SourceState::Here,
+        ImageState::Importing | ImageState::Deleting => {
+            SourceState::Waiting(format!("waiting for image \"{}\"", image.name()))
+        }
+        ImageState::Failed => SourceState::Failed(pending_reason(image)),
+    }
+}
+
+/// The error of a failed import, with a hint on how to retry.
+pub(crate) fn pending_reason(image: &Object<Image>) -> Error {
+    let error = image.status.content.as_ref().and_then(|content| content.error.clone());
+    let error = error.unwrap_or_else(|| Error::internal("the import failed with no error message"));
+    match &image.spec.source {
+        ImageSource::Catalogue(entry) if error.hint.is_none() => {
+            error.hint(format!("retry with `novacron image import {entry}`"))
+        }
+        _ => error,
+    }
+}
+
+/// Updates the disks of an unplaced VM once their images are ready: fills in sizes taken from the
+/// image, and avoids a root disk backed by an image that contains no disk.
+pub(crate) fn resolve_pending(at: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
+    let home = ProjectRef::of(at, vm)?;
+    for (disk, volume) in volumes(at, &home, vm)? {
+        let Some(name) = &volume.spec.image else { continue };
+        let image = get(at, &home, name)?;
+        let Some(image) = image.filter(|image| image.status.state == ImageState::Ready) else {
+            continue;
+        };
+        let is_root = disk.owned && vm.spec.image.as_ref() == Some(name);
+        let bundle = image.status.content.as_ref().map(|content| content.kind);
+        let bare = bundle == Some(ImageKind::Bundle) && disk_of(&image).is_none();
+        match volume.spec.size {
+            Bytes(0) if is_root && bare => {
+                return drop_disk(at, &home, vm, disk, &volume).map(Some);
+            }
+            _ if is_root && bare => {
+                let spec = VolumeSpec { image: None, image_disk: None, ..volume.spec.clone() };
+                return respec(at, &home, &volume, spec).map(Some);
+            }
+            Bytes(0) => {
+                let least = if is_root { ROOT_DISK } else { Bytes(0) };
+                return size(at, &home, &volume, least);
+            }
+            _ => {}
+        }
+    }
+    Ok(None)
+}
+
+/// Sets the size of a volume that has none to its image's size, but at least `least`.
+pub(crate) fn size(
+    at: &Snapshot,
+    home: &ProjectRef,
+    volume: &Object<Volume>,
+    least: Bytes,
+) -> Result<Option<Txn>> {
+    let Some(name) = &volume.spec.image else { return Ok(None) };
+    let image = get(at, home, name)?;
+    let Some(disk) = image.and_then(|image| size_from(&image, &volume.spec, "spec").ok()) else {
+        return Ok(None);
+    };
+    let spec = VolumeSpec { size: disk.max(least), ..volume.spec.clone() };
+    respec(at, home, volume, spec).map(Some)
+}
+
+fn respec(at: &Snapshot, home: &ProjectRef, old: &Object<Volume>, spec: VolumeSpec) -> Result<Txn> {
+    let mut txn = Txn::new();
+    let rows = match spec.image {
+        Some(_) => None,
+        None => Some(vec![kept_by_project(home), row(index::POOL, &spec.pool)]),
+    };
+    let new = Object { spec, ..old.clone() };
+    rewrite(&mut txn, at, Some(home.uid), old, &new, rows)?;
+    Ok(txn)
+}
+
+fn drop_disk(
+    at: &Snapshot,
+    home: &ProjectRef,
+    vm: &Object<Vm>,
+    disk: &Disk,
+    volume: &Object<Volume>,
+) -> Result<Txn> {
+    let mut new = vm.clone();
+    new.spec.disks.retain(|each| each.name != disk.name);
+    new.spec.boot.retain(|name| name != disk.name.as_str());
+    let mut txn = Txn::new();
+    put_spec(&mut txn, at, vm, new, None)?;
+    object::remove(&mut txn, at, Some(home.uid), volume);
+    let family = key::object::<Volume>(Some(home.uid), volume.name());
+    let location = key::section(&family, LOCATION);
+    txn.preconditions.push(Precondition::Absent(Key::from(location)));
+    Ok(txn)
+}
+
+/// The volumes of a VM that have no node yet.
+fn volumes<'a>(
+    at: &Snapshot,
+    home: &ProjectRef,
+    vm: &'a Object<Vm>,
+) -> Result<Vec<(&'a Disk, Object<Volume>)>> {
+    let mut found = Vec::new();
+    for disk in &vm.spec.disks {
+        let Some(name) = &disk.volume else { continue };
+        let volume = object::get::<Volume>(at, Some(home.uid), name.as_str())?;
+        let volume = volume.filter(|volume| {
+            let attachment = volume.status.attachment.as_ref();
+            volume.status.location.is_none()
+                && attachment.is_some_and(|attachment| attachment.vm_uid == vm.meta.uid)
+        });
+        found.extend(volume.map(|volume| (disk, volume)));
+    }
+    Ok(found)
+}
+
+fn get(at: &Snapshot, home: &ProjectRef, name: &ImageName) -> Result<Option<Object<Image>>> {
+    object::get::<Image>(at, Some(home.uid), name.as_str())
+}
+
+/// Why the VM of a task is still pending, as a sentence.
+pub fn why_pending(at: &Snapshot, task: &TaskSpec) -> Option<String> {
+    let target = &task.target;
+    if target.kind != Vm::KIND {
+        return None;
+    }
+    let project = object::get::<Project>(at, None, target.project.as_ref()?.as_str()).ok()??;
+    let vm = object::get::<Vm>(at, Some(project.meta.uid), &target.name).ok()??;
+    vm.status.reason.filter(|_| vm.status.state == VmState::Pending)
+}
+
+/// The uid of the image being imported or the volume being copied that a task's target waits for.
+/// The task reports that object's progress as its own.
+pub fn awaited_by(at: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
+    let target = &task.target;
+    if !matches!(task.action, Action::Create | Action::Start) {
+        return None;
+    }
+    let project = object::get::<Project>(at, None, target.project.as_ref()?.as_str()).ok()??;
+    let scope = Some(project.meta.uid);
+    let (image, disks, node) = match target.kind.as_str() {
+        Vm::KIND => {
+            let vm = object::get::<Vm>(at, scope, &target.name).ok()??;
+            let node = vm.status.placement.and_then(|placement| placement.node);
+            (vm.spec.image, vm.spec.disks, node)
+        }
+        Volume::KIND => {
+            let volume = object::get::<Volume>(at, scope, &target.name).ok()??;
+            (volume.spec.image, Vec::new(), volume.status.location.map(|location| location.node))
+        }
+        _ => return None,
+    };
+    let image = image.and_then(|name| object::get::<Image>(at, scope, name.as_str()).ok()?);
+    // Also count a transfer from another node to the node that needs the image.
+    let comes = |image: &Object<Image>| {
+        let mut copies = image.status.copies.iter();
+        copies.any(|copy| Some(&copy.node) == node.as_ref() && copy.ready.is_none())
+    };
+    if let Some(image) = image.filter(|image| is_awaited(image) || comes(image)) {
+        return Some(image.meta.uid);
+    }
+    let volumes = disks
+        .into_iter()
+        .filter_map(|disk| object::get::<Volume>(at, scope, disk.volume?.as_str()).ok()?);
+    let mut copies = volumes.filter(|volume| volume.status.copying.is_some());
+    copies.next().map(|volume| volume.meta.uid)
+}

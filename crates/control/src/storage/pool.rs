@@ -1,0 +1,87 @@
+//! Admission of storage pools: named directories on nodes. A pool can be deleted once it contains
+//! no volumes or images.
+
+use novacron_model::request::Draft;
+use novacron_model::storage::pool;
+use novacron_model::{Error, Object, Pool, Result};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, immutable_field, named};
+use crate::index::{self, row};
+
+const PATH_BYTES_MAX: usize = 1024;
+
+impl Resource for Pool {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        match &draft.spec.path {
+            Some(path) => check_path(request.at, path)?,
+            None if draft.spec.shared => {
+                let message = "a shared pool requires the path at which all nodes mount it";
+                return Err(Error::invalid("spec.path", message));
+            }
+            None => {}
+        }
+        let mut txn = Txn::new();
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let pool = Object::<Self> { meta, spec: draft.spec, status: pool::PoolStatus::default() };
+        request.put_new(&mut txn, &pool, Vec::new())?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+        if old.spec.kind != new.spec.kind {
+            return Err(immutable_field("spec.kind"));
+        }
+        if old.spec.path != new.spec.path {
+            return Err(immutable_field("spec.path"));
+        }
+        if old.spec.shared != new.spec.shared {
+            return Err(immutable_field("spec.shared").hint("create another pool"));
+        }
+        Ok(())
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let name = old.name();
+        if name == pool::DEFAULT {
+            return Err(Error::conflict(format!("built-in pool \"{name}\" cannot be deleted")));
+        }
+        let inside = request.at.indexed(index::POOL, name, "");
+        if !inside.is_empty() {
+            let list = named(&inside);
+            return Err(Error::conflict(format!("pool \"{name}\" holds {list}"))
+                .hint("delete its volumes and images first"));
+        }
+        let (key, value) = row(index::POOL, name);
+        let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+}
+
+fn check_path(at: &Snapshot, path: &str) -> Result<()> {
+    let field = "spec.path";
+    let tricky = |part: &str| part == ".." || part == ".";
+    let odd = path.chars().any(char::is_control) || path.len() > PATH_BYTES_MAX;
+    if odd
+        || !path.starts_with('/')
+        || path.split('/').any(tricky)
+        || path.trim_matches('/').is_empty()
+    {
+        return Err(Error::invalid(field, "the pool path must be an absolute directory path")
+            .hint("write it without \".\" and \"..\", such as /srv/novacron"));
+    }
+    let same = |pool: &Object<Pool>| {
+        let other = pool.spec.path.as_deref();
+        other.is_some_and(|other| other.trim_end_matches('/') == path.trim_end_matches('/'))
+    };
+    if let Some(pool) = object::list::<Pool>(at, None).iter().find(|pool| same(pool)) {
+        let message = format!("the directory belongs to pool \"{}\"", pool.name());
+        return Err(Error::conflict(message).at(field));
+    }
+    Ok(())
+}

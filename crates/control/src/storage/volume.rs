@@ -1,0 +1,351 @@
+//! Volumes: created on one node, attached to at most one VM, and deletable once detached.
+
+use novacron_model::request::Draft;
+use novacron_model::storage::image::ImageKind;
+use novacron_model::storage::volume::{
+    Attachment, IoLimits, Location, VolumeSpec, VolumeState, VolumeStatus,
+};
+use novacron_model::task::Action;
+use novacron_model::{Bytes, Error, Image, Name, Object, Result, Vm, Volume, key};
+use novacron_store::{Key, Precondition, Snapshot, Txn, object};
+
+use crate::admission::{
+    Admitted, DeleteOptions, ProjectRef, Request, Resource, check_alive, immutable_field,
+    kept_by_project, require_unchanged_record,
+};
+use crate::compute::migration;
+use crate::index::{self, Row, row};
+use crate::plan::Plan;
+use crate::storage::pending_image::{self, SourceState, is_awaited};
+use crate::storage::{catalogue, storage_placement, volume_copy};
+use crate::{reference, task};
+
+/// Status section that says which VM holds a volume.
+pub(crate) const ATTACHMENT: &str = "attachment";
+
+pub const SIZE_MIN: Bytes = Bytes::mib(1);
+pub const SIZE_MAX: Bytes = Bytes::gib(64 << 10);
+
+impl Resource for Volume {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        let mut txn = Txn::new();
+        let mut spec = draft.spec;
+        catalogue::settle(request, &mut txn, &mut spec.image, "spec.image")?;
+        let home = request.home()?;
+        let copying =
+            volume_copy::resolve_source(request, &mut txn, &home, &mut spec, "spec", None)?;
+        let rows = resolve_spec(request, &mut txn, &home, &mut spec, "spec")?;
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let volume = Object::<Self> { meta, spec, status: VolumeStatus::default() };
+        request.put_new(&mut txn, &volume, rows)?;
+        if let Some(copying) = &copying {
+            volume_copy::begin(&mut txn, request.at, &home, &volume, copying)?;
+        }
+        let task = task::begin(request, &mut txn, Action::Create, &volume, 0)?;
+        Ok(Admitted::task(txn, task))
+    }
+
+    fn update(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        new: Object<Self>,
+    ) -> Result<Admitted> {
+        check_alive(old)?;
+        let changed = [
+            ("spec.pool", old.spec.pool != new.spec.pool),
+            ("spec.format", old.spec.format != new.spec.format),
+            ("spec.image", old.spec.image != new.spec.image),
+            ("spec.source", old.spec.source != new.spec.source),
+            ("spec.image_disk", old.spec.image_disk != new.spec.image_disk),
+        ];
+        if let Some((field, _)) = changed.iter().find(|(_, changed)| *changed) {
+            return Err(immutable_field(field).hint("create another volume"));
+        }
+        let mut txn = Txn::new();
+        if old.spec != new.spec {
+            migration::check_none_of(request.at, &mut txn, &request.home()?, old)?;
+        }
+        if old.spec.size != new.spec.size {
+            check_grown(old, new.spec.size)?;
+            volume_copy::none_from(request.at, &mut txn, old)?;
+        }
+        check_limits(new.spec.limits.as_ref(), "spec.limits")?;
+        request.put_changed(&mut txn, old, &new, None)?;
+        if old.spec.size == new.spec.size {
+            return Ok(Admitted::done(txn));
+        }
+        let mut grows = new;
+        grows.meta.generation = old.meta.generation + 1;
+        let task = task::begin(request, &mut txn, Action::Resize, &grows, 0)?;
+        Ok(Admitted::task(txn, task))
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        if old.meta.deleting.is_some() {
+            return task::again(request, old, Action::Delete);
+        }
+        let mut txn = Txn::new();
+        held_by_none(request, &mut txn, old)?;
+        volume_copy::none_from(request.at, &mut txn, old)?;
+        let task = storage_placement::begin_deletion(request, &mut txn, old)?;
+        Ok(Admitted::task(txn, task))
+    }
+
+    /// Fills in why the volume has not been created yet.
+    fn complete(at: &Snapshot, volume: &mut Object<Self>) {
+        let status = &volume.status;
+        if status.state != VolumeState::Creating {
+            return;
+        }
+        if let Some(location) = &status.location {
+            let home = ProjectRef::of(at, volume);
+            let coming =
+                home.and_then(|home| pending_image::to_node(at, &home, volume, &location.node));
+            volume.status.reason = coming.ok().flatten();
+            return;
+        }
+        let coming =
+            ProjectRef::of(at, volume).and_then(|home| pending_image::of_volume(at, &home, volume));
+        volume.status.reason = match coming {
+            Ok(SourceState::Waiting(reason)) => Some(reason),
+            Ok(SourceState::Failed(error)) => Some(error.message),
+            _ => None,
+        };
+    }
+}
+
+/// Validates a new volume's spec, fills in its size, and returns its index rows. `path` is the
+/// spec's field path in the request.
+pub(crate) fn resolve_spec(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    home: &ProjectRef,
+    spec: &mut VolumeSpec,
+    path: &str,
+) -> Result<Vec<Row>> {
+    check_limits(spec.limits.as_ref(), &format!("{path}.limits"))?;
+    reference::pool(request.at, txn, &spec.pool, &format!("{path}.pool"))?;
+    let mut rows = vec![kept_by_project(home), row(index::POOL, &spec.pool)];
+    if let Some(name) = &spec.image {
+        let image = reference::image_to_come(request, txn, home, name, &format!("{path}.image"))?;
+        rows.push(row(index::IMAGE, &image.meta.uid));
+        if !is_awaited(&image) {
+            spec.size = size_from(&image, spec, path)?;
+        } else if spec.size == Bytes(0) {
+            return Ok(rows);
+        }
+    } else if spec.image_disk.is_some() {
+        let message = "image_disk requires an image";
+        return Err(Error::invalid(format!("{path}.image_disk"), message));
+    }
+    check_size(spec.size, path)?;
+    Ok(rows)
+}
+
+fn check_size(size: Bytes, path: &str) -> Result<()> {
+    if size < SIZE_MIN || size > SIZE_MAX {
+        let message = format!("the volume size must be between {SIZE_MIN} and {SIZE_MAX}");
+        return Err(Error::invalid(format!("{path}.size"), message));
+    }
+    if !size.0.is_multiple_of(512) {
+        let message = "the volume size must be a multiple of 512 bytes";
+        return Err(Error::invalid(format!("{path}.size"), message));
+    }
+    Ok(())
+}
+
+/// Guests treat a slower disk as broken.
+const IOPS_MIN: u32 = 10;
+const IOPS_MAX: u32 = 1_000_000;
+const BANDWIDTH_MIN: Bytes = Bytes::mib(1);
+const BANDWIDTH_MAX: Bytes = Bytes::gib(1 << 10);
+
+fn check_limits(limits: Option<&IoLimits>, path: &str) -> Result<()> {
+    let Some(IoLimits { iops, bandwidth }) = limits else { return Ok(()) };
+    if iops.is_some_and(|iops| !(IOPS_MIN..=IOPS_MAX).contains(&iops)) {
+        let message = format!("the IOPS limit must be between {IOPS_MIN} and {IOPS_MAX}");
+        return Err(Error::invalid(format!("{path}.iops"), message));
+    }
+    if bandwidth.is_some_and(|bytes| !(BANDWIDTH_MIN..=BANDWIDTH_MAX).contains(&bytes)) {
+        let message = format!("the limit must be {BANDWIDTH_MIN} to {BANDWIDTH_MAX} per second");
+        return Err(Error::invalid(format!("{path}.bandwidth"), message));
+    }
+    Ok(())
+}
+
+/// Volumes can only grow, because shrinking would lose data.
+fn check_grown(old: &Object<Volume>, size: Bytes) -> Result<()> {
+    let (name, now) = (old.name(), old.spec.size);
+    if now == Bytes(0) {
+        let message = format!("volume \"{name}\" has no size until its image is imported");
+        return Err(Error::conflict(message).at("spec.size").hint("wait until it is ready"));
+    }
+    if size < now {
+        let message = format!("volume \"{name}\" has {now} and cannot shrink to {size}");
+        return Err(Error::invalid("spec.size", message)
+            .hint("create a smaller volume and copy the data to it"));
+    }
+    check_size(size, "spec")
+}
+
+/// The size of a volume made from an image: the image's unless a larger one is asked for.
+pub(crate) fn size_from(image: &Object<Image>, spec: &VolumeSpec, path: &str) -> Result<Bytes> {
+    let (name, asked) = (image.name(), spec.size);
+    refuse_iso(image, &format!("{path}.image"))?;
+    let content = image.status.content.as_ref();
+    let virtual_size = match &spec.image_disk {
+        None => content.map(|content| content.virtual_size).unwrap_or_default(),
+        Some(disk) => {
+            let machine = content.and_then(|content| content.machine.as_ref());
+            let held = machine.and_then(|machine| machine.disk(disk.as_str()));
+            let message = format!("image \"{name}\" has no disk \"{disk}\"");
+            held.ok_or_else(|| Error::invalid(format!("{path}.image_disk"), message))?.size
+        }
+    };
+    if virtual_size == Bytes(0) {
+        let message = format!("image \"{name}\" has no disk");
+        return Err(Error::invalid(format!("{path}.image"), message));
+    }
+    if asked == Bytes(0) {
+        return Ok(virtual_size);
+    }
+    if asked < virtual_size {
+        let message = format!("{asked} is less than the {virtual_size} of image \"{name}\"");
+        return Err(Error::invalid(format!("{path}.size"), message));
+    }
+    Ok(asked)
+}
+
+/// Rejects an ISO image as the source of a disk.
+pub(crate) fn refuse_iso(image: &Object<Image>, field: &str) -> Result<()> {
+    let content = image.status.content.as_ref();
+    if content.is_none_or(|content| content.kind != ImageKind::Iso) {
+        return Ok(());
+    }
+    let message = format!("image \"{}\" is an ISO, not a disk to start from", image.name());
+    Err(Error::invalid(field, message).hint("attach it as a CD-ROM and add a separate disk"))
+}
+
+/// Size of the disk in an image; `None` if it has none (a bundle of kernel and initrd, an ISO).
+pub(crate) fn disk_of(image: &Object<Image>) -> Option<Bytes> {
+    let content = image.status.content.as_ref()?;
+    let has_disk = content.kind == ImageKind::Disk || content.virtual_size > Bytes(0);
+    has_disk.then_some(content.virtual_size)
+}
+
+/// Checks that the volume can be attached now.
+pub(crate) fn check_free(volume: &Object<Volume>, field: &str) -> Result<()> {
+    check_alive(volume)?;
+    let Some(attachment) = &volume.status.attachment else { return Ok(()) };
+    let (name, vm) = (volume.name(), &attachment.vm);
+    if attachment.leaving {
+        let message = format!("volume \"{name}\" is still being detached from VM \"{vm}\"");
+        return Err(Error::conflict(message)
+            .at(field)
+            .hint("wait until the guest has released it, or stop the VM"));
+    }
+    let mut error = Error::conflict(format!("volume \"{name}\" is attached to VM \"{vm}\""));
+    if !field.is_empty() {
+        error = error.at(field);
+    }
+    Err(error.hint("detach it first"))
+}
+
+/// Requires that the volume is unattached, now and at commit.
+pub(crate) fn held_by_none(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    volume: &Object<Volume>,
+) -> Result<()> {
+    check_free(volume, "")?;
+    let family = key::object::<Volume>(Some(request.home()?.uid), volume.name());
+    let attachment = Key::from(key::section(&family, ATTACHMENT));
+    txn.preconditions.push(Precondition::Absent(attachment));
+    Ok(())
+}
+
+/// Attaches a volume to a VM. The commit fails if it is already attached.
+pub(crate) fn attach(txn: &mut Txn, at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<()> {
+    let section = key::section(family, ATTACHMENT);
+    txn.preconditions.push(Precondition::Absent(Key::new(section)));
+    let attachment = Attachment { vm: Name::new(vm.name())?, vm_uid: vm.meta.uid, leaving: false };
+    object::put_section(txn, at, family, ATTACHMENT, &attachment, Vec::new())
+}
+
+/// Assigns a new volume to a node; removes a deleted volume once its file is gone.
+pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
+    let Some(volume) = object::by_key::<Volume>(at, family)? else { return Ok(Plan::default()) };
+    let location = volume.status.location.as_ref();
+    if volume.meta.deleting.is_some() {
+        let txn = storage_placement::finalise(at, &volume, family, &volume.spec.pool, location)?;
+        return Ok(txn.map(Plan::commit).unwrap_or_default());
+    }
+    if let Some(location) = location {
+        let txn = match volume_copy::finish(family, &volume) {
+            Some(txn) => Some(txn),
+            None => reassign(at, &volume, family, location)?,
+        };
+        return Ok(txn.map(Plan::commit).unwrap_or_default());
+    }
+    let home = ProjectRef::of(at, &volume)?;
+    if pending_image::of_volume(at, &home, &volume)? != SourceState::Here {
+        return Ok(Plan::default());
+    }
+    let Some(node) = node_for(at, &volume)? else { return Ok(Plan::default()) };
+    if volume.spec.size == Bytes(0) {
+        let sized = pending_image::size(at, &home, &volume, Bytes(0))?;
+        return Ok(sized.map(Plan::commit).unwrap_or_default());
+    }
+    let mut txn = Txn::new();
+    // The volume must be on its VM's node, also if it is attached concurrently.
+    require_unchanged_record(&mut txn, at, &key::section(family, ATTACHMENT));
+    storage_placement::locate(&mut txn, at, &volume, family, &node)?;
+    Ok(Plan::commit(txn))
+}
+
+/// Reassigns an unattached volume in a shared pool if needed. Attached volumes move with their VM.
+fn reassign(
+    at: &Snapshot,
+    volume: &Object<Volume>,
+    family: &str,
+    location: &Location,
+) -> Result<Option<Txn>> {
+    match storage_placement::shared(at, &volume.spec.pool)? {
+        Some(pool) if volume.status.attachment.is_none() => {
+            storage_placement::reassign(at, volume, family, &pool, location)
+        }
+        _ => Ok(None),
+    }
+}
+
+/// Chooses a volume's node: its VM's node (the scheduler places both if neither has one), else the
+/// node of its copy source, else the node of its image, else the emptiest node.
+fn node_for(at: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
+    let home = ProjectRef::of(at, volume)?;
+    if let Some(attachment) = &volume.status.attachment {
+        let vm = object::get::<Vm>(at, Some(home.uid), attachment.vm.as_str())?;
+        if let Some(vm) = vm.filter(|vm| vm.meta.uid == attachment.vm_uid) {
+            return Ok(vm.status.placement.and_then(|placement| placement.node));
+        }
+    }
+    if let Some(source) = volume_copy::source(at, &home, volume)? {
+        return Ok(source.status.location.map(|location| location.node));
+    }
+    let pool = storage_placement::shared(at, &volume.spec.pool)?;
+    let image = match &volume.spec.image {
+        Some(image) => object::get::<Image>(at, Some(home.uid), image.as_str())?,
+        None => None,
+    };
+    let near = image.and_then(|image| image.status.location).map(|location| location.node);
+    let fits = |node: &Name| {
+        let reached =
+            pool.as_ref().is_none_or(|pool| storage_placement::reaches(pool, node.as_str()));
+        reached
+            && storage_placement::ready_nodes(at).iter().any(|ready| ready.name() == node.as_str())
+    };
+    Ok(near.filter(fits).or_else(|| storage_placement::emptiest_node(at, pool.as_ref())))
+}

@@ -1,0 +1,68 @@
+//! Admission of organizations. An organization can be deleted once it has no projects and no users.
+
+use novacron_model::request::Draft;
+use novacron_model::tenancy::organization::{self, OrganizationStatus};
+use novacron_model::tenancy::quota::QuotaSubject;
+use novacron_model::{Error, Name, Object, Organization, Result};
+use novacron_store::{Precondition, Snapshot, Txn, object};
+
+use crate::admission::{Admitted, DeleteOptions, Request, Resource, named, require_unchanged};
+use crate::identity::{grant, token};
+use crate::index::{self, Row, row};
+use crate::tenancy::quota;
+
+/// The index row of an object that belongs to an organization. Requires that the organization is
+/// unchanged at commit.
+pub(crate) fn kept_by(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<Row> {
+    let Some(found) = object::get::<Organization>(at, None, name.as_str())? else {
+        return Err(Error::invalid(field, format!("organization \"{name}\" does not exist"))
+            .hint("list organizations with `novacron organization list`"));
+    };
+    require_unchanged(txn, None, &found);
+    Ok(row(index::ORGANIZATION, &found.meta.uid))
+}
+
+/// Like [`kept_by`], for an optional `spec.organization`.
+pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, name: Option<&Name>) -> Result<Vec<Row>> {
+    name.into_iter().map(|name| kept_by(at, txn, name, "spec.organization")).collect()
+}
+
+impl Resource for Organization {
+    fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
+        token::check_description(&draft.spec.description)?;
+        let mut txn = Txn::new();
+        let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
+        let made = Object::<Self> { meta, spec: draft.spec, status: OrganizationStatus::default() };
+        request.put_new(&mut txn, &made, Vec::new())?;
+        Ok(Admitted::done(txn))
+    }
+
+    fn check_change(_old: &Object<Self>, new: &Object<Self>) -> Result<()> {
+        token::check_description(&new.spec.description)
+    }
+
+    fn delete(
+        request: &mut Request<'_>,
+        old: &Object<Self>,
+        _options: DeleteOptions,
+    ) -> Result<Admitted> {
+        let name = old.name();
+        if name == organization::DEFAULT {
+            return Err(Error::conflict(format!(
+                "built-in organization \"{name}\" cannot be deleted"
+            )));
+        }
+        let (key, value) = row(index::ORGANIZATION, &old.meta.uid);
+        let inside = request.at.indexed(&key, &value, "");
+        if !inside.is_empty() {
+            let list = named(&inside);
+            return Err(Error::conflict(format!("organization \"{name}\" still has {list}"))
+                .hint("delete them first"));
+        }
+        let mut txn = Txn::new().require(Precondition::NoIndex(key, value));
+        grant::forget(request.at, &mut txn, old.meta.uid);
+        quota::forget(request.at, &mut txn, &QuotaSubject::Organization(Name::new(name)?));
+        request.remove(&mut txn, old)?;
+        Ok(Admitted::done(txn))
+    }
+}

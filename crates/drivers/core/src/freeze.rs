@@ -1,0 +1,87 @@
+//! The `freeze` capability: briefly freezes a guest's file systems, so that its disks can be read
+//! in a consistent state.
+//!
+//! ```text
+//!   freeze ─▶ frozen ─▶ thaw │ guard dropped │ timeout │ daemon died: the next one thaws
+//! ```
+//!
+//! No guest stays frozen after a failure. The driver writes a marker before it freezes a guest,
+//! where a later driver will find it, and removes it only after the guest agent confirms the thaw.
+
+use std::future::Future;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_model::{Error, Result};
+
+use super::{Handle, Hypervisor};
+
+/// How long a guest may take to flush and freeze its file systems.
+pub const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
+/// The maximum time a guest stays frozen.
+pub const HOLD_MAX: Duration = Duration::from_secs(8);
+
+#[async_trait]
+pub trait Freeze: Send + Sync {
+    /// Freezes all file systems of the guest; returns within a few seconds. An error explains the
+    /// failure to users. A freeze that completes too late is undone.
+    async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>>;
+}
+
+/// A guard that keeps a guest frozen until it is dropped or a few seconds have passed.
+#[async_trait]
+pub trait Frozen: Send {
+    /// Thaws the guest. Returns once it has thawed or is found to need more time. An error means
+    /// that the guest did not stay frozen until this call.
+    async fn thaw(self: Box<Self>) -> Result<()>;
+}
+
+/// Runs `work` with the guest frozen, or unfrozen if freezing fails. Returns the results of the
+/// work and of the freeze.
+pub async fn while_frozen<T>(
+    hypervisor: &dyn Hypervisor,
+    handle: &Handle,
+    work: impl Future<Output = T>,
+) -> (T, Result<()>) {
+    let frozen = match hypervisor.freeze() {
+        Some(freeze) => freeze.freeze(handle).await,
+        None => Err(Error::unsupported("this node's driver cannot freeze guests")),
+    };
+    match frozen {
+        Ok(frozen) => {
+            let done = work.await;
+            (done, frozen.thaw().await)
+        }
+        Err(error) => (work.await, Err(error)),
+    }
+}
+
+pub fn paused() -> Error {
+    Error::conflict("the guest is paused: its agent cannot flush its file systems")
+}
+
+pub fn no_agent() -> Error {
+    Error::unavailable("no guest agent answers").hint("install qemu-guest-agent in the guest")
+}
+
+pub fn too_slow() -> Error {
+    Error::unavailable(format!(
+        "the guest did not freeze its file systems within {} s",
+        FREEZE_TIMEOUT.as_secs()
+    ))
+}
+
+pub fn held_too_long() -> Error {
+    Error::unavailable(format!(
+        "the operation exceeded the {} s limit for keeping a guest frozen",
+        HOLD_MAX.as_secs()
+    ))
+}
+
+pub fn thawed_early() -> Error {
+    Error::unavailable("the guest thawed its file systems too early")
+}
+
+pub fn silent() -> Error {
+    Error::unavailable("the guest agent stopped answering while its file systems were frozen")
+}

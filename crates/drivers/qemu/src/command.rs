@@ -1,0 +1,332 @@
+//! Builds QEMU's command line. Pure: the same machine produces the same arguments.
+//!
+//! Disks, devices and networks are passed as JSON, so that no path or name can be parsed as an
+//! option. Where QEMU accepts only `key=value` lists, commas are doubled. Every disk has an
+//! explicit format and backing file; nothing is probed.
+
+mod drives;
+mod firmware;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::net::IpAddr;
+use std::os::fd::AsRawFd;
+use std::path::Path;
+
+use novacron_model::compute::vm::{NicModel, NumaPolicy, Preset, Protocol};
+use novacron_model::{Error, Result};
+use serde_json::{Value, json};
+
+use super::cpu;
+use novacron_driver::{Boot, Forward, GuestCell, Machine, NicPort};
+use novacron_host::hardware::Accelerator;
+use novacron_network::Tap;
+
+pub(super) use drives::{cdrom_id, disk_block, disk_device, medium_block, medium_nodes};
+pub(super) use firmware::FirmwareFiles;
+
+/// The number of empty PCI root ports for hotplugged devices.
+pub(super) const SPARE_PORTS: usize = 4;
+/// The `pcie.0` slot whose functions are the spare ports. It is the last free slot, because QEMU
+/// assigns the others from the first one up.
+const SPARE_SLOT: u8 = 0x1e;
+/// TCG's cache of translated code, in MiB; QEMU's own default may take an eighth of guest memory.
+const TRANSLATION_CACHE_MIB: u32 = 256;
+/// On a busy host, emulated timer interrupts arrive late. Linux counts them at boot and would panic
+/// ("IO-APIC + timer doesn't work!") without this kernel parameter.
+const TRUST_TIMERS: &str = "no_timer_check";
+/// Hyper-V enlightenments that speed up Windows guests under KVM (QEMU's
+/// `docs/system/i386/hyperv.rst`).
+const HYPER_V: &str = "hv-relaxed=on,hv-vapic=on,hv-spinlocks=0x1fff,hv-vpindex=on,hv-runtime=on,\
+    hv-synic=on,hv-time=on,hv-stimer=on,hv-frequencies=on,hv-tlbflush=on,hv-ipi=on";
+/// The MTU that guests assume by default, in bytes.
+const MTU: u32 = 1500;
+/// QEMU's seccomp policy, as strict as the features in use allow.
+const SANDBOX: &str = "on,obsolete=deny,spawn=deny,resourcecontrol=deny";
+
+/// The host-specific inputs to the command line.
+pub(super) struct LaunchContext<'a> {
+    pub accelerator: Accelerator,
+    /// The user that QEMU switches to after startup; `None` keeps the daemon's user.
+    pub user: Option<u32>,
+    pub pid_file: &'a Path,
+    pub serial_log: &'a Path,
+    /// Descriptor numbers of inherited listening sockets.
+    pub qmp: i32,
+    pub serial: i32,
+    pub agent: i32,
+    /// UEFI firmware files; `None` for the built-in BIOS.
+    pub firmware: Option<FirmwareFiles>,
+    /// The descriptor of the socket that is connected to the TPM emulator.
+    pub tpm: Option<i32>,
+    /// Inherited tap devices, keyed by NIC index.
+    pub taps: &'a BTreeMap<usize, Tap>,
+}
+
+pub(super) fn arguments(machine: &Machine, place: &LaunchContext<'_>) -> Result<Vec<OsString>> {
+    let mut line = Args::default();
+    line.identity(machine, place)?;
+    line.memory(&machine.cells);
+    line.channels(place)?;
+    line.firmware(machine, place.firmware.as_ref(), place.tpm)?;
+    line.boot(&machine.boot, place.accelerator);
+    for (index, drive) in machine.drives.iter().enumerate() {
+        line.drive(index, drive)?;
+    }
+    for cdrom in &machine.cdroms {
+        line.cdrom(cdrom)?;
+    }
+    if let Some(cidata) = &machine.cidata {
+        line.cidata(cidata, machine.drives.len())?;
+    }
+    for (index, nic) in machine.nics.iter().enumerate() {
+        line.nic(index, nic, place.taps.get(&index))?;
+    }
+    line.fixed_devices();
+    if machine.paused || machine.incoming {
+        line.word("-S");
+    }
+    if machine.incoming {
+        line.option("-incoming", "defer");
+        for (option, value) in super::oob_monitor::OPTIONS {
+            line.option(option, value);
+        }
+    }
+    Ok(line.words)
+}
+
+#[derive(Default)]
+struct Args {
+    words: Vec<OsString>,
+    has_scsi: bool,
+    /// The number of SATA ports assigned so far.
+    sata: usize,
+}
+
+impl Args {
+    fn word(&mut self, word: impl Into<OsString>) {
+        self.words.push(word.into());
+    }
+
+    fn option(&mut self, option: &str, value: impl Into<OsString>) {
+        self.word(option);
+        self.word(value);
+    }
+
+    #[expect(clippy::needless_pass_by_value, reason = "callers write the JSON in place")]
+    fn json(&mut self, option: &str, value: Value) {
+        self.option(option, value.to_string());
+    }
+
+    fn identity(&mut self, machine: &Machine, place: &LaunchContext<'_>) -> Result<()> {
+        let name = doubled(&printable(&machine.name));
+        self.option("-name", format!("guest={name},process=vm-{name}"));
+        self.option("-uuid", machine.uid.to_string());
+        self.word("-nodefaults");
+        self.word("-no-user-config");
+        // Keep the process alive after shutdown; otherwise the reason would be lost with it.
+        self.word("-no-shutdown");
+        self.option("-action", "panic=pause");
+        if let Some(user) = place.user {
+            // QEMU drops privileges with the same system calls that raise them, so they must stay
+            // allowed. After the drop they fail anyway.
+            self.option("-sandbox", SANDBOX);
+            self.option("-run-with", format!("user={user}:{user}"));
+        } else {
+            self.option("-sandbox", format!("{SANDBOX},elevateprivileges=deny"));
+        }
+        self.option("-pidfile", text(place.pid_file)?);
+        let cpu = cpu::argument(machine.cpu.as_ref(), place.accelerator);
+        let (accelerator, cpu) = match (place.accelerator, machine.preset) {
+            (Accelerator::Kvm, Preset::Linux) => ("kvm".to_owned(), cpu),
+            (Accelerator::Kvm, Preset::Windows) => ("kvm".to_owned(), format!("{cpu},{HYPER_V}")),
+            (Accelerator::Tcg, _) => {
+                (format!("tcg,thread=multi,tb-size={TRANSLATION_CACHE_MIB}"), cpu)
+            }
+        };
+        self.option("-accel", accelerator);
+        self.option("-cpu", cpu);
+        self.option("-smp", machine.cpus.to_string());
+        self.option("-m", format!("size={}k", machine.memory.0 / 1024));
+        let clock = match machine.preset {
+            Preset::Linux => "base=utc",
+            Preset::Windows => "base=localtime",
+        };
+        self.option("-rtc", clock);
+        Ok(())
+    }
+
+    /// Adds a memory backend, bound to host cells, for each NUMA node of the guest.
+    fn memory(&mut self, cells: &[GuestCell]) {
+        if let [only] = cells {
+            // Use QEMU's default name, so that guests can migrate between bound and unbound memory.
+            self.json("-object", backend("pc.ram", only));
+            self.option("-machine", "memory-backend=pc.ram");
+            return;
+        }
+        let mut next = 0;
+        for (number, cell) in cells.iter().enumerate() {
+            let id = format!("cell{number}");
+            self.json("-object", backend(&id, cell));
+            let cpus = match cell.cpus {
+                0 => String::new(),
+                count => format!(",cpus={next}-{}", next + count - 1),
+            };
+            next += cell.cpus;
+            self.option("-numa", format!("node,nodeid={number},memdev={id}{cpus}"));
+        }
+    }
+
+    fn channels(&mut self, place: &LaunchContext<'_>) -> Result<()> {
+        let socket = |id: &str, fd: i32| format!("socket,id={id},fd={fd},server=on,wait=off");
+        self.option("-chardev", socket("qmp", place.qmp));
+        self.option("-mon", "chardev=qmp,mode=control");
+        let log = doubled(text(place.serial_log)?);
+        let serial = socket("serial0", place.serial);
+        self.option("-chardev", format!("{serial},logfile={log},logappend=on"));
+        self.option("-serial", "chardev:serial0");
+        self.option("-chardev", socket("agent0", place.agent));
+        self.json("-device", json!({"driver": "virtio-serial-pci", "id": "channels"}));
+        // Only a port with an id emits an event when a guest program opens it.
+        self.json(
+            "-device",
+            json!({
+                "driver": "virtserialport",
+                "id": "agent",
+                "bus": "channels.0",
+                "chardev": "agent0",
+                "name": "org.qemu.guest_agent.0",
+            }),
+        );
+        Ok(())
+    }
+
+    fn boot(&mut self, boot: &Boot, accelerator: Accelerator) {
+        self.option("-boot", "menu=off,strict=on");
+        let Boot::Kernel { kernel, initrd, cmdline } = boot else { return };
+        self.option("-kernel", kernel);
+        if let Some(initrd) = initrd {
+            self.option("-initrd", initrd);
+        }
+        match accelerator {
+            Accelerator::Kvm => self.option("-append", cmdline),
+            Accelerator::Tcg => self.option("-append", format!("{cmdline} {TRUST_TIMERS}")),
+        }
+    }
+
+    fn nic(&mut self, index: usize, nic: &NicPort, tap: Option<&Tap>) -> Result<()> {
+        let id = format!("net{index}");
+        if let Some(tap) = tap {
+            let fd = tap.fd.as_raw_fd().to_string();
+            self.json("-netdev", json!({"type": "tap", "id": id, "fd": fd}));
+        } else {
+            let forwards: Vec<Value> = nic.forwards.iter().map(forward).collect::<Result<_>>()?;
+            self.json("-netdev", json!({"type": "user", "id": id, "hostfwd": forwards}));
+        }
+        let mac = nic.mac.map(|byte| format!("{byte:02x}")).join(":");
+        let driver = match nic.model {
+            NicModel::Virtio => "virtio-net-pci",
+            NicModel::E1000e => "e1000e",
+        };
+        // Without the option ROM: guests do not boot from the network.
+        let mut device = json!({"driver": driver, "netdev": id, "mac": mac, "romfile": ""});
+        if let Some(tap) = tap.filter(|tap| tap.mtu != MTU && nic.model == NicModel::Virtio) {
+            // Virtio drivers adopt this MTU; other NIC models must learn it from DHCP.
+            device["host_mtu"] = tap.mtu.into();
+        }
+        self.json("-device", device);
+        Ok(())
+    }
+
+    fn fixed_devices(&mut self) {
+        self.json(
+            "-object",
+            json!({"qom-type": "rng-random", "id": "random", "filename": "/dev/urandom"}),
+        );
+        self.json("-device", json!({"driver": "virtio-rng-pci", "rng": "random"}));
+        self.json("-device", json!({"driver": "pvpanic-pci"}));
+        self.json("-device", json!({"driver": "VGA"}));
+        // A tablet gives the screen an absolute pointer.
+        self.json("-device", json!({"driver": "qemu-xhci", "id": "usb"}));
+        self.json("-device", json!({"driver": "usb-tablet", "bus": "usb.0"}));
+        // Connections are passed in over QMP; no VNC socket listens.
+        self.option("-vnc", "none");
+        for port in 0..SPARE_PORTS {
+            let id = spare_port(port);
+            self.json("-device", root_port(&id, port + 1, SPARE_SLOT.into(), port));
+        }
+    }
+}
+
+fn backend(id: &str, cell: &GuestCell) -> Value {
+    let policy = match cell.policy {
+        NumaPolicy::Preferred => "preferred",
+        NumaPolicy::Strict => "bind",
+        NumaPolicy::Interleave => "interleave",
+    };
+    json!({
+        "qom-type": "memory-backend-ram",
+        "id": id,
+        "size": cell.memory.0,
+        "host-nodes": cell.from,
+        "policy": policy,
+    })
+}
+
+/// An empty PCI root port for hotplug, at function `function` of slot `slot`.
+fn root_port(id: &str, chassis: usize, slot: usize, function: usize) -> Value {
+    json!({
+        "driver": "pcie-root-port",
+        "id": id,
+        "chassis": chassis,
+        "port": chassis - 1,
+        "addr": format!("{slot:#x}.{function}"),
+        "multifunction": function == 0,
+    })
+}
+
+pub(super) fn spare_port(number: usize) -> String {
+    format!("spare{number}")
+}
+
+/// Formats a port forward in QEMU's syntax: `tcp:127.0.0.1:8080-:80`.
+pub(super) fn forward_rule(forward: &Forward) -> Result<String> {
+    let protocol = match forward.protocol {
+        Protocol::Tcp => "tcp",
+        Protocol::Udp => "udp",
+    };
+    let IpAddr::V4(address) = forward.address else {
+        return Err(Error::unsupported(format!(
+            "port {} cannot be forwarded from {}: user networks forward IPv4 only",
+            forward.host, forward.address
+        ))
+        .hint("give an IPv4 address such as 127.0.0.1"));
+    };
+    Ok(format!("{protocol}:{address}:{}-:{}", forward.host, forward.guest))
+}
+
+fn forward(forward: &Forward) -> Result<Value> {
+    Ok(json!({"str": forward_rule(forward)?}))
+}
+
+/// Converts a path to a string, because JSON holds only Unicode.
+fn text(path: &Path) -> Result<&str> {
+    path.to_str().ok_or_else(|| {
+        Error::new(
+            novacron_model::Code::Invalid,
+            format!("the path {} is not valid UTF-8", path.display()),
+        )
+    })
+}
+
+/// In a `key=value,…` list a doubled comma stands for a comma.
+fn doubled(text: &str) -> String {
+    text.replace(',', ",,")
+}
+
+fn printable(name: &str) -> String {
+    name.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
+}
+
+#[cfg(test)]
+mod tests;

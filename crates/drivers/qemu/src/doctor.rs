@@ -1,0 +1,103 @@
+//! Checks whether this host can run guests, and suggests a fix for each problem.
+//!
+//! This module probes programs, ports and files; `judge` evaluates the results and is pure. Neither
+//! prints or changes anything.
+
+mod checks;
+
+use std::ffi::OsStr;
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::Duration;
+
+use novacron_model::units::Bytes;
+use serde::Serialize;
+use tokio::process::Command;
+
+use crate::vm_state::uefi;
+use novacron_host::hardware::{self, Hardware};
+use novacron_network as network;
+
+/// The programs, directory and addresses to check.
+#[derive(Debug, Clone)]
+pub struct Config {
+    /// A path, or a name that is looked up in `PATH`.
+    pub qemu: PathBuf,
+    pub qemu_img: PathBuf,
+    /// The directory need not exist yet.
+    pub data_dir: PathBuf,
+    /// Addresses that the daemon will listen on. Omit those it has already bound.
+    pub listen: Vec<SocketAddr>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub struct Finding {
+    /// One or two words: `QEMU`, `disk space`.
+    pub what: &'static str,
+    pub verdict: Verdict,
+    /// The observation and its consequence, without a full stop.
+    pub sentence: String,
+    /// A command that fixes the problem, or short advice if there is no such command.
+    pub todo: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Verdict {
+    Ok,
+    /// Guests run, but less well than they could.
+    Warn,
+    /// Guests cannot run until this is fixed.
+    Fail,
+}
+
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Runs all checks and returns the findings in display order.
+pub async fn examine(config: &Config) -> Vec<Finding> {
+    let (qemu, qemu_img) = tokio::join!(version(&config.qemu), version(&config.qemu_img));
+    let root = rustix::process::geteuid().is_root();
+    let mut findings = vec![
+        checks::qemu(qemu.as_deref(), qemu_img.as_deref()),
+        checks::qemu_img(qemu_img.as_deref()),
+        checks::firmware(uefi()),
+        checks::tpm(version(Path::new("swtpm")).await.is_some()),
+        checks::acceleration(hardware::accelerator(), root),
+        checks::memory(Hardware::probe().memory),
+    ];
+    findings.extend(config.listen.iter().map(|address| checks::port(*address, bind(*address))));
+    findings.push(data_dir(&config.data_dir));
+    findings.push(checks::rights(root));
+    findings.push(checks::bridges(network::privileges::missing_privilege()));
+    findings.push(checks::sandbox(Path::new("/proc/sys/kernel/seccomp").exists()));
+    findings.push(checks::cgroups(
+        Path::new("/sys/fs/cgroup/cgroup.controllers").exists(),
+        Path::new("/sys/fs/cgroup/memory").exists(),
+        root,
+    ));
+    findings.push(checks::kernel(&rustix::system::uname().release().to_string_lossy()));
+    findings
+}
+
+/// First line of a program's `--version`.
+async fn version(program: &Path) -> Option<String> {
+    let mut command = Command::new(program);
+    command.arg(OsStr::new("--version")).stdin(Stdio::null()).kill_on_drop(true);
+    let output = tokio::time::timeout(ANSWER_TIMEOUT, command.output()).await.ok()?.ok()?;
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
+}
+
+fn bind(address: SocketAddr) -> Result<(), ErrorKind> {
+    TcpListener::bind(address).map(drop).map_err(|error| error.kind())
+}
+
+/// Checks `path`, or its nearest ancestor that exists.
+fn data_dir(path: &Path) -> Finding {
+    let there = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
+    let writable = rustix::fs::access(there, rustix::fs::Access::WRITE_OK).is_ok();
+    let free = rustix::fs::statvfs(there).map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize));
+    checks::data_dir(path, writable, Bytes(free.unwrap_or(0)))
+}

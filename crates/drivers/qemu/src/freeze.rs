@@ -1,0 +1,194 @@
+//! The `freeze` capability, implemented with the guest agent. A separate task owns the freeze, so
+//! the caller may be cancelled. A marker file in the run directory survives a daemon crash.
+//!
+//! ```text
+//!   probe ─▶ mark ─▶ freeze ─▶ frozen ─▶ thaw (retried until confirmed) ─▶ unmark
+//! ```
+//!
+//! The task holds the agent connection during the freeze, because a frozen agent rejects other
+//! commands.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_model::{Error, Result};
+use serde_json::Value;
+use tokio::sync::{MutexGuard, oneshot};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
+
+use super::QemuHypervisor;
+use super::guest::Guest;
+use super::qga::{Qga, QgaError};
+use super::run_dir::Marker;
+use novacron_driver::freeze::{
+    FREEZE_TIMEOUT, HOLD_MAX, held_too_long, no_agent, paused, silent, thawed_early, too_slow,
+};
+use novacron_driver::{Freeze, Frozen, Handle};
+
+/// How long the caller waits for the thaw. The thaw itself is retried indefinitely.
+const THAW_TIMEOUT: Duration = Duration::from_secs(5);
+const PAUSE_FIRST: Duration = Duration::from_millis(200);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+
+type Slot<'a> = MutexGuard<'a, Option<Qga>>;
+
+#[async_trait]
+impl Freeze for QemuHypervisor {
+    async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>> {
+        let guest = self.guest(handle)?;
+        guest.check_agent().await?;
+        let (tell, told) = oneshot::channel();
+        let (release, released) = oneshot::channel();
+        let keeper = keep(guest, tell, released);
+        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(keeper));
+        told.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))?;
+        Ok(Box::new(Hold { release }))
+    }
+}
+
+/// The channel on which the freeze task reports whether the guest stayed frozen.
+type Release = oneshot::Sender<Result<()>>;
+
+struct Hold {
+    release: oneshot::Sender<Release>,
+}
+
+#[async_trait]
+impl Frozen for Hold {
+    async fn thaw(self: Box<Self>) -> Result<()> {
+        let (tell, told) = oneshot::channel();
+        if self.release.send(tell).is_err() {
+            return Err(held_too_long());
+        }
+        match timeout(THAW_TIMEOUT, told).await {
+            Ok(told) => told.unwrap_or_else(|_| Err(silent())),
+            Err(_) => Err(silent()),
+        }
+    }
+}
+
+/// Keeps the guest frozen until the caller releases it or goes away.
+async fn keep(
+    guest: Arc<Guest>,
+    tell: oneshot::Sender<Result<()>>,
+    released: oneshot::Receiver<Release>,
+) {
+    let until = Instant::now() + FREEZE_TIMEOUT;
+    let prepared = async {
+        let mut slot = guest.qga.lock().await;
+        guest.prepare(&mut slot).await.map(|()| slot)
+    };
+    let mut slot = match timeout_at(until, prepared).await.unwrap_or_else(|_| Err(no_agent())) {
+        Ok(slot) => slot,
+        Err(error) => {
+            // The agent has not been asked to freeze yet. Here and below, the caller may be gone.
+            let _ = tell.send(Err(error));
+            return;
+        }
+    };
+    let frozen = guest.ask_to_freeze(&mut slot, until).await;
+    let held = frozen.is_ok();
+    let heard = tell.send(frozen).is_ok();
+    let release = if held && heard { timeout(HOLD_MAX, released).await.ok() } else { None };
+    let thawed = guest.thaw_once(&mut slot).await;
+    drop(slot);
+    if let Some(Ok(release)) = release {
+        let _ = release.send(match thawed {
+            Ok(0) => Err(thawed_early()),
+            Ok(_) => Ok(()),
+            Err(_) => Err(silent()),
+        });
+    }
+    match thawed {
+        Ok(_) => guest.run.remove_mark(Marker::Frozen),
+        Err(_) => guest.thaw().await,
+    }
+}
+
+impl Guest {
+    /// Fails fast if the guest certainly cannot be frozen.
+    async fn check_agent(self: &Arc<Self>) -> Result<()> {
+        if self.run_state().await? != "running" {
+            return Err(paused());
+        }
+        if !self.agent_present() {
+            let qmp = self.qmp().await?;
+            self.look_for_agent(&qmp).await;
+        }
+        if self.agent_present() { Ok(()) } else { Err(no_agent()) }
+    }
+
+    /// Checks that the agent responds, and writes the marker that outlives this process.
+    async fn prepare(&self, slot: &mut Slot<'_>) -> Result<()> {
+        self.synced(slot).await.map_err(|_| no_agent())?;
+        self.run.mark(Marker::Frozen)
+    }
+
+    async fn ask_to_freeze(&self, slot: &mut Slot<'_>, until: Instant) -> Result<()> {
+        let Some(qga) = slot.as_mut() else { return Err(no_agent()) };
+        match timeout_at(until, qga.call("guest-fsfreeze-freeze", Value::Null)).await {
+            Ok(Ok(count)) if count.as_u64() == Some(0) => {
+                Err(Error::unsupported("the guest has no file systems that can be frozen"))
+            }
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(QgaError::Silent)) | Err(_) => {
+                // Drop the connection, so that a late response is not matched to the next command.
+                **slot = None;
+                Err(too_slow())
+            }
+            Ok(Err(QgaError::Unknown(_))) => {
+                Err(Error::unsupported("the guest agent cannot freeze file systems"))
+            }
+            Ok(Err(QgaError::Refused(text))) => {
+                Err(Error::unavailable(format!("the guest agent did not freeze: {text}")))
+            }
+        }
+    }
+
+    /// Tries to thaw once, and returns the number of thawed file systems.
+    async fn thaw_once(&self, slot: &mut Slot<'_>) -> Result<u64, QgaError> {
+        let qga = self.synced(slot).await?;
+        let thawed = timeout(FREEZE_TIMEOUT, qga.call("guest-fsfreeze-thaw", Value::Null)).await;
+        match thawed.unwrap_or(Err(QgaError::Silent)) {
+            Ok(count) => Ok(count.as_u64().unwrap_or(0)),
+            // An agent that does not know the command has frozen nothing.
+            Err(QgaError::Unknown(_)) => Ok(0),
+            Err(QgaError::Silent) => {
+                **slot = None;
+                Err(QgaError::Silent)
+            }
+            Err(refused) => Err(refused),
+        }
+    }
+
+    /// Retries the thaw until the agent confirms it or the guest exits. Other callers may use the
+    /// agent between attempts.
+    async fn thaw(&self) {
+        let mut pause = PAUSE_FIRST;
+        loop {
+            tokio::select! {
+                () = self.gone.cancelled() => return,
+                () = sleep(pause) => {}
+            }
+            let mut slot = self.qga.lock().await;
+            match self.thaw_once(&mut slot).await {
+                Ok(_) => return self.run.remove_mark(Marker::Frozen),
+                Err(error) => {
+                    tracing::warn!(uid = %self.handle.uid, %error, "cannot thaw the guest yet");
+                }
+            }
+            pause = (pause * 2).min(PAUSE_MAX);
+        }
+    }
+
+    /// Thaws a guest that an earlier daemon left frozen.
+    pub fn thaw_if_marked(self: &Arc<Self>, stop: CancellationToken) {
+        if self.run.is_marked(Marker::Frozen) {
+            tracing::warn!(uid = %self.handle.uid, "a guest was left frozen; thawing it");
+            let guest = Arc::clone(self);
+            tokio::spawn(stop.run_until_cancelled_owned(async move { guest.thaw().await }));
+        }
+    }
+}

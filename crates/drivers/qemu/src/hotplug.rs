@@ -1,0 +1,336 @@
+//! The `hotplug` capability: hotplugs disks in dedicated PCI ports, changes CD-ROM media, and
+//! edits the port forwards of user networks.
+//!
+//! QEMU asks the guest to release a disk, but reports nothing if the guest does not. The driver
+//! polls for a limited time, and the caller may retry.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_model::compute::vm::DiskBus;
+use novacron_model::storage::volume::IoLimits;
+use novacron_model::{Code, Error, Result};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::guest::Guest;
+use super::run_dir::Marker;
+use super::{QemuHypervisor, command, fdset, snapshots};
+use novacron_driver::{
+    CdromDrive, Drive, Forward, Handle, Hotplug, PRIVILEGED_PORTS, no_such_device,
+};
+
+/// How long a guest may take to release a disk or a CD-ROM medium.
+const LET_GO: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[async_trait]
+impl Hotplug for QemuHypervisor {
+    async fn attach(&self, handle: &Handle, drive: &Drive) -> Result<()> {
+        self.guest(handle)?.attach(drive).await
+    }
+
+    async fn detach(&self, handle: &Handle, path: &Path) -> Result<()> {
+        self.guest(handle)?.detach(path).await
+    }
+
+    async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()> {
+        self.guest(handle)?.limit(path, limits).await
+    }
+
+    async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()> {
+        self.guest(handle)?.change_medium(cdrom).await
+    }
+
+    async fn change_forwards(
+        &self,
+        handle: &Handle,
+        nic: usize,
+        ends: &[Forward],
+        begins: &[Forward],
+    ) -> Result<()> {
+        self.guest(handle)?.change_forwards(nic, ends, begins).await
+    }
+}
+
+impl Guest {
+    /// Applies the I/O limits of all drives to a guest that has just started.
+    pub(super) async fn limit_all(&self, drives: &[Drive]) -> Result<()> {
+        for drive in drives.iter().filter(|drive| drive.limits != IoLimits::default()) {
+            self.limit(&drive.path, drive.limits).await?;
+        }
+        Ok(())
+    }
+
+    async fn attach(&self, drive: &Drive) -> Result<()> {
+        if drive.bus == DiskBus::Sata {
+            let message =
+                format!("disk \"{}\" is on SATA, which does not support hotplug", drive.serial);
+            return Err(Error::unsupported(message));
+        }
+        if self.device_over(&drive.path).await?.is_none() {
+            self.run.mark(Marker::Rebuilt)?;
+            let node = self.open(drive).await?;
+            if let Err(error) = self.plug_in(&node, drive).await {
+                // Report the first error. A leftover node is found by its path later.
+                let _ = self.call("blockdev-del", json!({"node-name": node})).await;
+                return Err(error);
+            }
+        }
+        self.limit(&drive.path, drive.limits).await
+    }
+
+    /// Opens the file of a drive, and returns its block node.
+    async fn open(&self, drive: &Drive) -> Result<String> {
+        if let Some(node) = self.node_at(&drive.path).await? {
+            return Ok(node);
+        }
+        let node = format!("plug-{}", drive.serial);
+        self.add_block(command::disk_block(&node, drive)?).await?;
+        Ok(node)
+    }
+
+    /// Plugs a disk into the first free port.
+    async fn plug_in(&self, node: &str, drive: &Drive) -> Result<()> {
+        let mut device = command::disk_device(node, drive);
+        device["driver"] = json!("virtio-blk-pci");
+        for port in 0..command::SPARE_PORTS {
+            device["bus"] = json!(command::spare_port(port));
+            match self.call("device_add", device.clone()).await {
+                Err(error) if error.message.contains("occupied") => {}
+                done => return done.map(drop),
+            }
+        }
+        let message = format!("all {} disk hotplug slots are in use", command::SPARE_PORTS);
+        Err(Error::conflict(message).hint("detach another disk, or restart the VM"))
+    }
+
+    async fn detach(&self, path: &Path) -> Result<()> {
+        let asked = Instant::now();
+        if let Some(device) = self.device_over(path).await? {
+            self.run.mark(Marker::Rebuilt)?;
+            self.ask_to_let_go(&device).await?;
+            while self.device_over(path).await?.is_some() {
+                if asked.elapsed() > LET_GO {
+                    let message = "the guest did not release the disk";
+                    let hint = "unmount it in the guest, or stop the VM";
+                    return Err(Error::new(Code::Timeout, message).hint(hint));
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        }
+        while let Some(node) = self.node_at(path).await? {
+            match self.call("blockdev-del", json!({"node-name": node})).await {
+                // QEMU finishes removing the device shortly after it stops listing it.
+                Err(error) if error.message.contains("in use") && asked.elapsed() <= LET_GO => {
+                    sleep(POLL_INTERVAL).await;
+                }
+                done => drop(done?),
+            }
+        }
+        self.take_file(path).await
+    }
+
+    async fn ask_to_let_go(&self, device: &str) -> Result<()> {
+        // The file of a virtio disk belongs to a child object of the device.
+        let id = device.strip_suffix("/virtio-backend").unwrap_or(device);
+        match self.call("device_del", json!({"id": id})).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.message.contains("in the process of unplug") => Ok(()),
+            Err(error) if error.message.contains("not support hotplug") => {
+                Err(Error::unsupported("the disk's slot does not support hot-unplug"))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn limit(&self, path: &Path, limits: IoLimits) -> Result<()> {
+        let Some(device) = self.device_over(path).await? else { return Ok(()) };
+        let limits = json!({
+            "id": device,
+            "bps": limits.bandwidth.map_or(0, |bytes| bytes.0),
+            "bps_rd": 0,
+            "bps_wr": 0,
+            "iops": limits.iops.unwrap_or(0),
+            "iops_rd": 0,
+            "iops_wr": 0,
+        });
+        self.call("block_set_io_throttle", limits).await.map(drop)
+    }
+
+    async fn change_medium(&self, cdrom: &CdromDrive) -> Result<()> {
+        let id = command::cdrom_id(&cdrom.name);
+        let drive = self.drive_of(&id).await?;
+        let wanted = cdrom.medium.as_deref();
+        let lies = &drive["inserted"]["file"];
+        let is_wanted = wanted.map_or(lies.is_null(), |path| fdset::is_called(path, lies));
+        if is_wanted && drive["tray_open"] != true {
+            return Ok(());
+        }
+        // Open the new medium before ejecting the old one, so an unreadable file changes nothing.
+        let old = drive["inserted"]["node-name"].as_str();
+        let new = match wanted {
+            Some(medium) => Some(self.open_medium(&cdrom.name, old, medium).await?),
+            None => None,
+        };
+        self.call("blockdev-open-tray", json!({"id": id})).await?;
+        let asked = Instant::now();
+        while self.drive_of(&id).await?["tray_open"] != true {
+            if asked.elapsed() > LET_GO {
+                if let Some(new) = &new {
+                    self.close_medium(new).await?;
+                }
+                let message = format!("the guest locks the medium in drive \"{}\"", cdrom.name);
+                return Err(Error::new(Code::Timeout, message).hint("eject it in the guest"));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        self.call("blockdev-remove-medium", json!({"id": id})).await?;
+        if let Some(new) = &new {
+            let inserts = json!({"id": id, "node-name": new});
+            self.call("blockdev-insert-medium", inserts).await?;
+        }
+        // Close the old medium and any node left by an interrupted attempt.
+        for node in
+            command::medium_nodes(&cdrom.name).into_iter().filter(|n| Some(n) != new.as_ref())
+        {
+            self.close_medium(&node).await?;
+        }
+        self.call("blockdev-close-tray", json!({"id": id})).await.map(drop)
+    }
+
+    /// Opens a medium in addition to the inserted one (`lies`), and returns its block node.
+    async fn open_medium(&self, drive: &str, lies: Option<&str>, medium: &Path) -> Result<String> {
+        let [one, other] = command::medium_nodes(drive);
+        let node = if lies == Some(one.as_str()) { other } else { one };
+        // An interrupted attempt may have left this node behind.
+        self.close_medium(&node).await?;
+        self.add_block(command::medium_block(&node, medium)?).await?;
+        Ok(node)
+    }
+
+    /// Deletes the block node of a medium, if it exists.
+    async fn close_medium(&self, node: &str) -> Result<()> {
+        if self.block_nodes().await?.iter().any(|open| open["node-name"] == node) {
+            self.call("blockdev-del", json!({"node-name": node})).await?;
+        }
+        Ok(())
+    }
+
+    async fn change_forwards(
+        &self,
+        nic: usize,
+        ends: &[Forward],
+        begins: &[Forward],
+    ) -> Result<()> {
+        // Keep existing forwards until the new ones are known to work. A port used by another
+        // forward of this guest can be bound only after that forward is removed.
+        let held = |begin: &&Forward| {
+            ends.iter().any(|end| (end.host, end.protocol) == (begin.host, begin.protocol))
+        };
+        let barred =
+            |begin: &&Forward| PRIVILEGED_PORTS.contains(&begin.host) && self.run.user().is_some();
+        let (barred, begins): (Vec<&Forward>, Vec<_>) = begins.iter().partition(barred);
+        let (taken_over, free): (Vec<&Forward>, Vec<_>) = begins.into_iter().partition(held);
+        self.begin_forwards(nic, &free).await?;
+        // Keep the added forwards: after a migration they are the ones the guest had before.
+        for forward in barred {
+            if held(&forward) || !self.has_forward(forward).await? {
+                let message = format!(
+                    "port {} is privileged and can be forwarded only when the VM starts",
+                    forward.host
+                );
+                return Err(Error::conflict(message)
+                    .hint("restart the VM, or forward a port of 1024 or above"));
+            }
+        }
+        let Err(error) = self.take_over(nic, ends, &taken_over).await else { return Ok(()) };
+        // Roll back as far as possible, and report the first error.
+        for forward in free {
+            let _ = self.end_forward(nic, forward).await;
+        }
+        for forward in ends {
+            let _ = self.begin_forward(nic, forward).await;
+        }
+        Err(error)
+    }
+
+    async fn take_over(&self, nic: usize, ends: &[Forward], begins: &[&Forward]) -> Result<()> {
+        for forward in ends {
+            self.end_forward(nic, forward).await?;
+        }
+        self.begin_forwards(nic, begins).await
+    }
+
+    /// Adds all of the forwards, or none.
+    async fn begin_forwards(&self, nic: usize, forwards: &[&Forward]) -> Result<()> {
+        for (index, forward) in forwards.iter().enumerate() {
+            // An interrupted attempt may have added it already.
+            self.end_forward(nic, forward).await?;
+            let Err(error) = self.begin_forward(nic, forward).await else { continue };
+            for begun in &forwards[..index] {
+                self.end_forward(nic, begun).await?;
+            }
+            return Err(error);
+        }
+        Ok(())
+    }
+
+    async fn begin_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
+        let rule = command::forward_rule(forward)?;
+        let said = self.hmp(format!("hostfwd_add net{nic} {rule}")).await?;
+        if said.is_empty() {
+            return Ok(());
+        }
+        let message =
+            format!("port {} on {} cannot be used: {said}", forward.host, forward.address);
+        Err(Error::conflict(message).hint("stop the program that uses it, or forward another port"))
+    }
+
+    async fn has_forward(&self, forward: &Forward) -> Result<bool> {
+        let kind = format!("{:?}[HOST_FORWARD]", forward.protocol).to_uppercase();
+        let ports = [forward.host, forward.guest].map(|port| port.to_string());
+        Ok(self.hmp("info usernet".to_owned()).await?.lines().any(|line| {
+            let words: Vec<&str> = line.split_whitespace().collect();
+            matches!(words[..], [is, _, _, host, _, guest, ..] if is == kind && ports == [host, guest])
+        }))
+    }
+
+    /// Removes a port forward, if it exists.
+    async fn end_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
+        let rule = command::forward_rule(forward)?;
+        let from = rule.split_once('-').map_or(&*rule, |(from, _)| from);
+        self.hmp(format!("hostfwd_remove net{nic} {from}")).await.map(drop)
+    }
+
+    /// Runs a human monitor (HMP) command. QMP has no commands for port forwards.
+    async fn hmp(&self, line: String) -> Result<String> {
+        let answer = self.call("human-monitor-command", json!({"command-line": line})).await?;
+        Ok(answer.as_str().unwrap_or_default().trim().to_owned())
+    }
+
+    /// Returns the QOM path or id of the device backed by `path`.
+    async fn device_over(&self, path: &Path) -> Result<Option<String>> {
+        let Some(node) = self.node_at(path).await? else { return Ok(None) };
+        let blocks = self.call("query-block", Value::Null).await?;
+        let blocks = blocks.as_array().map_or(&[][..], Vec::as_slice);
+        let block = blocks.iter().find(|block| block["inserted"]["node-name"] == *node);
+        Ok(block.and_then(|block| block["qdev"].as_str()).map(str::to_owned))
+    }
+
+    /// Returns the name of the block node backed by `path`.
+    pub(super) async fn node_at(&self, path: &Path) -> Result<Option<String>> {
+        let nodes = self.block_nodes().await?;
+        let node = snapshots::node_over(&nodes, path);
+        Ok(node.and_then(|node| node["node-name"].as_str()).map(str::to_owned))
+    }
+
+    /// Returns the `query-block` entry of a drive with removable media.
+    async fn drive_of(&self, id: &str) -> Result<Value> {
+        let blocks = self.call("query-block", Value::Null).await?;
+        let blocks = blocks.as_array().map_or(&[][..], Vec::as_slice);
+        let drive = blocks.iter().find(|block| block["qdev"] == id);
+        drive.cloned().ok_or_else(|| no_such_device(self.handle.uid, id))
+    }
+}

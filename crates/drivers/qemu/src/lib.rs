@@ -1,0 +1,647 @@
+//! The `qemu` driver: one QEMU process per guest, which outlives the daemon and is adopted by the
+//! next one.
+//!
+//! ```text
+//!   QemuHypervisor ── registry ── Guest ── Qmp ── qmp.sock ── QEMU (own session, own cgroup)
+//!        │                          ├──── Line ── serial.sock ──┤
+//!        │                          ├──── Qga ─── agent.sock ───┤
+//!        └── <data>/run/<uid>/      └──── pidfd ────────────────┘
+//! ```
+//!
+//! * `run_dir`, `log`: files on disk; `command`, `cpu`, `spawn`, `user`, `cgroup`: starting QEMU.
+//! * `process`, `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it
+//!   exited.
+//! * `keep`, `tpm`: VM state that persists across starts, and the TPM emulator.
+//! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `hotplug` (`files`), `freeze`,
+//!   `power`, `figures`, `migration` (`mirror`), `post_copy` (`rescue`), `bridges`, `affinity`: the
+//!   optional capabilities.
+//!
+//! A guest is identified by boot id, pid and start time, and confirmed by `query-uuid` when its QMP
+//! connection opens. All in-memory state can be recovered: a new driver on the same data directory
+//! adopts every guest. The `storage` module manages images and volumes.
+
+mod affinity;
+mod agent;
+mod bridges;
+mod cgroup;
+mod command;
+mod control;
+mod cpu;
+pub mod doctor;
+mod failure;
+mod fdset;
+mod freeze;
+mod guest;
+mod hotplug;
+mod log;
+mod metrics;
+mod migration;
+mod mirror;
+mod oob_monitor;
+mod post_copy;
+mod qga;
+mod qmp;
+mod resize;
+mod run_dir;
+mod serial;
+mod snapshots;
+mod spawn;
+mod start;
+mod status;
+mod tpm;
+mod user;
+pub(crate) mod vm_state;
+mod vnc;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::stream::BoxStream;
+use novacron_model::{Error, Result};
+use serde_json::Value;
+use tokio::sync::broadcast;
+use tokio_util::sync::{CancellationToken, DropGuard};
+use uuid::Uuid;
+
+use cgroup::Cgroups;
+use guest::Guest;
+use log::Log;
+use novacron_driver::{
+    Affinity, Agent, BRIDGES_NEED, Bridges, Capabilities, Control, Freeze, GuestEvent, Handle,
+    Hotplug, Hypervisor, Machine, Metrics, Migration, Observed, OnlineResize, PostCopy, Screen,
+    Serial, Snapshots, Stop, not_running, still_runs,
+};
+use novacron_host::hardware::{self, Accelerator};
+use novacron_host::process::Process;
+use novacron_network::{self as network, Links};
+use run_dir::{Marker, RunDir, io_failed};
+use vm_state::VmStateDir;
+
+pub const DRIVER: &str = "qemu";
+const POWERS: [&str; 11] = [
+    "control",
+    "serial",
+    "screen",
+    "guest_agent",
+    "snapshots",
+    "growth",
+    "hotplug",
+    "freeze",
+    "figures",
+    "migration",
+    "affinity",
+];
+/// Offered only if this process has the required privileges.
+const BRIDGES: &str = "bridges";
+const POST_COPY: &str = "post_copy";
+/// More vCPUs need interrupt remapping, which these machines do not have.
+const CPUS_MAX: u32 = 255;
+const SERIAL_HISTORY: u64 = 1 << 20;
+/// The minimum number of bytes of QEMU's own output to retain.
+const QEMU_LOG_KEEP: u64 = 64 << 10;
+/// The prefix of the lines that NovaCron writes to QEMU's log.
+const LOG_MARK: &str = "novacron: ";
+/// How often logs are trimmed. In between, the kernel bounds their size.
+const TRIM_EVERY: Duration = Duration::from_secs(2);
+/// How long QEMU may take to flush its disks and exit.
+const QUIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the kernel may take to tear down a killed process, including guest memory.
+const KILL_TIMEOUT: Duration = Duration::from_mins(1);
+
+/// Configuration of the QEMU driver.
+#[derive(Debug, Clone)]
+pub struct QemuConfig {
+    /// An absolute path. Each guest's files are stored in `run/<uid>/` below it.
+    pub data_dir: PathBuf,
+    /// A path, or a name to be found in `PATH`.
+    pub binary: PathBuf,
+    pub qemu_img: PathBuf,
+    /// Overrides the detected accelerator; for tests and for hosts where detection is wrong.
+    pub accelerator: Option<Accelerator>,
+    /// CPU features, by their QEMU names, that are hidden from all guests on this host.
+    pub cpu_without: Vec<String>,
+    /// Whether each guest runs as a dedicated user when this process is root.
+    pub own_users: bool,
+    /// The minimum number of bytes of serial log to retain. The log uses up to five times as much.
+    pub serial_history: u64,
+}
+
+impl QemuConfig {
+    pub fn new(data_dir: impl Into<PathBuf>) -> Self {
+        Self {
+            data_dir: data_dir.into(),
+            binary: "qemu-system-x86_64".into(),
+            qemu_img: "qemu-img".into(),
+            accelerator: None,
+            cpu_without: Vec::new(),
+            own_users: true,
+            serial_history: SERIAL_HISTORY,
+        }
+    }
+}
+
+pub struct QemuHypervisor {
+    shared: Arc<Shared>,
+    capabilities: Capabilities,
+    /// Why the CPU features available to guests could not be determined.
+    cpu_unknown: Option<String>,
+    /// Why guests run as root.
+    as_root: Option<&'static str>,
+    /// Stops the driver's tasks when the driver is dropped. Guests keep running.
+    _stop: DropGuard,
+}
+
+struct Shared {
+    config: QemuConfig,
+    accelerator: Accelerator,
+    /// See [`user`].
+    own_users: bool,
+    /// `<data>/run`.
+    runs: PathBuf,
+    cgroups: Cgroups,
+    /// The host's network links; `None` without the privileges to use bridges.
+    links: Option<Links>,
+    /// The maximum file size of the file system that holds `runs`. See [`log`].
+    largest_file: Option<u64>,
+    events: broadcast::Sender<GuestEvent>,
+    stop: CancellationToken,
+    guests: Mutex<BTreeMap<Uuid, Arc<Guest>>>,
+    /// Exit reasons of the processes that exited while this driver was running.
+    ends: Mutex<BTreeMap<Uuid, String>>,
+    /// Per-guest locks that serialize start and destroy.
+    gates: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
+}
+
+impl QemuHypervisor {
+    /// Finds QEMU, detects the accelerator and queries the available CPU features. The only
+    /// background task it starts trims logs.
+    pub async fn new(config: QemuConfig) -> Result<Self> {
+        if config.data_dir.to_str().is_none_or(|_| !config.data_dir.is_absolute()) {
+            return Err(Error::invalid(
+                "data_dir",
+                format!("{} is not absolute, or not UTF-8", config.data_dir.display()),
+            ));
+        }
+        let version = start::version(&config.binary).await?;
+        let (evident, evidence) = hardware::accelerator();
+        let (accelerator, reason) = match config.accelerator {
+            Some(wanted) if wanted != evident => (wanted, "set in the configuration".to_owned()),
+            _ => (evident, evidence),
+        };
+        let cpu = cpu::offer(&config.binary, accelerator, &config.cpu_without).await;
+        let runs = config.data_dir.join("run");
+        std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
+        let root = rustix::process::geteuid().is_root();
+        let as_root = user::obstacle(config.own_users, &version).filter(|_| root);
+        let stop = CancellationToken::new();
+        let shared = Arc::new(Shared {
+            accelerator,
+            own_users: root && as_root.is_none(),
+            cgroups: Cgroups::probe(),
+            links: open_links()?,
+            largest_file: log::largest_file(&runs),
+            runs,
+            config,
+            events: broadcast::channel(1024).0,
+            stop: stop.clone(),
+            guests: Mutex::default(),
+            ends: Mutex::default(),
+            gates: Mutex::default(),
+        });
+        tokio::spawn(stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))));
+        let bridges = shared.links.is_some().then_some(BRIDGES);
+        let faults = post_copy::is_allowed() && (!shared.own_users || user::handles_faults());
+        let post_copy = faults.then_some(POST_COPY);
+        let capabilities = Capabilities {
+            driver: DRIVER,
+            version,
+            accelerator: accelerator.as_str().to_owned(),
+            reason,
+            max_cpus: CPUS_MAX,
+            powers: POWERS.into_iter().chain(bridges).chain(post_copy).collect(),
+            lacks: vm_state::missing().chain((!tpm::is_installed()).then_some("tpm")).collect(),
+            cpu: cpu.as_ref().ok().cloned(),
+        };
+        Ok(Self { shared, capabilities, cpu_unknown: cpu.err(), as_root, _stop: stop.drop_guard() })
+    }
+
+    /// Warnings about this node's limitations, as sentences for users.
+    pub fn remarks(&self) -> Vec<String> {
+        let mut remarks = Vec::new();
+        remarks.extend(self.as_root.map(|why| format!("guests run as root: {why}")));
+        if self.shared.cgroups.is_empty() {
+            remarks.push(
+                "guests share the daemon's cgroup because it may not create others: a service \
+                 manager that kills the whole group also kills the guests"
+                    .to_owned(),
+            );
+        }
+        if self.shared.links.is_none() {
+            remarks.push(format!("{BRIDGES_NEED}: only user networks are available"));
+        }
+        if let Some(why) = &self.cpu_unknown {
+            remarks.push(format!(
+                "guests use the host CPU model and can live-migrate only to identical CPUs: {why}"
+            ));
+        }
+        if self.shared.largest_file.is_none() {
+            remarks.push(
+                "the data directory's file system has no maximum file size: guest serial logs can \
+                 grow without limit while the daemon is stopped"
+                    .to_owned(),
+            );
+        }
+        remarks
+    }
+
+    fn run_dir(&self, uid: Uuid) -> RunDir {
+        RunDir::new(&self.shared.runs, uid)
+    }
+
+    fn qemu_img_binary(&self) -> &Path {
+        &self.shared.config.qemu_img
+    }
+
+    /// The live guest of a handle.
+    fn guest(&self, handle: &Handle) -> Result<Arc<Guest>> {
+        self.shared.live(handle)?.ok_or_else(|| not_running(handle.uid))
+    }
+}
+
+#[async_trait]
+impl Hypervisor for QemuHypervisor {
+    fn capabilities(&self) -> &Capabilities {
+        &self.capabilities
+    }
+
+    async fn ensure(&self, machine: &Machine) -> Result<Handle> {
+        let gate = self.shared.gate(machine.uid);
+        let _turn = gate.lock().await;
+        if let Some(guest) = self.shared.find(machine.uid)? {
+            novacron_driver::same_epoch(&guest.handle, machine)?;
+            guest.limit_all(&machine.drives).await?;
+            return Ok(guest.handle.clone());
+        }
+        self.shared.start(machine).await
+    }
+
+    async fn observe(&self, handle: &Handle) -> Result<Observed> {
+        if let Some(guest) = self.shared.live(handle)? {
+            match guest.observe().await {
+                // The process exited during the query.
+                Err(_) if guest.gone.is_cancelled() => {}
+                observed => return observed,
+            }
+        }
+        let reason = self.shared.end_of(handle.uid, handle.boot_id == hardware::boot_id());
+        Ok(Observed::absent(reason))
+    }
+
+    async fn find(&self, uid: Uuid) -> Result<Option<Handle>> {
+        Ok(self.shared.find(uid)?.map(|guest| guest.handle.clone()))
+    }
+
+    async fn guests(&self) -> Result<Vec<Handle>> {
+        let runs = &self.shared.runs;
+        let listed = std::fs::read_dir(runs).map_err(|error| io_failed("list", runs, &error))?;
+        let uids = listed.flatten().filter_map(|run| run.file_name().to_str()?.parse().ok());
+        let guests = uids.filter_map(|uid| self.shared.find(uid).transpose());
+        guests.map(|guest| Ok(guest?.handle.clone())).collect()
+    }
+
+    async fn stop(&self, handle: &Handle, how: Stop) -> Result<()> {
+        let guest = self.guest(handle)?;
+        match how {
+            Stop::PowerButton => guest.call("system_powerdown", Value::Null).await.map(drop),
+            Stop::Agent => guest.agent_shutdown().await,
+        }
+    }
+
+    async fn destroy(&self, handle: &Handle) -> Result<()> {
+        let gate = self.shared.gate(handle.uid);
+        let _turn = gate.lock().await;
+        let Some(guest) = self.shared.live(handle)? else { return Ok(()) };
+        guest.end().await?;
+        guest.run.clear()
+    }
+
+    async fn inherit(&self, from: Uuid, to: Uuid) -> Result<()> {
+        let gate = self.shared.gate(to);
+        let _turn = gate.lock().await;
+        let keep = |uid| VmStateDir::new(&self.shared.config.data_dir, uid);
+        keep(to).inherit(&keep(from))
+    }
+
+    async fn forget(&self, uid: Uuid) -> Result<()> {
+        let gate = self.shared.gate(uid);
+        let _turn = gate.lock().await;
+        if self.shared.find(uid)?.is_some() {
+            return Err(still_runs(uid));
+        }
+        self.run_dir(uid).remove()?;
+        let keep = VmStateDir::new(&self.shared.config.data_dir, uid);
+        if keep.tpm_path().exists() {
+            tpm::end(&keep.tpm_path()).await?;
+        }
+        keep.remove()?;
+        lock(&self.shared.ends).remove(&uid);
+        lock(&self.shared.gates).remove(&uid);
+        Ok(())
+    }
+
+    async fn log(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>> {
+        let run = self.run_dir(uid);
+        let tail = qemu_log(&run, self.shared.largest_file).tail(limit);
+        tail.map_err(|error| io_failed("read QEMU's log in", run.path(), &error))
+    }
+
+    fn events(&self) -> BoxStream<'static, GuestEvent> {
+        novacron_driver::event_stream(self.shared.events.subscribe())
+    }
+
+    fn control(&self) -> Option<&dyn Control> {
+        Some(self)
+    }
+
+    fn serial(&self) -> Option<&dyn Serial> {
+        Some(self)
+    }
+
+    fn screen(&self) -> Option<&dyn Screen> {
+        Some(self)
+    }
+
+    fn guest_agent(&self) -> Option<&dyn Agent> {
+        Some(self)
+    }
+
+    fn snapshots(&self) -> Option<&dyn Snapshots> {
+        Some(self)
+    }
+
+    fn online_resize(&self) -> Option<&dyn OnlineResize> {
+        Some(self)
+    }
+
+    fn hotplug(&self) -> Option<&dyn Hotplug> {
+        Some(self)
+    }
+
+    fn freeze(&self) -> Option<&dyn Freeze> {
+        Some(self)
+    }
+
+    fn metrics(&self) -> Option<&dyn Metrics> {
+        Some(self)
+    }
+
+    fn migration(&self) -> Option<&dyn Migration> {
+        Some(self)
+    }
+
+    fn post_copy(&self) -> Option<&dyn PostCopy> {
+        self.capabilities.powers.contains(&POST_COPY).then_some(self)
+    }
+
+    fn bridges(&self) -> Option<&dyn Bridges> {
+        self.shared.links.as_ref().map(|_| self as &dyn Bridges)
+    }
+
+    fn affinity(&self) -> Option<&dyn Affinity> {
+        Some(self)
+    }
+}
+
+impl Shared {
+    fn serial_log(&self, run: &RunDir) -> Log {
+        Log::new(run.path(), "serial", self.config.serial_history, self.largest_file)
+    }
+
+    fn gate(&self, uid: Uuid) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(lock(&self.gates).entry(uid).or_default())
+    }
+
+    /// Returns the guest that matches this handle exactly, adopting it if needed.
+    fn live(self: &Arc<Self>, handle: &Handle) -> Result<Option<Arc<Guest>>> {
+        let mut guests = lock(&self.guests);
+        if let Some(guest) = guests.get(&handle.uid) {
+            return Ok((guest.handle == *handle).then(|| Arc::clone(guest)));
+        }
+        if handle.driver != DRIVER || handle.boot_id != hardware::boot_id() {
+            return Ok(None);
+        }
+        // Ignore handles of guests that belong to another data directory on this host.
+        if RunDir::new(&self.runs, handle.uid).read_pid()? != Some(handle.pid) {
+            return Ok(None);
+        }
+        let process = self.process(handle.uid, handle.pid)?;
+        let same = process.filter(|process| process.start_ticks == handle.start_ticks);
+        Ok(same.map(|process| self.take_over(&mut guests, handle.clone(), process)))
+    }
+
+    /// Returns the live guest of a VM, even if an earlier daemon started it.
+    fn find(self: &Arc<Self>, uid: Uuid) -> Result<Option<Arc<Guest>>> {
+        let mut guests = lock(&self.guests);
+        if let Some(guest) = guests.get(&uid) {
+            return Ok(Some(Arc::clone(guest)));
+        }
+        let run = RunDir::new(&self.runs, uid);
+        let (Some(pid), Some(epoch)) = (run.read_pid()?, run.read_epoch()?) else {
+            return Ok(None);
+        };
+        // The pid may have been reused by another process.
+        let process = self.process(uid, pid)?.filter(|it| it.mentions(&uid.to_string()));
+        Ok(process.map(|process| {
+            let handle = handle_of(uid, epoch, &process);
+            self.take_over(&mut guests, handle, process)
+        }))
+    }
+
+    /// Adopts a guest that an earlier daemon started and may not have moved into its cgroup.
+    fn take_over(
+        self: &Arc<Self>,
+        guests: &mut BTreeMap<Uuid, Arc<Guest>>,
+        handle: Handle,
+        process: Process,
+    ) -> Arc<Guest> {
+        let guest = self.adopt(guests, handle, process);
+        guest.thaw_if_marked(self.stop.clone());
+        self.admit(Arc::clone(&guest));
+        guest
+    }
+
+    /// Moves the guest into its own cgroup in the background.
+    fn admit(&self, guest: Arc<Guest>) {
+        let cgroups = self.cgroups.clone();
+        let (uid, pid) = (guest.handle.uid, guest.process.pid);
+        let tpm = VmStateDir::new(&self.config.data_dir, uid).tpm_path();
+        tokio::task::spawn_blocking(move || {
+            let lives = || !guest.gone.is_cancelled();
+            cgroups.admit(uid, pid, lives);
+            if tpm.exists() {
+                for pid in tpm::processes(&tpm) {
+                    cgroups.admit(uid, pid, lives);
+                }
+            }
+        });
+    }
+
+    fn process(&self, uid: Uuid, pid: u32) -> Result<Option<Process>> {
+        let run = RunDir::new(&self.runs, uid);
+        let failed = |error| io_failed("inspect the process of", run.path(), &error);
+        Process::open(pid).map_err(failed)
+    }
+
+    fn adopt(
+        self: &Arc<Self>,
+        guests: &mut BTreeMap<Uuid, Arc<Guest>>,
+        handle: Handle,
+        process: Process,
+    ) -> Arc<Guest> {
+        let uid = handle.uid;
+        let run = RunDir::new(&self.runs, uid);
+        let guest = Arc::new(Guest {
+            serial_log: self.serial_log(&run),
+            handle,
+            run,
+            process,
+            line: serial::SerialHub::default(),
+            qga: tokio::sync::Mutex::default(),
+            gone: CancellationToken::new(),
+            events: self.events.clone(),
+            link: tokio::sync::watch::channel(None).0,
+            agent: Mutex::default(),
+            counting: Arc::default(),
+        });
+        guests.insert(uid, Arc::clone(&guest));
+        guest.keep_linked(self.stop.clone());
+        let bury = reap(Arc::clone(self), Arc::clone(&guest));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(bury));
+        guest
+    }
+
+    /// Returns why a VM's process exited, if known.
+    fn end_of(&self, uid: Uuid, same_boot: bool) -> Option<String> {
+        if let Some(end) = lock(&self.ends).get(&uid) {
+            return Some(end.clone());
+        }
+        if !same_boot {
+            return Some("the node was rebooted".to_owned());
+        }
+        // A clean shutdown clears the directory.
+        let run = RunDir::new(&self.runs, uid);
+        run.read_epoch().ok()??;
+        Some(failure::of_run(None, &qemu_output(&run, self.largest_file, QEMU_LOG_KEEP)))
+    }
+}
+
+/// Waits for a guest to exit, removes it from the registry and emits an event.
+async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
+    let uid = guest.handle.uid;
+    let ended = guest.process.ended().await;
+    let output = qemu_output(&guest.run, shared.largest_file, 4096);
+    lock(&shared.ends).insert(uid, failure::of_run(ended.as_deref(), &output));
+    let mut guests = lock(&shared.guests);
+    if guests.get(&uid).is_some_and(|known| Arc::ptr_eq(known, &guest)) {
+        guests.remove(&uid);
+    }
+    drop(guests);
+    shared.cgroups.remove(uid);
+    guest.gone.cancel();
+    guest.emit("EXITED");
+}
+
+impl Guest {
+    /// Asks QEMU to quit, then kills it. Returns once it has exited.
+    async fn end(&self) -> Result<()> {
+        let quit = async {
+            let qmp = self.qmp_within(QUIT_TIMEOUT).await;
+            if let Ok(qmp) = qmp {
+                // The connection may close before the response arrives.
+                let _ = qmp.call("quit", Value::Null).await;
+                self.gone.cancelled().await;
+            }
+        };
+        // Either side of an unfinished post-copy has nothing to flush, and may block forever on the
+        // other side.
+        if !self.run.is_marked(Marker::Serving) && !self.run.is_marked(Marker::Partial) {
+            let _ = tokio::time::timeout(QUIT_TIMEOUT, quit).await;
+        }
+        if self.gone.is_cancelled() {
+            return Ok(());
+        }
+        let killed = self.process.kill();
+        killed.map_err(|error| {
+            Error::internal(format!("process {} cannot be killed: {error}", self.handle.pid))
+        })?;
+        let gone = tokio::time::timeout(KILL_TIMEOUT, self.gone.cancelled()).await;
+        gone.map_err(|_| {
+            Error::new(
+                novacron_model::Code::Timeout,
+                format!("process {} of guest {} does not exit", self.handle.pid, self.handle.uid),
+            )
+            .hint("check whether the storage that holds its disks hangs")
+        })
+    }
+}
+
+/// Opens the host's network links, if this process may use bridges.
+fn open_links() -> Result<Option<Links>> {
+    if network::privileges::missing_privilege().is_some() {
+        return Ok(None);
+    }
+    let opened = Links::new();
+    let failed =
+        |error| Error::unavailable(format!("cannot query the kernel's network links: {error}"));
+    opened.map(Some).map_err(failed)
+}
+
+fn handle_of(uid: Uuid, epoch: u64, process: &Process) -> Handle {
+    Handle {
+        driver: DRIVER.to_owned(),
+        uid,
+        epoch,
+        pid: process.pid,
+        start_ticks: process.start_ticks,
+        boot_id: hardware::boot_id(),
+    }
+}
+
+async fn trim_logs(shared: Arc<Shared>) {
+    loop {
+        tokio::time::sleep(TRIM_EVERY).await;
+        let guests: Vec<Arc<Guest>> = lock(&shared.guests).values().cloned().collect();
+        let limit = shared.largest_file;
+        let trim = move || {
+            for guest in guests {
+                for log in [&guest.serial_log, &qemu_log(&guest.run, limit)] {
+                    if let Err(error) = log.trim() {
+                        tracing::warn!(uid = %guest.handle.uid, %error, "cannot trim a log");
+                    }
+                }
+            }
+        };
+        // The task fails only by a panic, which has already been reported.
+        let _ = tokio::task::spawn_blocking(trim).await;
+    }
+}
+
+fn qemu_log(run: &RunDir, largest_file: Option<u64>) -> Log {
+    Log::new(run.path(), "qemu", QEMU_LOG_KEEP, largest_file)
+}
+
+/// The tail of QEMU's output since its last start.
+fn qemu_output(run: &RunDir, largest_file: Option<u64>, limit: u64) -> String {
+    let tail = qemu_log(run, largest_file).tail(limit).unwrap_or_default();
+    let text = String::from_utf8_lossy(&tail);
+    text.rsplit_once(LOG_MARK)
+        .map_or(&*text, |(_, since)| since.split_once('\n').map_or("", |(_, output)| output))
+        .to_owned()
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

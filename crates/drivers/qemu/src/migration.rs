@@ -1,0 +1,376 @@
+//! The `migration` capability. QEMU migrates through a socket in its own directory, which only the
+//! daemon can access.
+//!
+//! With a return path, the source completes only after the target has loaded everything. The source
+//! owns the disks until the target is resumed (`late-block-activate`).
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_model::compute::vm::{MigrationMethod, Passage};
+use novacron_model::units::Bytes;
+use novacron_model::{Code, Error, Result};
+use serde_json::{Value, json};
+use tokio::net::UnixListener;
+use tokio::time::{Instant, sleep, timeout};
+use uuid::Uuid;
+
+use super::guest::Guest;
+use super::mirror::Job;
+use super::run_dir::{Marker, io_failed};
+use super::{QemuHypervisor, oob_monitor};
+use novacron_driver::migration::halted_for_good;
+use novacron_driver::{
+    Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Streams, TransferState,
+};
+
+/// Effectively unlimited, in bytes per second. QEMU's default is meant for shared links.
+const BANDWIDTH: u64 = 100 << 30;
+/// How long a cancelled transfer may take to stop.
+pub(super) const CANCEL_TIMEOUT: Duration = Duration::from_secs(30);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(10);
+/// After this many pre-copy passes, the downtime limit is raised to its maximum.
+const SHORT_PASSES: u64 = 5;
+/// Pages sampled per GiB to measure the dirty rate (QEMU's maximum). Each is sampled twice.
+const SAMPLES: u64 = 4096;
+/// Short sampling periods, in milliseconds. A high rate is measured again over a longer period,
+/// because the guest may be dirtying the same pages repeatedly.
+const GLANCES: [u64; 2] = [50, 200];
+const WATCH: Duration = Duration::from_secs(1);
+const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Sampling is unreliable for smaller guests; they are assumed to dirty all their memory.
+const SAMPLED_FROM: u64 = 128 << 20;
+
+#[async_trait]
+impl Migration for QemuHypervisor {
+    async fn changes(&self, handle: &Handle, little: Bytes) -> Result<Bytes> {
+        let guest = self.guest(handle)?;
+        let size = guest.call("query-memory-size-summary", Value::Null).await?;
+        let size = size["base-memory"].as_u64().unwrap_or(0);
+        if size < SAMPLED_FROM {
+            return Ok(Bytes(size));
+        }
+        for glance in GLANCES.map(Duration::from_millis) {
+            let changes = guest.measure_dirty_rate_within(glance).await?;
+            if changes <= little {
+                return Ok(changes);
+            }
+        }
+        guest.measure_dirty_rate_within(WATCH).await
+    }
+
+    async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
+        self.guest(handle)?.mirror(id, path).await
+    }
+
+    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
+        self.guest(handle)?.export_disk(path).await
+    }
+
+    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams> {
+        let guest = self.guest(handle)?;
+        guest.check_as_started()?;
+        guest.run.mark_sending(sending.id, true)?;
+        let mirrors = guest.mirrors().await?;
+        guest.keep_in_sync(&mirrors).await;
+        let with_disks = !mirrors.is_empty();
+        let capabilities = [
+            ("return-path", true),
+            ("auto-converge", sending.slow_down),
+            ("pause-before-switchover", with_disks),
+            // The bitmaps of shared disks are handed over inside the disk files.
+            ("dirty-bitmaps", with_disks),
+        ];
+        let bandwidth = sending.bandwidth.map_or(BANDWIDTH, |most| most.0.min(BANDWIDTH));
+        let limits = json!({
+            "downtime-limit": millis(sending.pause),
+            "max-bandwidth": bandwidth,
+            "max-postcopy-bandwidth": bandwidth,
+        });
+        guest.set(sending.method, &capabilities, limits).await?;
+        let streams = guest.migrate(false).await?;
+        guest.run.mark_sending(sending.id, false)?;
+        let accompanied = guest.drive_migration(sending.longest_pause, with_disks);
+        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(accompanied));
+        Ok(streams)
+    }
+
+    async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
+        let guest = self.guest(handle)?;
+        guest.set(method, &[("late-block-activate", true)], json!({})).await?;
+        if method.post_copy {
+            guest.run.mark(Marker::Partial)?;
+            oob_monitor::open(&guest.run)?;
+        }
+        guest.call("migrate-incoming", json!({"uri": guest.run.memory_uri()})).await.map(drop)
+    }
+
+    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+        let guest = self.guest(handle)?;
+        let failed = |error| io_failed("connect to QEMU in", guest.run.path(), &error);
+        let stream = guest.run.connect(guest.run.memory()).await.map_err(failed)?;
+        // A symlink here could point to any socket on the host, whose server would trust the data
+        // as coming from root.
+        if stream.peer_cred().map_err(failed)?.pid() != i32::try_from(handle.pid).ok() {
+            return Err(Error::conflict(format!(
+                "the migration socket of guest {} belongs to another process",
+                handle.uid
+            )));
+        }
+        Ok(Box::new(stream))
+    }
+
+    async fn split(&self, handle: &Handle) -> Result<()> {
+        self.guest(handle)?.split().await
+    }
+
+    async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams> {
+        self.guest(handle)?.resume_post_copy().await
+    }
+
+    async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
+        let guest = self.guest(handle)?;
+        if guest.run.is_marked(Marker::Serving) {
+            return Err(halted_for_good(handle));
+        }
+        let asked = Instant::now();
+        loop {
+            let told = guest.call("query-migrate", Value::Null).await?;
+            let run_state = guest.run_state().await?;
+            if !is_active(&told, &run_state) {
+                guest.drop_mirrors().await?;
+                if run_state == "postmigrate" {
+                    guest.call("cont", Value::Null).await?;
+                    if paused {
+                        // Without the `cont` above, the paused guest could not be migrated again.
+                        guest.call("stop", Value::Null).await?;
+                    }
+                }
+                return Ok(());
+            }
+            if asked.elapsed() > CANCEL_TIMEOUT {
+                let message = format!("guest {} is still being migrated", handle.uid);
+                return Err(Error::new(Code::Timeout, message));
+            }
+            guest.call("migrate_cancel", Value::Null).await?;
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+impl Guest {
+    /// Starts an outgoing migration or, with `resume`, recovers a post-copy.
+    pub(super) async fn migrate(&self, resume: bool) -> Result<Streams> {
+        let listener = self.run.listen_for_memory()?;
+        let listener =
+            listener.set_nonblocking(true).and_then(|()| UnixListener::from_std(listener));
+        let listener = listener.map_err(|error| io_failed("listen in", self.run.path(), &error))?;
+        self.call("migrate", json!({"uri": self.run.memory_uri(), "resume": resume})).await?;
+        // If `accept` fails, the listener and the stream are closed, and QEMU reports the error.
+        Ok(Box::pin(futures::stream::unfold(listener, async |listener| {
+            let stream: Box<dyn Duplex> = Box::new(listener.accept().await.ok()?.0);
+            Some((stream, listener))
+        })))
+    }
+
+    /// Drives a transfer to completion. A memory-only transfer also completes without this task.
+    async fn drive_migration(self: Arc<Self>, longest_pause: Duration, with_disks: bool) {
+        let Err(error) = self.try_drive_migration(longest_pause).await else { return };
+        if !with_disks {
+            return;
+        }
+        // If the cancel fails, the process has exited or the caller will roll the migration back.
+        if self.call("migrate_cancel", Value::Null).await.is_ok() {
+            tracing::warn!(uid = %self.handle.uid, %error, "migration cancelled");
+        }
+    }
+
+    async fn try_drive_migration(&self, longest_pause: Duration) -> Result<()> {
+        let mut events = self.events.subscribe();
+        let mut pauses_shortly = true;
+        loop {
+            let told = self.call("query-migrate", Value::Null).await?;
+            let passes = told["ram"]["dirty-sync-count"].as_u64().unwrap_or(0);
+            match told["status"].as_str() {
+                Some("pre-switchover") => {
+                    // The disks must be consistent with the last of the memory.
+                    self.complete_mirrors().await?;
+                    let from = json!({"state": "pre-switchover"});
+                    return self.call("migrate-continue", from).await.map(drop);
+                }
+                None | Some("none" | "completed" | "failed" | "cancelled") => return Ok(()),
+                Some(status) if status.starts_with("postcopy") => return Ok(()),
+                // The dirty rate is higher than was measured.
+                Some(_) if pauses_shortly && passes > SHORT_PASSES => {
+                    let limit = json!({"downtime-limit": millis(longest_pause)});
+                    self.call("migrate-set-parameters", limit).await?;
+                    pauses_shortly = false;
+                }
+                // An event signals the next step; the timeout covers a missed event.
+                Some(_) => drop(timeout(POLL_INTERVAL * 10, events.recv()).await),
+            }
+        }
+    }
+
+    /// Measures the dirty rate in bytes per second from two samples taken `time` apart.
+    async fn measure_dirty_rate_within(&self, time: Duration) -> Result<Bytes> {
+        let precise = json!({
+            "calc-time": millis(time), "calc-time-unit": "millisecond", "sample-pages": SAMPLES,
+        });
+        if self.call("calc-dirty-rate", precise).await.is_err() {
+            // QEMU before 8.2 supports only whole seconds. The call is rejected while another
+            // measurement is running, whose result serves just as well.
+            let whole = json!({"calc-time": 1, "sample-pages": SAMPLES});
+            let _ = self.call("calc-dirty-rate", whole).await;
+        }
+        let asked = Instant::now();
+        sleep(time).await;
+        while asked.elapsed() < SAMPLE_TIMEOUT {
+            let told = self.call("query-dirty-rate", Value::Null).await?;
+            if let (Some("measured"), Some(mebibytes)) =
+                (told["status"].as_str(), told["dirty-rate"].as_u64())
+            {
+                return Ok(Bytes::mib(mebibytes));
+            }
+            sleep(POLL_INTERVAL / 4).await;
+        }
+        Err(Error::new(Code::Timeout, "QEMU did not report the guest's dirty rate"))
+    }
+
+    /// Fails if disks were hotplugged, because source and target need the same device layout.
+    pub(super) fn check_as_started(&self) -> Result<()> {
+        if self.run.is_marked(Marker::Rebuilt) {
+            let message = "the guest's disks have changed since it was started";
+            return Err(Error::unsupported(message).hint("restart the VM, then migrate it"));
+        }
+        Ok(())
+    }
+
+    /// Sets every option of the method, because QEMU retains those of an earlier incoming
+    /// migration.
+    async fn set(
+        &self,
+        method: MigrationMethod,
+        more: &[(&str, bool)],
+        mut parameters: Value,
+    ) -> Result<()> {
+        let own = [
+            ("events", true),
+            ("multifd", method.channels > 0),
+            ("postcopy-ram", method.post_copy),
+            // Pages that the guest is blocked on must not queue behind the background transfer.
+            ("postcopy-preempt", method.post_copy),
+        ];
+        let each = |(name, on): &(&str, bool)| json!({"capability": name, "state": on});
+        let capabilities: Vec<Value> = own.iter().chain(more).map(each).collect();
+        self.call("migrate-set-capabilities", json!({"capabilities": capabilities})).await?;
+        parameters["multifd-channels"] = method.channels.max(1).into();
+        parameters["multifd-compression"] = if method.compressed { "zstd" } else { "none" }.into();
+        self.call("migrate-set-parameters", parameters).await.map(drop)
+    }
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Whether a migration is active. `told` must be queried before `run_state`: the guest reaches its
+/// final run state shortly after the transfer completes.
+fn is_active(told: &Value, run_state: &str) -> bool {
+    match told["status"].as_str() {
+        None | Some("none" | "failed" | "cancelled") => false,
+        Some("completed") => run_state == "finish-migrate",
+        Some(_) => true,
+    }
+}
+
+/// Computes migration progress from `query-migrate` and the disk mirror jobs. Pure.
+pub(super) fn transfer(
+    (id, yet): (Uuid, bool),
+    told: &Value,
+    run_state: &str,
+    mirrors: &[Job],
+) -> MigrationProgress {
+    let number = |value: &Value| value.as_u64().unwrap_or(0);
+    let sum = |bytes: fn(&Job) -> Bytes| Bytes(mirrors.iter().map(|job| bytes(job).0).sum());
+    let lost = mirrors.iter().find_map(|job| job.error.as_ref());
+    let state = match told["status"].as_str() {
+        Some(status) if status.starts_with("postcopy") => {
+            TransferState::PostCopy { broken: status == "postcopy-paused" }
+        }
+        _ if let Some(why) = lost => {
+            TransferState::Failed(format!("a disk could not be copied: {why}"))
+        }
+        _ if is_active(told, run_state) => TransferState::Active,
+        Some("completed") if run_state == "postmigrate" => TransferState::Done,
+        _ if yet => TransferState::Disks { alike: mirrors.iter().all(|job| job.ready) },
+        _ => {
+            let why = told["error-desc"].as_str().unwrap_or("the transfer was interrupted");
+            TransferState::Failed(why.to_owned())
+        }
+    };
+    if let TransferState::Disks { .. } = state {
+        let (bytes, total) = (sum(|job| job.done), sum(|job| job.total));
+        let (passage, left) =
+            (Passage { bytes, ..Passage::default() }, Bytes(total.0.saturating_sub(bytes.0)));
+        return MigrationProgress { id, state, passage, left, mirrors: mirrors.len() };
+    }
+    let ram = &told["ram"];
+    let passage = Passage {
+        total_ms: number(&told["total-time"]),
+        downtime_ms: number(&told["downtime"]),
+        bytes: Bytes(number(&ram["transferred"])),
+        passes: number(&ram["dirty-sync-count"]),
+    };
+    MigrationProgress {
+        id,
+        state,
+        passage,
+        left: Bytes(number(&ram["remaining"])),
+        mirrors: mirrors.len(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(status: &str, run_state: &str) -> TransferState {
+        transfer((Uuid::nil(), false), &json!({"status": status}), run_state, &[]).state
+    }
+
+    #[test]
+    fn disks_are_alike_before_memory_goes() {
+        let job = |status: &str, error: Option<&str>| {
+            Job::of(&json!({"id": "mirror-disk0", "status": status, "error": error}))
+        };
+        let state = |status: &str, jobs: &[Job]| {
+            // The status is left over from an earlier migration that was rolled back.
+            transfer((Uuid::nil(), true), &json!({"status": status}), "running", jobs).state
+        };
+        let [copying, ready] = ["running", "ready"].map(|status| job(status, None));
+        let jobs = [ready, copying];
+        assert_eq!(state("cancelled", &jobs), TransferState::Disks { alike: false });
+        assert_eq!(state("completed", &jobs[..1]), TransferState::Disks { alike: true });
+        assert_eq!(state("active", &jobs[..1]), TransferState::Active);
+        let full = [job("concluded", Some("No space left on device"))];
+        for status in ["none", "active"] {
+            assert!(matches!(state(status, &full), TransferState::Failed(_)));
+        }
+    }
+
+    #[test]
+    fn a_guest_is_sent_only_when_it_cannot_go_on_by_itself() {
+        assert_eq!(state("active", "running"), TransferState::Active);
+        assert_eq!(state("device", "finish-migrate"), TransferState::Active);
+        assert_eq!(state("completed", "finish-migrate"), TransferState::Active, "not quite");
+        assert_eq!(state("completed", "postmigrate"), TransferState::Done);
+        for taken_back in ["running", "paused"] {
+            assert!(matches!(state("completed", taken_back), TransferState::Failed(_)));
+        }
+        assert!(matches!(state("cancelled", "running"), TransferState::Failed(_)));
+        assert!(matches!(state("none", "running"), TransferState::Failed(_)), "never begun");
+    }
+}

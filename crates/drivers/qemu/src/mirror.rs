@@ -1,0 +1,195 @@
+//! Storage migration: mirrors a guest's disks over NBD to the empty disks of the target process.
+//!
+//! ```text
+//!  source  mirror: NBD client ─ mirror job ─ ready … guest pauses ─▶ job ends ─▶ last memory
+//!                       │
+//!  target  lend:   NBD server for the disk … … … … … … … … … … … … … closed ─▶ guest runs
+//! ```
+//!
+//! During the initial copy, the guest writes at full speed. After that, each write goes to both
+//! sides, so that almost nothing remains to copy during the downtime.
+
+use std::os::fd::AsFd;
+use std::path::Path;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use novacron_model::{Bytes, Code, Error, Result};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+use uuid::Uuid;
+
+use super::guest::Guest;
+use super::migration::{CANCEL_TIMEOUT, POLL_INTERVAL};
+use super::run_dir::DISKS;
+use novacron_driver::{Duplex, Mirror};
+
+/// The prefix of job ids and NBD node names; the disk's own node name follows it.
+const MIRROR: &str = "mirror-";
+/// How long the last writes may take to reach the target.
+const LAST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
+
+/// A job that copies a disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Job {
+    id: String,
+    pub ready: bool,
+    over: bool,
+    pub done: Bytes,
+    pub total: Bytes,
+    /// The error, if the job failed.
+    pub error: Option<String>,
+}
+
+impl Guest {
+    /// Starts mirroring a disk. Both sides identify it by its node name: the processes have the
+    /// same disks in the same order, which memory migration requires anyway.
+    pub(super) async fn mirror(self: &Arc<Self>, id: Uuid, path: &Path) -> Result<Mirror> {
+        self.check_as_started()?;
+        self.run.mark_sending(id, true)?;
+        let node = self.disk_over(path).await?;
+        let (line, socket) = self.give_socket("mirror").await?;
+        let guest = Arc::clone(self);
+        let begun = async move { guest.begin_mirror(&node, &socket).await };
+        Ok(Mirror { line: Box::new(line), begun: begun.boxed() })
+    }
+
+    async fn begin_mirror(&self, node: &str, socket: &str) -> Result<()> {
+        let name = format!("{MIRROR}{node}");
+        let server = json!({"type": "fd", "str": socket});
+        let there = json!({"driver": "nbd", "node-name": name, "server": server, "export": node});
+        self.call_on_socket(socket, "blockdev-add", there).await?;
+        // Copy only the top layer: the target has the same backing image, if there is one.
+        let job = json!({
+            "job-id": name, "device": node, "target": name, "sync": "top", "auto-dismiss": false,
+        });
+        self.call("blockdev-mirror", job).await.map(drop)
+    }
+
+    pub(super) async fn mirrors(&self) -> Result<Vec<Job>> {
+        let jobs = self.call("query-jobs", Value::Null).await?;
+        Ok(jobs.as_array().into_iter().flatten().filter_map(job).collect())
+    }
+
+    /// Switches the mirrors to synchronous writes, if this QEMU supports it.
+    pub(super) async fn keep_in_sync(&self, mirrors: &[Job]) {
+        for job in mirrors {
+            let change = json!({"id": job.id, "type": "mirror", "copy-mode": "write-blocking"});
+            if let Err(error) = self.call("block-job-change", change).await {
+                tracing::debug!(uid = %self.handle.uid, %error, "the mirror stays asynchronous");
+            }
+        }
+    }
+
+    /// Brings the disks to the same state on both sides. Call it while the guest is paused for
+    /// switchover; the final memory transfer may continue afterwards.
+    pub(super) async fn complete_mirrors(&self) -> Result<()> {
+        for job in self.mirrors().await? {
+            // Cancelling a ready job completes it once both sides are in sync and flushed.
+            self.call("block-job-cancel", json!({"device": job.id})).await?;
+        }
+        self.await_mirrors(|job| job.over).await?;
+        self.drop_mirrors().await
+    }
+
+    /// Waits for the last writes of a paused guest to be mirrored.
+    pub(super) async fn await_mirrors(&self, reached: fn(&Job) -> bool) -> Result<()> {
+        let asked = Instant::now();
+        loop {
+            let jobs = self.mirrors().await?;
+            if let Some(why) = jobs.iter().find_map(|job| job.error.clone()) {
+                return Err(Error::unavailable(why));
+            }
+            if jobs.iter().all(reached) {
+                return Ok(());
+            }
+            if asked.elapsed() > LAST_TIMEOUT {
+                return Err(Error::new(Code::Timeout, "timed out mirroring the last writes"));
+            }
+            sleep(POLL_INTERVAL / 10).await;
+        }
+    }
+
+    /// Cancels and removes all mirror jobs, in any state.
+    pub(super) async fn drop_mirrors(&self) -> Result<()> {
+        let asked = Instant::now();
+        loop {
+            let jobs = self.mirrors().await?;
+            for job in &jobs {
+                let verb = if job.over { "job-dismiss" } else { "job-cancel" };
+                // The job may have changed state in the meantime.
+                let _ = self.call(verb, json!({"id": job.id})).await;
+            }
+            if jobs.iter().all(|job| job.over) {
+                break;
+            }
+            if asked.elapsed() > CANCEL_TIMEOUT {
+                let message = format!("disks of guest {} are still being copied", self.handle.uid);
+                return Err(Error::new(Code::Timeout, message));
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        let nodes = self.block_nodes().await?;
+        let names = nodes.iter().filter_map(|node| node["node-name"].as_str());
+        for name in names.filter(|name| name.starts_with(MIRROR)) {
+            self.call("blockdev-del", json!({"node-name": name})).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn export_disk(&self, path: &Path) -> Result<Box<dyn Duplex>> {
+        let node = self.disk_over(path).await?;
+        if !self.run.has(DISKS) {
+            let socket = self.run.listen(DISKS)?;
+            let name = self.pass_socket("disks", socket.as_fd()).await?;
+            let address = json!({"type": "fd", "data": {"str": name}});
+            self.call_on_socket(&name, "nbd-server-start", json!({"addr": address})).await?;
+        }
+        let export = json!({
+            "type": "nbd", "id": node, "node-name": node, "name": node, "writable": true,
+        });
+        self.call("block-export-add", export).await?;
+        let line = self.run.connect(DISKS).await.map_err(|error| {
+            Error::unavailable(format!("cannot connect to QEMU's disk export: {error}"))
+        })?;
+        Ok(Box::new(line))
+    }
+
+    /// Stops the NBD server, so that only the guest writes to its disks.
+    pub(super) async fn stop_nbd_server(&self) -> Result<()> {
+        if !self.run.has(DISKS) {
+            return Ok(());
+        }
+        match self.call("nbd-server-stop", Value::Null).await {
+            // An earlier daemon may have died just after stopping the server.
+            Err(error) if !error.message.contains("not running") => Err(error),
+            _ => self.run.remove_socket(DISKS),
+        }
+    }
+
+    async fn disk_over(&self, path: &Path) -> Result<String> {
+        let missing =
+            || Error::conflict(format!("guest {} has no disk {}", self.handle.uid, path.display()));
+        self.node_at(path).await?.ok_or_else(missing)
+    }
+}
+
+fn job(told: &Value) -> Option<Job> {
+    let id = told["id"].as_str().filter(|id| id.starts_with(MIRROR))?.to_owned();
+    let (status, number) = (told["status"].as_str(), |name: &str| told[name].as_u64().unwrap_or(0));
+    Some(Job {
+        id,
+        ready: status == Some("ready"),
+        over: status == Some("concluded"),
+        done: Bytes(number("current-progress")),
+        total: Bytes(number("total-progress")),
+        error: told["error"].as_str().map(str::to_owned),
+    })
+}
+
+#[cfg(test)]
+impl Job {
+    pub(super) fn of(told: &Value) -> Self {
+        job(told).unwrap()
+    }
+}

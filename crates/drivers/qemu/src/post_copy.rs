@@ -1,0 +1,116 @@
+//! Post-copy migration. The source process is paused permanently and serves memory; the target runs
+//! the guest and blocks on each missing page.
+//!
+//! Any thread of the target may block, including the one that serves QMP. While the stream is
+//! broken, the driver therefore does not wait for QMP, and uses [`oob_monitor`] to make the target
+//! listen for a new stream.
+
+use std::os::fd::{FromRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_model::{Error, Result};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::guest::Guest;
+use super::migration::POLL_INTERVAL;
+use super::run_dir::Marker;
+use super::{QemuHypervisor, oob_monitor};
+use novacron_driver::{Handle, Observed, Phase, PostCopy, Streams};
+
+/// A process that takes longer than this to respond is assumed to be blocked on a page.
+const ANSWER: Duration = Duration::from_secs(1);
+
+/// Whether this daemon's processes may use userfaultfd, by either method that QEMU tries: the
+/// system call or the device.
+pub(super) fn is_allowed() -> bool {
+    // SAFETY: the call takes only flags.
+    let made = unsafe { libc::syscall(libc::SYS_userfaultfd, libc::O_CLOEXEC) };
+    let made = RawFd::try_from(made).ok().filter(|fd| *fd >= 0);
+    // SAFETY: the descriptor is new and has no other owner.
+    let made = made.map(|fd| unsafe { OwnedFd::from_raw_fd(fd) });
+    made.is_some()
+        || std::fs::File::options().read(true).write(true).open("/dev/userfaultfd").is_ok()
+}
+
+#[async_trait]
+impl PostCopy for QemuHypervisor {
+    async fn recover_post_copy(&self, handle: &Handle) -> Result<()> {
+        let run = &self.guest(handle)?.run;
+        run.remove_socket(run.memory())?;
+        oob_monitor::order(run, "migrate-recover", &json!({"uri": run.memory_uri()}))?;
+        let listens = async {
+            while !run.has(run.memory()) {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        let deaf =
+            |_| Error::unavailable(format!("guest {} is not listening for a stream", handle.uid));
+        timeout(ANSWER, listens).await.map_err(deaf)
+    }
+}
+
+impl Guest {
+    /// Switches to post-copy. The guest is paused here, not by QEMU's post-copy code: if the stream
+    /// breaks after its last byte, QEMU 10.0 resumes a guest that it paused itself, even though the
+    /// target is running.
+    pub(super) async fn split(&self) -> Result<()> {
+        let ran = self.run_state().await? == "running";
+        self.call("stop", Value::Null).await?;
+        // Sync the disks first, while a disk failure can still abort the migration safely.
+        let alike = self.await_mirrors(|job| job.done >= job.total).await;
+        let told = self.call("query-migrate", Value::Null).await?;
+        if self.run_state().await? != "paused" {
+            // QEMU has already reached the final pre-copy pass.
+            return Ok(());
+        }
+        let marked = match told["status"].as_str() {
+            Some("setup" | "active") => {
+                alike.and_then(|()| self.run.mark(Marker::Serving)).map(|()| true)
+            }
+            _ => Ok(false),
+        };
+        if marked == Ok(true) {
+            self.call("migrate-start-postcopy", Value::Null).await?;
+        } else if ran {
+            self.call("cont", Value::Null).await?;
+        }
+        marked.map(drop)
+    }
+
+    pub(super) async fn resume_post_copy(&self) -> Result<Streams> {
+        let (streams, asked) = (self.migrate(true).await?, Instant::now());
+        // Before 9.1, QEMU reports the streams as broken until it has opened the first one.
+        while asked.elapsed() < ANSWER
+            && self.call("query-migrate", Value::Null).await?["status"] == "postcopy-paused"
+        {
+            sleep(POLL_INTERVAL).await;
+        }
+        Ok(streams)
+    }
+
+    pub(super) async fn observe_partial(self: &Arc<Self>) -> Result<Observed> {
+        let asked = async {
+            // The run state is `running` even when the source is lost.
+            let partial = self.call("query-migrate", Value::Null).await?["status"] != "completed";
+            let observed = Observed { partial, ..self.ask().await? };
+            if !partial {
+                self.run.remove_mark(Marker::Partial);
+            }
+            Ok(observed)
+        };
+        timeout(ANSWER, asked).await.unwrap_or_else(|_| {
+            let (phase, started) = (Phase::Arriving, self.run.started());
+            Ok(Observed {
+                phase,
+                started,
+                reason: None,
+                agent: None,
+                transfer: None,
+                partial: true,
+            })
+        })
+    }
+}

@@ -1,0 +1,78 @@
+//! Pure functions that map QEMU's run states (`query-status`) to phases.
+
+use serde_json::Value;
+
+use novacron_driver::Phase;
+
+/// Maps a run state to a phase and an optional explanation. Unlisted states (saving, loading) pause
+/// the guest briefly and do not count as a crash.
+pub(super) fn phase(run_state: &str) -> (Phase, Option<&'static str>) {
+    match run_state {
+        "running" => (Phase::Running, None),
+        "suspended" => (Phase::Running, Some("the guest is suspended")),
+        "io-error" => (Phase::PausedOnIoError, None),
+        "shutdown" => (Phase::ShutDown, Some("the guest powered itself off")),
+        "guest-panicked" => (Phase::Crashed, Some("the guest's kernel panicked")),
+        "internal-error" => (Phase::Crashed, Some("QEMU stopped on an internal error")),
+        "watchdog" => (Phase::Crashed, Some("the guest's watchdog expired")),
+        "inmigrate" => (Phase::Arriving, None),
+        "postmigrate" => (Phase::Sent, Some("the guest was migrated to another node")),
+        _ => (Phase::Paused, None),
+    }
+}
+
+/// Explains a pause on an I/O error from each device's `io-status` in `query-block`.
+pub(super) fn io_error(blocks: &Value) -> String {
+    let devices = blocks.as_array().map_or(&[][..], Vec::as_slice);
+    let full = devices.iter().any(|device| device["io-status"] == "nospace");
+    if full {
+        "paused: the disk under a volume is full; free space, then resume".to_owned()
+    } else {
+        "paused: a volume could not be written; check its disk, then resume".to_owned()
+    }
+}
+
+/// Whether a QMP event may change the guest's observed state.
+pub(super) fn is_telling(event: &str) -> bool {
+    matches!(
+        event,
+        "SHUTDOWN"
+            | "POWERDOWN"
+            | "RESET"
+            | "STOP"
+            | "RESUME"
+            | "SUSPEND"
+            | "WAKEUP"
+            | "BLOCK_IO_ERROR"
+            | "BLOCK_IMAGE_CORRUPTED"
+            | "GUEST_PANICKED"
+            | "GUEST_CRASHLOADED"
+            | "WATCHDOG"
+            | "MEMORY_FAILURE"
+            | "DEVICE_DELETED"
+            | "DEVICE_TRAY_MOVED"
+            | "MIGRATION"
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_shutdown_an_io_error_and_a_pause_differ() {
+        let phases = ["shutdown", "io-error", "paused", "prelaunch"].map(|state| phase(state).0);
+        let wanted = [Phase::ShutDown, Phase::PausedOnIoError, Phase::Paused, Phase::Paused];
+        assert_eq!(phases, wanted);
+    }
+
+    #[test]
+    fn a_full_disk_is_told_from_a_broken_one() {
+        let full = json!([{"io-status": "ok"}, {"io-status": "nospace"}]);
+        assert!(io_error(&full).contains("full"));
+        assert!(!io_error(&json!([{"io-status": "failed"}])).contains("full"));
+        assert!(!io_error(&json!(null)).contains("full"));
+    }
+}

@@ -1,0 +1,20 @@
+//! The guest's graphical console. One end of a socket pair is passed to QEMU's VNC server over QMP.
+//! No socket listens, so no one else can connect.
+
+use async_trait::async_trait;
+use novacron_model::Result;
+use serde_json::json;
+
+use super::QemuHypervisor;
+use novacron_driver::{Duplex, Handle, Screen};
+
+#[async_trait]
+impl Screen for QemuHypervisor {
+    async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+        let guest = self.guest(handle)?;
+        let (ours, name) = guest.give_socket("screen").await?;
+        let client = json!({"protocol": "vnc", "fdname": name, "skipauth": true});
+        guest.call_on_socket(&name, "add_client", client).await?;
+        Ok(Box::new(ours))
+    }
+}

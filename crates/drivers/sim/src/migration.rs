@@ -1,0 +1,316 @@
+//! The `migration` capability of simulated guests. Their in-memory state is transferred in about
+//! the time that a fast network would take. The transfer belongs to the world, not to the daemon,
+//! which may die meanwhile.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_model::compute::vm::{MigrationMethod, Passage};
+use novacron_model::{Bytes, Error, Result};
+use serde::{Deserialize, Serialize};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
+use tokio::time::sleep;
+use uuid::Uuid;
+
+use super::{SimHypervisor, SimWorld};
+use novacron_driver::migration::halted_for_good;
+use novacron_driver::{
+    Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Phase, PostCopy,
+    Streams, TransferState,
+};
+
+const PIPE: usize = 64 << 10;
+/// Memory is sent in this many parts, each of which takes `PART_MS` per GiB of guest memory.
+const PARTS: u64 = 16;
+const PART_MS: u64 = 20;
+/// One in this many bytes counts against the bandwidth limit; the rest are zeros.
+const FILLED: u64 = 64;
+/// The target's acknowledgement that it has received everything.
+const ACK: u8 = 1;
+const STATE_BYTES_MAX: u32 = 64 << 20;
+
+/// A message in the migration stream.
+#[derive(Serialize, Deserialize)]
+enum Piece {
+    /// Represents a part of the memory.
+    Part,
+    /// Post-copy: the guest state, sent ahead so that the guest can run while more parts follow.
+    Early(GuestState),
+    /// The final message, with the guest state unless it was sent ahead.
+    Last(Option<GuestState>),
+}
+
+/// An outgoing migration.
+struct Outgoing {
+    world: SimWorld,
+    handle: Handle,
+    id: Uuid,
+    /// The phase to restore if the migration fails.
+    was: Phase,
+    bandwidth: Option<Bytes>,
+}
+
+/// The guest state that a migration transfers.
+#[derive(Serialize, Deserialize)]
+struct GuestState {
+    booted: bool,
+    typed: Vec<u8>,
+    files: Vec<(PathBuf, Vec<u8>)>,
+}
+
+#[async_trait]
+impl Migration for SimHypervisor {
+    async fn changes(&self, handle: &Handle, _little: Bytes) -> Result<Bytes> {
+        self.latency().await;
+        // Simulated guests are idle.
+        self.world.change_quietly(handle, |_| Ok(Bytes(0)))
+    }
+
+    async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
+        self.latency().await;
+        self.world.mirror(handle, id, path)
+    }
+
+    async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
+        self.latency().await;
+        self.world.export_disk(handle, path)
+    }
+
+    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams> {
+        self.latency().await;
+        let MigrationParams { id, bandwidth, .. } = *sending;
+        let was = self.world.change_quietly(handle, |guest| {
+            if !matches!(guest.phase, Phase::Running | Phase::Paused) {
+                return Err(guest.halted("cannot be migrated"));
+            }
+            let (state, left) = (TransferState::Active, guest.memory);
+            let passage = Passage { passes: 1, ..Passage::default() };
+            guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
+            Ok(guest.phase)
+        })?;
+        let (world, handle) = (self.world.clone(), handle.clone());
+        Ok(Outgoing { world, handle, id, was, bandwidth }.begin())
+    }
+
+    async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
+        self.latency().await;
+        self.world.change_quietly(handle, |guest| {
+            if guest.phase != Phase::Arriving {
+                return Err(guest.halted("is not a migration target"));
+            }
+            guest.partial = method.post_copy;
+            Ok(())
+        })
+    }
+
+    async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
+        self.world.check_lacks(handle)?;
+        let (ours, theirs) = tokio::io::duplex(PIPE);
+        let (world, handle) = (self.world.clone(), handle.clone());
+        tokio::spawn(async move {
+            let broke = world.take_in(&handle, theirs).await.is_err();
+            if broke && world.observe(&handle).phase == Phase::Arriving {
+                world.kill(&handle);
+            }
+        });
+        Ok(Box::new(ours))
+    }
+
+    async fn split(&self, handle: &Handle) -> Result<()> {
+        self.latency().await;
+        self.world.change(handle, "STOP", |guest| {
+            let goes =
+                |it: &MigrationProgress| it.state == TransferState::Active && it.left > Bytes(0);
+            let halts = guest.transfer.as_ref().is_some_and(goes);
+            if halts {
+                guest.phase = Phase::Serving;
+            }
+            Ok(halts)
+        })
+    }
+
+    async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams> {
+        self.latency().await;
+        let id = self.world.change_quietly(handle, |guest| match &mut guest.transfer {
+            Some(MigrationProgress { id, state: TransferState::PostCopy { broken }, .. })
+                if *broken =>
+            {
+                *broken = false;
+                Ok(*id)
+            }
+            _ => Err(Error::conflict("no stream has broken")),
+        })?;
+        let (world, handle) = (self.world.clone(), handle.clone());
+        Ok(Outgoing { world, handle, id, was: Phase::Serving, bandwidth: None }.begin())
+    }
+
+    async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
+        self.latency().await;
+        self.world.drop_mirrors(handle)?;
+        self.world.change(handle, "RESUME", |guest| {
+            if guest.phase == Phase::Serving {
+                return Err(halted_for_good(handle));
+            }
+            if let Some(transfer) = &mut guest.transfer
+                && guest.phase != Phase::ShutDown
+                && !matches!(transfer.state, TransferState::Failed(_))
+            {
+                transfer.state = TransferState::Failed("the migration was rolled back".to_owned());
+                guest.phase = if paused { Phase::Paused } else { Phase::Running };
+                return Ok(true);
+            }
+            Ok(false)
+        })
+    }
+}
+
+#[async_trait]
+impl PostCopy for SimHypervisor {
+    async fn recover_post_copy(&self, handle: &Handle) -> Result<()> {
+        self.latency().await;
+        self.world.check_lacks(handle)
+    }
+}
+
+impl Piece {
+    async fn write(&self, to: &mut DuplexStream) -> Result<()> {
+        let packed = serde_json::to_vec(self).map_err(broken)?;
+        to.write_u32(u32::try_from(packed.len()).map_err(broken)?).await.map_err(broken)?;
+        to.write_all(&packed).await.map_err(broken)
+    }
+
+    async fn read(from: &mut DuplexStream) -> Result<Self> {
+        let length = from.read_u32().await.map_err(broken)?.min(STATE_BYTES_MAX);
+        let mut packed = vec![0; usize::try_from(length).unwrap_or(0)];
+        from.read_exact(&mut packed).await.map_err(broken)?;
+        serde_json::from_slice(&packed).map_err(broken)
+    }
+}
+
+impl Outgoing {
+    fn begin(self) -> Streams {
+        let (ours, theirs) = tokio::io::duplex(PIPE);
+        tokio::spawn(async move {
+            let sent = self.send(theirs).await;
+            self.settle(sent.err());
+        });
+        Box::pin(futures::stream::iter([Box::new(ours) as Box<dyn Duplex>]))
+    }
+
+    /// Sends memory until the target acknowledges all of it.
+    async fn send(&self, mut to: DuplexStream) -> Result<()> {
+        let memory = self.world.change_quietly(&self.handle, |guest| Ok(guest.memory.0))?;
+        let part = memory.div_ceil(PARTS);
+        let limited = self.bandwidth.map_or(0, |most| part / FILLED * 1000 / most.0.max(1));
+        let millis = (PART_MS * (memory / Bytes::GIB).max(1)).max(limited);
+        while self.change(|_, transfer| transfer.left > Bytes(0))? {
+            sleep(Duration::from_millis(millis)).await;
+            if self.change(|phase, _| *phase == Phase::Serving)?
+                && let Some(luggage) = self.pack().await?
+            {
+                Piece::Early(luggage).write(&mut to).await?;
+                self.change(|_, it| it.state = TransferState::PostCopy { broken: false })?;
+                self.world.tell(self.handle.uid, "MIGRATION");
+            }
+            Piece::Part.write(&mut to).await?;
+            self.change(|_, transfer| {
+                transfer.left.0 = transfer.left.0.saturating_sub(part);
+                transfer.passage.bytes.0 = memory - transfer.left.0;
+                transfer.passage.total_ms += millis;
+            })?;
+        }
+        Piece::Last(self.pack().await?).write(&mut to).await?;
+        to.read_u8().await.map(drop).map_err(broken)
+    }
+
+    /// Pauses the guest and captures its state, unless the state was already sent.
+    async fn pack(&self) -> Result<Option<GuestState>> {
+        let is_here = self.change(|phase, transfer| {
+            if *phase == Phase::Running {
+                *phase = Phase::Paused;
+            }
+            transfer.passage.downtime_ms = 1;
+            transfer.state == TransferState::Active
+        })?;
+        if !is_here {
+            return Ok(None);
+        }
+        let Self { world, handle, .. } = self;
+        world.end_mirrors(handle).await?;
+        let files = world.with_files(handle.uid, |files| files.clone().into_iter().collect());
+        world.change_quietly(handle, |guest| {
+            Ok(Some(GuestState { booted: guest.booted, typed: guest.typed.clone(), files }))
+        })
+    }
+
+    /// Records how a stream ended: the guest has migrated, resumes its earlier phase, or waits for
+    /// a new stream. As in QEMU, a stream that breaks after its last byte is not recovered.
+    fn settle(&self, error: Option<Error>) {
+        let settled = self.change(|phase, transfer| {
+            let serves = transfer.state != TransferState::Active && transfer.left > Bytes(0);
+            if *phase == Phase::Paused {
+                *phase = if error.is_some() { self.was } else { Phase::Sent };
+            }
+            transfer.state = match error {
+                None => TransferState::Done,
+                Some(_) if serves => TransferState::PostCopy { broken: true },
+                Some(error) => TransferState::Failed(error.message),
+            };
+        });
+        if settled.is_ok() {
+            self.world.tell(self.handle.uid, "MIGRATION");
+        }
+    }
+
+    /// Updates this transfer. Fails once the guest is gone or the migration was rolled back; a new
+    /// migration may be running by then.
+    fn change<T>(&self, change: impl FnOnce(&mut Phase, &mut MigrationProgress) -> T) -> Result<T> {
+        self.world.change_quietly(&self.handle, |guest| match &mut guest.transfer {
+            Some(it) if it.id == self.id && !matches!(it.state, TransferState::Failed(_)) => {
+                Ok(change(&mut guest.phase, it))
+            }
+            _ => Err(Error::conflict("the migration was rolled back")),
+        })
+    }
+}
+
+impl SimWorld {
+    fn check_lacks(&self, handle: &Handle) -> Result<()> {
+        self.change_quietly(handle, |guest| {
+            let lacks = guest.phase == Phase::Arriving || guest.partial;
+            if lacks { Ok(()) } else { Err(guest.halted("is not a migration target")) }
+        })
+    }
+
+    async fn take_in(&self, handle: &Handle, mut from: DuplexStream) -> Result<()> {
+        loop {
+            match Piece::read(&mut from).await? {
+                Piece::Part => self.check_lacks(handle)?,
+                Piece::Early(luggage) => self.unpack(handle, &luggage)?,
+                Piece::Last(luggage) => {
+                    luggage.map_or(Ok(()), |luggage| self.unpack(handle, &luggage))?;
+                    self.change(handle, "MIGRATION", |guest| {
+                        Ok(std::mem::take(&mut guest.partial))
+                    })?;
+                    return from.write_u8(ACK).await.map_err(broken);
+                }
+            }
+        }
+    }
+
+    fn unpack(&self, handle: &Handle, luggage: &GuestState) -> Result<()> {
+        let GuestState { booted, typed, files } = luggage;
+        self.with_files(handle.uid, |had| had.extend(files.iter().cloned()));
+        let hasty = self.lock().hasty;
+        self.change(handle, "MIGRATION", |guest| {
+            (guest.booted, guest.typed) = (*booted, typed.clone());
+            guest.phase = if hasty { Phase::Running } else { Phase::Paused };
+            Ok(true)
+        })
+    }
+}
+
+fn broken(why: impl std::fmt::Display) -> Error {
+    Error::unavailable(format!("the stream broke: {why}"))
+}

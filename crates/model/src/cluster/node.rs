@@ -1,0 +1,296 @@
+//! Nodes: machines that run VMs.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::compute::cpu_set::CpuSet;
+use crate::compute::vm::{Cpu, StopOrder};
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::units::{Bytes, MilliCpu, Seconds, Time};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Node;
+
+impl Kind for Node {
+    const KIND: &'static str = "node";
+    const PLURAL: &'static str = "nodes";
+    const SCOPE: Scope = Scope::Cluster;
+    type Spec = NodeSpec;
+    type Status = NodeStatus;
+
+    fn summarize(_meta: &Meta, _spec: &NodeSpec, status: &mut NodeStatus) {
+        let health = status.health.as_ref().map_or(NodeState::Ready, |health| health.state);
+        status.state = match health {
+            _ if status.report.is_none() => NodeState::Unknown,
+            NodeState::Lost if !status.is_off() => NodeState::Lost,
+            // Also while the node stops guests that it no longer owns.
+            _ if status.fence.is_some() => NodeState::Fenced,
+            NodeState::Ready if status.is_in_maintenance() => NodeState::Maintenance,
+            health => health,
+        };
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct NodeSpec {
+    /// CPU overcommit ratio: allocatable virtual CPUs per physical CPU.
+    #[serde(default = "cpu_overcommit")]
+    pub cpu_overcommit: f64,
+    /// Memory overcommit ratio: allocatable guest memory per byte available to guests.
+    #[serde(default = "memory_overcommit")]
+    pub memory_overcommit: f64,
+    /// Memory reserved for the host.
+    #[serde(default = "memory_reserved")]
+    pub memory_reserved: Bytes,
+    /// The node's failure domain, such as a room, rack or power circuit. Voters are spread across
+    /// zones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<Name>,
+}
+
+impl Default for NodeSpec {
+    fn default() -> Self {
+        Self {
+            cpu_overcommit: cpu_overcommit(),
+            memory_overcommit: memory_overcommit(),
+            memory_reserved: memory_reserved(),
+            zone: None,
+        }
+    }
+}
+
+fn cpu_overcommit() -> f64 {
+    4.0
+}
+
+fn memory_overcommit() -> f64 {
+    1.0
+}
+
+fn memory_reserved() -> Bytes {
+    Bytes::gib(1)
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct NodeStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: NodeState,
+    /// Writer: the node's agent.
+    #[serde(default)]
+    pub report: Option<NodeReport>,
+    /// Writer: the cluster leader. Absent until there is a health change to record.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub health: Option<Health>,
+    /// An operator has confirmed that the host is powered off. Writer: admission of `fence`; the
+    /// node's agent removes it after it has returned and stopped the guests that it no longer owns.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fence: Option<Fence>,
+    /// The node's daemon is restarting. Writer: the node's agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub absence: Option<Absence>,
+    /// Writer: admission of `stop-guests` and `start-guests`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hold: Option<Hold>,
+    /// The node is being drained or restored. Writer: admission of `drain` and `restore`; the
+    /// maintenance controller removes it once all VMs have returned.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub maintenance: Option<Maintenance>,
+    /// Resources allocated to the VMs on this node. Derived from the store's counters when read.
+    #[serde(default)]
+    pub allocated: Allocation,
+    /// Allocation per NUMA cell, if the node has several cells or VMs with pinned CPUs. Derived
+    /// when read.
+    #[serde(default)]
+    pub cells: Vec<CellUse>,
+}
+
+/// Node health as observed by the cluster leader.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Health {
+    pub state: NodeState,
+    pub since: Time,
+    /// Number of times the node was lost. A lease from before the latest loss is invalid.
+    #[serde(default)]
+    pub losses: u64,
+}
+
+/// An operator's confirmation that a lost node is powered off, so the cluster need not wait for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Fence {
+    pub since: Time,
+    /// The loss (`health.losses`) that the confirmation applies to. It is void once the node has
+    /// responded again.
+    pub loss: u64,
+}
+
+/// A planned restart of a node's daemon. Meanwhile its guests keep running and the node is not
+/// marked lost.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Absence {
+    /// Maximum duration.
+    pub seconds: Seconds,
+}
+
+/// A request to keep all guests of a node stopped, regardless of their specs, before the host shuts
+/// down.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Hold {
+    /// Incremented with every request.
+    pub number: u64,
+    /// The host boot that the hold applies to; guests start again after the next boot.
+    pub boot_id: String,
+    pub since: Time,
+    /// How guests are shut down.
+    pub stop: StopOrder,
+    /// The hold was released by `start-guests`.
+    #[serde(default)]
+    pub released: bool,
+}
+
+impl Hold {
+    /// Whether guests must stay stopped during this host boot.
+    pub fn holds(&self, boot_id: &str) -> bool {
+        !self.released && self.boot_id == boot_id
+    }
+}
+
+/// A drain of the node, or the return of its VMs afterwards.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Maintenance {
+    /// The task that tracks it.
+    pub task: Uuid,
+    pub since: Time,
+    /// Maximum number of concurrent migrations.
+    pub at_once: u32,
+    /// How to stop guests that cannot migrate; if absent, they keep running.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop: Option<StopOrder>,
+    /// Maintenance has ended: the node accepts VMs, and the drained VMs migrate back.
+    #[serde(default)]
+    pub returning: bool,
+}
+
+impl NodeStatus {
+    /// Whether the node is lost. It gets no lease until the store records its return.
+    pub fn is_lost(&self) -> bool {
+        self.health.as_ref().is_some_and(|health| health.state == NodeState::Lost)
+    }
+
+    /// Whether the node is lost and confirmed to be powered off.
+    pub fn is_off(&self) -> bool {
+        let losses = self.health.as_ref().map(|health| health.losses);
+        self.is_lost() && self.fence.is_some_and(|fence| Some(fence.loss) == losses)
+    }
+
+    /// Whether the node is in maintenance and must have no VMs.
+    pub fn is_in_maintenance(&self) -> bool {
+        self.maintenance.as_ref().is_some_and(|maintenance| !maintenance.returning)
+    }
+
+    /// The hold that is in force.
+    pub fn held(&self) -> Option<&Hold> {
+        let boot_id = &self.report.as_ref()?.boot_id;
+        self.hold.as_ref().filter(|hold| hold.holds(boot_id))
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeState {
+    /// The node has never reported, or is not a member of this cluster.
+    #[default]
+    Unknown,
+    Ready,
+    /// The node has not responded for a short time; no new VMs are placed on it.
+    Suspect,
+    /// The node has not responded for longer than its lease.
+    Lost,
+    /// The node is lost and an operator has confirmed that it is powered off, so its VMs start
+    /// elsewhere. When it returns, it first stops the guests that it no longer owns.
+    Fenced,
+    /// The node is reachable but in maintenance: its VMs are drained and no new ones are placed.
+    Maintenance,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Allocation {
+    pub cpu: MilliCpu,
+    pub memory: Bytes,
+    pub vms: u64,
+}
+
+/// Resource allocation of a NUMA cell.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CellUse {
+    /// The cell's number.
+    pub cell: u32,
+    pub cpu: MilliCpu,
+    /// Allocatable CPU.
+    pub cpu_max: MilliCpu,
+    pub memory: Bytes,
+    pub memory_max: Bytes,
+    /// CPUs that are each pinned to one VM.
+    pub pinned: CpuSet,
+}
+
+/// A NUMA cell: CPUs and their local memory.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Cell {
+    /// The kernel's NUMA node number.
+    pub cell: u32,
+    /// CPUs available to guests.
+    pub cpus: CpuSet,
+    pub memory: Bytes,
+    /// NUMA distance to each cell, in cell order: 10 is local, 20 is twice the latency.
+    #[serde(default)]
+    pub distances: Vec<u32>,
+}
+
+/// Host inventory, reported by the agent at startup and after changes.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct NodeReport {
+    /// The NovaCron version on the node.
+    pub version: String,
+    /// Host name of the machine.
+    pub hostname: String,
+    /// Changes with every boot of the host.
+    pub boot_id: String,
+    pub started: Time,
+    /// Physical CPUs that guests may use.
+    pub cpus: u32,
+    pub cpu_model: String,
+    pub memory: Bytes,
+    /// NUMA cells, sorted by number.
+    #[serde(default)]
+    pub cells: Vec<Cell>,
+    pub hypervisors: Vec<HypervisorReport>,
+    /// Human-readable warnings about this node, such as missing KVM, or no cgroups without root.
+    #[serde(default)]
+    pub remarks: Vec<String>,
+    /// Runs simulated guests only.
+    #[serde(default)]
+    pub simulated: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct HypervisorReport {
+    /// `qemu` or `sim`.
+    pub driver: String,
+    pub version: String,
+    /// `kvm`, `tcg` or `sim`.
+    pub accelerator: String,
+    /// Why this accelerator was chosen.
+    pub reason: String,
+    /// Optional capabilities: `control`, `serial`, `screen`, `guest_agent`, `snapshots`, `bridges`,
+    /// `affinity`.
+    pub powers: Vec<String>,
+    /// Features unavailable because host software is missing: `uefi`, `uefi_secure`, `tpm`.
+    #[serde(default)]
+    pub lacks: Vec<String>,
+    /// The most capable guest CPU on this node; absent if the hypervisor does not report it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cpu: Option<Cpu>,
+}

@@ -1,0 +1,8 @@
+//! Virtual machines: their lifecycle, placement and migration.
+
+pub mod balance;
+pub mod cpu_set;
+pub mod file_mode;
+pub mod group;
+pub mod placement;
+pub mod vm;

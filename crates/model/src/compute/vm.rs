@@ -1,0 +1,410 @@
+//! Virtual machines.
+//!
+//! `spec.run` is the desired run state. One-shot verbs (restart, reset) are *orders*: counters that
+//! admission increments and the agent catches up with. This makes them idempotent, and none is lost
+//! in a crash.
+//!
+//! ```text
+//!  pending ─▶ creating ─▶ starting ─▶ running ◀─▶ paused
+//!                 │            │         │          │
+//!                 ▼            ▼         ▼          ▼
+//!               failed      failed    stopping ─▶ stopped
+//! ```
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::storage::catalogue::ImageName;
+use crate::units::{Bytes, MilliCpu, Seconds, Time};
+
+pub mod cloud_init;
+pub mod cpu;
+pub mod device;
+pub mod hardware;
+pub mod live;
+pub mod migration;
+pub mod numa;
+pub mod runtime;
+pub mod schedule;
+
+pub use cloud_init::CloudInit;
+pub use cpu::{Cpu, CpuModel};
+pub use device::{Disk, Nic, PortForward, Protocol};
+pub use hardware::{Cdrom, DiskBus, Firmware, Hardware, NicModel, Pending, Preset};
+pub use live::{BegunChange, LiveChange};
+pub use migration::{
+    Left, LeftFile, Migration, MigrationMethod, MigrationMode, MigrationSide, MigrationStep,
+    MovingDisk, Passage, SideState,
+};
+pub use numa::{CellShare, NumaPolicy};
+pub use runtime::{
+    Exit, ExitCause, Failure, GuestAgent, NicState, OrdersDone, RefusedChange, Runtime,
+};
+pub use schedule::{ScheduleStatus, SnapshotSchedule};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Vm;
+
+impl Kind for Vm {
+    const KIND: &'static str = "vm";
+    const PLURAL: &'static str = "vms";
+    const SCOPE: Scope = Scope::Project;
+    type Spec = VmSpec;
+    type Status = VmStatus;
+
+    fn summarize(meta: &Meta, spec: &VmSpec, status: &mut VmStatus) {
+        status.pending = hardware::pending(spec, status.runtime.as_ref());
+        // Why it has no node, or what is wrong with the one it has.
+        let placed = status.placement.as_ref().and_then(|placement| placement.reason.clone());
+        (status.state, status.reason) = match (&status.runtime, &status.placement) {
+            _ if meta.deleting.is_some() => (VmState::Deleting, None),
+            (Some(runtime), Some(now)) if runtime.is_stale(now) && !status.is_handed_over() => {
+                (VmState::Starting, None)
+            }
+            (Some(runtime), _) => (runtime.state, placed.or_else(|| runtime.reason.clone())),
+            (None, Some(placement)) if placement.node.is_some() => (VmState::Creating, placed),
+            (None, _) => (VmState::Pending, placed),
+        };
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VmSpec {
+    #[serde(default)]
+    pub run: Run,
+    /// Virtual CPUs.
+    #[serde(default = "default_cpus")]
+    #[schema(minimum = 1, maximum = 1024)]
+    pub cpus: u32,
+    #[serde(default)]
+    pub cpu_model: CpuModel,
+    #[serde(default = "default_memory")]
+    pub memory: Bytes,
+    #[serde(default)]
+    pub numa: NumaPolicy,
+    /// Pin each virtual CPU to a dedicated physical CPU that no other VM uses.
+    #[serde(default)]
+    pub pinned: bool,
+    /// The image that the VM was created from. A bundle's kernel is booted directly.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<ImageName>,
+    /// In boot order.
+    #[serde(default)]
+    #[schema(max_items = 16)]
+    pub disks: Vec<Disk>,
+    /// Absent on creation means one NIC on the default network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(max_items = 8)]
+    pub nics: Option<Vec<Nic>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cloud_init: Option<CloudInit>,
+    #[serde(default)]
+    pub restart: RestartPolicy,
+    /// High availability: what happens when the VM's node is lost.
+    #[serde(default)]
+    pub ha: Ha,
+    /// Failover priority: VMs of a lost node start in ascending order of this number.
+    #[serde(default)]
+    #[schema(minimum = -1000, maximum = 1000)]
+    pub restart_order: i32,
+    /// The guest OS preset, which selects default devices.
+    #[serde(default)]
+    pub preset: Preset,
+    #[serde(default)]
+    pub firmware: Firmware,
+    /// Adds a TPM 2.0, emulated by swtpm.
+    #[serde(default)]
+    pub tpm: bool,
+    #[serde(default)]
+    #[schema(max_items = 4)]
+    pub cdroms: Vec<Cdrom>,
+    /// Boot order, as names of disks and CD-ROM drives. Unlisted devices follow: disks first, then
+    /// CD-ROM drives, each in spec order.
+    #[serde(default)]
+    #[schema(max_items = 20)]
+    pub boot: Vec<String>,
+    /// Placement groups that the VM belongs to.
+    #[serde(default)]
+    #[schema(max_items = 8)]
+    pub groups: Vec<Name>,
+    /// Restricts the nodes that the VM may run on; unrestricted by default. Applies at scheduling
+    /// time only: a placed VM is not moved.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub on: Option<On>,
+    /// Protects the VM from deletion.
+    #[serde(default)]
+    pub protected: bool,
+    /// Schedule for automatic snapshots.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshots: Option<SnapshotSchedule>,
+    /// Free-form notes.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    #[schema(max_length = 8192)]
+    pub notes: String,
+}
+
+impl Default for VmSpec {
+    fn default() -> Self {
+        Self {
+            run: Run::default(),
+            cpus: default_cpus(),
+            cpu_model: CpuModel::default(),
+            memory: default_memory(),
+            numa: NumaPolicy::default(),
+            pinned: false,
+            image: None,
+            disks: Vec::new(),
+            nics: None,
+            cloud_init: None,
+            restart: RestartPolicy::default(),
+            ha: Ha::default(),
+            restart_order: 0,
+            preset: Preset::default(),
+            firmware: Firmware::default(),
+            tpm: false,
+            cdroms: Vec::new(),
+            boot: Vec::new(),
+            groups: Vec::new(),
+            on: None,
+            protected: false,
+            snapshots: None,
+            notes: String::new(),
+        }
+    }
+}
+
+/// A VM's node selector.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct On {
+    /// The zone that the node must be in.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<Name>,
+    /// Labels that the node must have.
+    #[serde(default)]
+    pub labels: BTreeMap<String, String>,
+    /// Use another node if no matching node has capacity.
+    #[serde(default)]
+    pub preferred: bool,
+}
+
+fn default_cpus() -> u32 {
+    2
+}
+
+fn default_memory() -> Bytes {
+    Bytes::gib(2)
+}
+
+/// Size of a root disk unless the image is larger or the user says otherwise.
+pub const ROOT_DISK: Bytes = Bytes::gib(10);
+
+/// The desired run state of a VM.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Run {
+    Running,
+    #[default]
+    Stopped,
+    Paused,
+}
+
+/// Whether to restart a guest that exits unexpectedly.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum RestartPolicy {
+    /// Restart after a crash, with increasing back-off, but not after the guest shut itself down.
+    #[default]
+    OnFailure,
+    /// Also restart after the guest shut itself down.
+    Always,
+    Never,
+}
+
+/// High availability policy: what happens to a VM when its node is lost.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Ha {
+    /// The VM stays on its node, and keeps running if the node is still up.
+    #[default]
+    None,
+    /// The VM is restarted on another node. To ensure that it never runs twice, its guest is killed
+    /// when its node loses contact with the cluster.
+    Restart,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, ToSchema)]
+pub struct VmStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: VmState,
+    /// Explains the state, if needed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Derived: spec changes that take effect at the next start.
+    #[serde(default)]
+    pub pending: Vec<Pending>,
+    /// Writer: the scheduler.
+    #[serde(default)]
+    pub placement: Option<Placement>,
+    /// Writer: admission of the verbs.
+    #[serde(default)]
+    pub orders: Orders,
+    /// Writer: the agent of `placement.node`.
+    #[serde(default)]
+    pub runtime: Option<Runtime>,
+    /// Writer: the controller of `spec.snapshots`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub schedule: Option<ScheduleStatus>,
+    /// The migration in progress. Writer: the migration controller; admission creates it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub migration: Option<Migration>,
+    /// Writer: the agent of `migration.from`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub departure: Option<MigrationSide>,
+    /// Writer: the agent of `migration.to`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arrival: Option<MigrationSide>,
+    /// Nodes that still have to clean up after a migration of this VM.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub left: Vec<Left>,
+    /// The VM was moved or stopped for maintenance of its node. Writer: the maintenance controller.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub away: Option<Away>,
+}
+
+impl VmStatus {
+    /// Whether a running guest was live-migrated to the current placement, so that the runtime
+    /// status from the previous node is still valid.
+    pub fn is_handed_over(&self) -> bool {
+        self.migration.as_ref().is_some_and(|it| it.step == MigrationStep::Resume && !it.still)
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum VmState {
+    /// Waiting to be scheduled; `reason` says why.
+    #[default]
+    Pending,
+    /// The VM's disks are being created.
+    Creating,
+    Starting,
+    Running,
+    Paused,
+    Stopping,
+    Stopped,
+    /// The guest failed; it either is not restarted automatically or is waiting for a retry.
+    Failed,
+    Deleting,
+}
+
+impl fmt::Display for VmState {
+    /// Formats the state as in the API.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.serialize(f)
+    }
+}
+
+/// What a node drain did to a VM, recorded so that it can be reverted.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Away {
+    /// The node that the VM returns to.
+    pub home: Name,
+    /// The VM's epoch after the drain moved it. A later epoch means that it was moved again since,
+    /// and it does not return.
+    pub epoch: u64,
+    /// The latest migration task for this maintenance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub task: Option<Uuid>,
+    /// The guest was shut down for the maintenance and will be started again.
+    #[serde(default)]
+    pub stopped: bool,
+}
+
+/// An epoch has two parts: a counter in the low 32 bits, which each move increments, and the era
+/// above it, which a cluster recovery or a backup restore raises.
+pub const ERA: u64 = 1 << 32;
+const HOUR_MS: i64 = 3_600_000;
+
+/// The epoch of a placement in a new era. Eras are counted in hours, because earlier recoveries may
+/// have started from the same state.
+pub fn begin_era(epoch: u64, now: Time) -> u64 {
+    let hour = u64::try_from(now.0 / HOUR_MS).unwrap_or_default();
+    (epoch / ERA + 1).max(hour) * ERA + epoch % ERA
+}
+
+/// Where the VM runs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Placement {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<Name>,
+    /// Incremented whenever `node` changes. A holder of an older epoch may no longer act on the VM.
+    #[serde(default)]
+    pub epoch: u64,
+    /// Why the VM has no node, or that its node is lost.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// CPU reserved for this VM on the node.
+    #[serde(default)]
+    pub cpu: MilliCpu,
+    #[serde(default)]
+    pub memory: Bytes,
+    /// The reservation per NUMA cell. Empty on a single-cell node unless the VM is `pinned`.
+    #[serde(default)]
+    pub cells: Vec<CellShare>,
+}
+
+impl Placement {
+    /// Whether a guest started on this node under `epoch` may keep running: it belongs to this
+    /// placement, possibly from before a recovery.
+    pub fn is_of(&self, epoch: u64) -> bool {
+        epoch <= self.epoch && epoch % ERA == self.epoch % ERA
+    }
+}
+
+/// Request counters for one-shot verbs. The agent compares each with `runtime.done`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Orders {
+    #[serde(default)]
+    pub restart: u64,
+    #[serde(default)]
+    pub reset: u64,
+    #[serde(default)]
+    pub restore: u64,
+    /// The snapshot's name (`VM.SNAPSHOT`) of the last `restore`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_from: Option<String>,
+    /// When the last `restore` was requested.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_at: Option<Time>,
+    /// Options of the last stop or restart request.
+    #[serde(default)]
+    pub stop: StopOrder,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct StopOrder {
+    /// How long to wait for the guest after pressing the power button.
+    #[serde(default = "stop_timeout")]
+    pub timeout: Seconds,
+    /// Force the VM off when the timeout expires; otherwise the task fails and the guest keeps
+    /// running.
+    #[serde(default)]
+    pub force: bool,
+}
+
+impl Default for StopOrder {
+    fn default() -> Self {
+        Self { timeout: stop_timeout(), force: false }
+    }
+}
+
+fn stop_timeout() -> Seconds {
+    Seconds(60)
+}

@@ -1,0 +1,43 @@
+//! Grants: give a role to a user, on the whole system, on an organization or on a project.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::identity::user::UserRef;
+use crate::meta::{Kind, NameRule, Scope};
+use crate::name::Name;
+use crate::tenancy::project::ProjectName;
+
+/// Index of grants by the uid of their user.
+pub const GRANTEE_INDEX: &str = "grantee";
+/// Index of grants by the uid of their organization or project. A grant does not apply to a later
+/// object of the same name, which has another uid.
+pub const PLACE_INDEX: &str = "granted-on";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Grant;
+
+impl Kind for Grant {
+    const KIND: &'static str = "grant";
+    const PLURAL: &'static str = "grants";
+    const SCOPE: Scope = Scope::Cluster;
+    // User-chosen names would leak one tenant's grants to another.
+    const NAMES: NameRule = NameRule::Uid;
+    type Spec = GrantSpec;
+    type Status = GrantStatus;
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GrantSpec {
+    pub role: Name,
+    pub user: UserRef,
+    /// The organization in which the role applies. Without this or a project, it applies
+    /// system-wide.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub organization: Option<Name>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub project: Option<ProjectName>,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct GrantStatus {}

@@ -1,0 +1,137 @@
+//! API payloads for signing in and for managing one's own account.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::identity::provider::ProviderAnswer;
+use crate::identity::user::UserKind;
+use crate::name::Name;
+use crate::units::Time;
+
+/// Body of `POST /v1/session`: a user name and password, the code of a link, or a provider's
+/// response.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SignIn {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    /// The password; with an invitation code, the new password to set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub password: Option<String>,
+    /// The current TOTP code, or a recovery code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second_factor: Option<String>,
+    /// The one-time code of a sign-in link or of an invitation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<ProviderAnswer>,
+    /// Return tokens instead of setting cookies.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tokens: bool,
+}
+
+/// A sign-in link. The code is in the URL fragment, which browsers do not send.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SignInLink {
+    pub url: String,
+    pub expires: Time,
+}
+
+/// The caller's session.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Session {
+    /// `root`, `uid 1000`, `ana`, `token ci`, `browser`.
+    pub user: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<Time>,
+    /// The caller has a system-wide role and so can see more than projects.
+    #[serde(default)]
+    pub system: bool,
+    /// Absent for local callers that the host's operating system authenticated.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub account: Option<Account>,
+    /// Only in the response to a sign-in that requests tokens, or to a refresh by token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tokens: Option<SessionTokens>,
+}
+
+/// The user whose permissions apply.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Account {
+    pub name: Name,
+    pub full_name: String,
+    pub kind: UserKind,
+    /// The identity provider that the user signs in with instead of a password.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub provider: Option<Name>,
+    /// When two-factor authentication was enabled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second_factor: Option<Time>,
+    /// How many recovery codes are left.
+    pub recovery_codes: u32,
+}
+
+/// Session credentials for clients without cookies.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SessionTokens {
+    /// For `Authorization: Bearer`.
+    pub access: String,
+    /// When `access` expires.
+    pub expires: Time,
+    /// Single-use token that obtains the next token pair. Reusing it later revokes the session.
+    pub refresh: String,
+}
+
+/// Body of `POST /v1/session/refresh`. Browsers send their cookie instead.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RefreshSession {
+    pub refresh: String,
+}
+
+/// Body of `POST /v1/session/password`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ChangePassword {
+    /// The current password.
+    pub password: String,
+    pub new_password: String,
+}
+
+/// A TOTP secret for an authenticator app. It takes effect once it is sent back with a valid code.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecondFactorOffer {
+    /// Base32, for manual entry.
+    pub secret: String,
+    /// `otpauth://…`
+    pub uri: String,
+    /// The URI as a QR code: rows of `#` and spaces, without the quiet zone.
+    pub qr: Vec<String>,
+}
+
+/// Body of `PUT /v1/session/second-factor`.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct SecondFactorChoice {
+    pub password: String,
+    /// A code from the current second factor, if there is one, or a recovery code.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub second_factor: Option<String>,
+    /// The offered TOTP secret. Omit it to disable two-factor authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret: Option<String>,
+    /// The authenticator app's current code for `secret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
+}
+
+/// Recovery codes, shown only once. Each replaces the second factor for one sign-in.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct RecoveryCodes {
+    pub codes: Vec<String>,
+}
+
+/// Body of `reset-password`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ResetPassword {
+    /// Also remove the second factor.
+    #[serde(default)]
+    pub second_factor: bool,
+}

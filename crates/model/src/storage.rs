@@ -1,0 +1,7 @@
+//! Storage pools, volumes, images and snapshots.
+
+pub mod catalogue;
+pub mod image;
+pub mod pool;
+pub mod snapshot;
+pub mod volume;

@@ -1,0 +1,177 @@
+//! Images: the initial content of volumes and VMs. An image is immutable once it is ready.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::error::Error;
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::storage::volume::Location;
+use crate::units::{Bytes, Time};
+
+mod machine;
+
+pub use machine::{ImageDisk, ImageMachine};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Image;
+
+impl Kind for Image {
+    const KIND: &'static str = "image";
+    const PLURAL: &'static str = "images";
+    const SCOPE: Scope = Scope::Project;
+    type Spec = ImageSpec;
+    type Status = ImageStatus;
+
+    fn summarize(meta: &Meta, _spec: &ImageSpec, status: &mut ImageStatus) {
+        (status.state, status.reason) = match &status.content {
+            _ if meta.deleting.is_some() => (ImageState::Deleting, None),
+            None => (ImageState::Importing, None),
+            Some(ImageContent { error: Some(error), .. }) => {
+                (ImageState::Failed, Some(error.message.clone()))
+            }
+            Some(_) => (ImageState::Ready, None),
+        };
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImageSpec {
+    pub source: ImageSource,
+    /// Lower-case hex SHA-256 that the source must have.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(pattern = "^[0-9a-f]{64}$")]
+    pub sha256: Option<String>,
+    #[serde(default = "crate::storage::volume::default_pool")]
+    pub pool: Name,
+    /// Free text such as `Debian 12`.
+    #[serde(default)]
+    pub os: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageSource {
+    /// The node downloads it over `http` or `https`.
+    Url(String),
+    /// A catalogue entry such as `debian/12`. The node downloads the image and its publisher's
+    /// checksum.
+    Catalogue(String),
+    /// A client uploads it: `PUT …/images/{name}/content`.
+    Upload {},
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImageStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: ImageState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Writer: the agent of `location.node`.
+    #[serde(default)]
+    pub content: Option<ImageContent>,
+    /// Which node imports and holds it. Writer: the image controller, once.
+    #[serde(default)]
+    pub location: Option<Location>,
+    /// Copies on other nodes, which fetch the image when a VM or volume there needs it. One section
+    /// per node; writer: that node's agent. An image in a shared pool needs no copies.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub copies: Vec<ImageCopy>,
+}
+
+/// Prefix of the per-node sections for copies: `copies/NODE`.
+pub const COPIES: &str = "copies";
+
+impl ImageStatus {
+    /// Whether a node has all files of an image that is ready.
+    pub fn is_on(&self, node: &str) -> bool {
+        let copied = |copy: &ImageCopy| copy.node.as_str() == node && copy.ready.is_some();
+        self.location.as_ref().is_some_and(|location| location.node.as_str() == node)
+            || self.copies.iter().any(copied)
+    }
+}
+
+/// An image's files on a node that did not import it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImageCopy {
+    pub node: Name,
+    /// When the copy completed; absent while it is in progress.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<Time>,
+    /// Why the copy failed. It is retried as long as the node needs the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageState {
+    #[default]
+    Importing,
+    Ready,
+    Failed,
+    Deleting,
+}
+
+/// Progress of an upload.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Uploaded {
+    /// Bytes received, which is the offset of the next part.
+    pub offset: Bytes,
+    /// The upload is complete and the import continues.
+    pub complete: bool,
+}
+
+/// The result of the import; complete when `ready` is set.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ImageContent {
+    pub kind: ImageKind,
+    /// Format of the source; absent for images imported by an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format: Option<ImageFormat>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ready: Option<Time>,
+    /// SHA-256 of the source as received. It may be set shortly after `ready`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub sha256: String,
+    /// Size of the source as received, in bytes.
+    #[serde(default)]
+    pub size: Bytes,
+    /// Guest-visible size of the (first) disk; zero for an ISO and for a bundle without a disk.
+    #[serde(default)]
+    pub virtual_size: Bytes,
+    /// Space used in the pool; absent for images imported by an older version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stored: Option<Bytes>,
+    /// The VM definition, for an image of a whole VM.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<ImageMachine>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<Error>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageKind {
+    /// A disk image, booted by the firmware.
+    Disk,
+    /// A kernel for direct boot, with initrd, command line and an optional disk; or a whole VM, in
+    /// which case `machine` is set.
+    Bundle,
+    /// A CD or DVD image (ISO 9660), stored unchanged. Volumes cannot be created from it.
+    Iso,
+}
+
+/// Format of the source, detected from its first bytes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ImageFormat {
+    Raw,
+    Qcow2,
+    Vmdk,
+    Vhdx,
+    Iso,
+    /// A tar archive with a NovaCron manifest.
+    Bundle,
+}

@@ -1,0 +1,199 @@
+//! Volumes: disks whose lifecycle is independent of the VM that uses them.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use crate::error::Error;
+use crate::meta::{Kind, Meta, Scope};
+use crate::name::Name;
+use crate::storage::catalogue::ImageName;
+use crate::units::{Bytes, Time};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Volume;
+
+impl Kind for Volume {
+    const KIND: &'static str = "volume";
+    const PLURAL: &'static str = "volumes";
+    const SCOPE: Scope = Scope::Project;
+    type Spec = VolumeSpec;
+    type Status = VolumeStatus;
+
+    fn summarize(meta: &Meta, spec: &VolumeSpec, status: &mut VolumeStatus) {
+        (status.state, status.reason) = match &status.data {
+            _ if meta.deleting.is_some() => (VolumeState::Deleting, None),
+            None => (VolumeState::Creating, None),
+            Some(VolumeData { error: Some(error), .. }) => {
+                (VolumeState::Failed, Some(error.message.clone()))
+            }
+            Some(data) if data.is_short_of(spec.size) => {
+                let error = data.grow_error.as_ref();
+                (VolumeState::Growing, error.map(|error| error.message.clone()))
+            }
+            Some(data) => {
+                let error = data.limit_error.as_ref();
+                (VolumeState::Ready, error.map(|error| error.message.clone()))
+            }
+        };
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeSpec {
+    /// Guest-visible size. If absent on creation from an image, it defaults to the image's size and
+    /// is zero until that is known.
+    #[serde(default)]
+    pub size: Bytes,
+    #[serde(default = "default_pool")]
+    pub pool: Name,
+    #[serde(default)]
+    pub format: DiskFormat,
+    /// The source image. A qcow2 volume is an overlay backed by the image.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<ImageName>,
+    /// The disk to use from an image of a whole VM. Defaults to the first.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image_disk: Option<Name>,
+    /// The volume to copy. The copy is independent once it is ready. It has the source's pool and
+    /// format, and its size unless a larger one is given.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<VolumeSource>,
+    /// I/O limits; unlimited if absent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<IoLimits>,
+}
+
+/// I/O limits for reads and writes combined.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct IoLimits {
+    /// Operations per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 10, maximum = 1_000_000)]
+    pub iops: Option<u32>,
+    /// Bytes per second.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bandwidth: Option<Bytes>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeSource {
+    pub volume: Name,
+    /// A snapshot of the volume's VM, without the VM prefix. If absent, the current content is
+    /// copied, and no guest may be writing to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot: Option<Name>,
+}
+
+pub(crate) fn default_pool() -> Name {
+    match Name::new(crate::storage::pool::DEFAULT) {
+        Ok(name) => name,
+        Err(_) => unreachable!("a constant that is a label"),
+    }
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum DiskFormat {
+    #[default]
+    Qcow2,
+    Raw,
+}
+
+impl DiskFormat {
+    /// As `qemu-img -f` and QEMU's block layer write it; also the file's extension.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Qcow2 => "qcow2",
+            Self::Raw => "raw",
+        }
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeStatus {
+    /// Derived from the other fields.
+    #[serde(default)]
+    pub state: VolumeState,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// Writer: the agent of `data.node`.
+    #[serde(default)]
+    pub data: Option<VolumeData>,
+    /// The VM that uses the volume; at most one. Writer: admission of that VM; the VM's planner
+    /// removes an attachment that is `leaving`.
+    #[serde(default)]
+    pub attachment: Option<Attachment>,
+    /// The source of a copy in progress, which must not change meanwhile. Writer: admission, once;
+    /// the volume controller removes it when the copy is ready.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copying: Option<Copying>,
+    /// Which node holds it. Writer: the volume controller, once.
+    #[serde(default)]
+    pub location: Option<Location>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum VolumeState {
+    #[default]
+    Creating,
+    Ready,
+    /// Usable, but still smaller than `spec.size`; `reason` says what blocks the resize.
+    Growing,
+    Failed,
+    Deleting,
+}
+
+/// The file behind a volume.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct VolumeData {
+    pub ready: Option<Time>,
+    /// Bytes used in the pool.
+    #[serde(default)]
+    pub used: Bytes,
+    /// Current guest-visible size; absent if written by a version that could not resize volumes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size: Option<Bytes>,
+    /// Why the last resize failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grow_error: Option<Error>,
+    /// Why the I/O limits could not be applied to the running guest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limit_error: Option<Error>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error: Option<Error>,
+    /// The generation that `error` or `ready` refers to.
+    #[serde(default)]
+    pub observed_generation: u64,
+}
+
+impl VolumeData {
+    /// Whether the disk is known to be smaller than `size`.
+    pub fn is_short_of(&self, size: Bytes) -> bool {
+        self.grow_error.is_some() || self.size.is_some_and(|now| now < size)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Attachment {
+    pub vm: Name,
+    pub vm_uid: Uuid,
+    /// The volume is being detached; it is free once the guest has released it or has stopped.
+    #[serde(default)]
+    pub leaving: bool,
+}
+
+/// The source of a copy in progress.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Copying {
+    pub volume_uid: Uuid,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_uid: Option<Uuid>,
+}
+
+/// The node that holds a file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Location {
+    pub node: Name,
+}

@@ -1,0 +1,128 @@
+//! Projects: the scope of names, permissions and quotas.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use crate::error::{Error, Result};
+use crate::meta::{Kind, NameRule, Scope};
+use crate::name::Name;
+use crate::tenancy::organization;
+use crate::tenancy::quota::Amounts;
+
+/// The built-in project.
+pub const DEFAULT: &str = "default";
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Project;
+
+impl Kind for Project {
+    const KIND: &'static str = "project";
+    const PLURAL: &'static str = "projects";
+    const SCOPE: Scope = Scope::Cluster;
+    const NAMES: NameRule = NameRule::Project;
+    type Spec = ProjectSpec;
+    type Status = ProjectStatus;
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProjectSpec {
+    #[serde(default)]
+    pub description: String,
+    /// Whether the scheduler prefers the least or the most allocated eligible node.
+    #[serde(default)]
+    pub placement: PlacementPolicy,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum PlacementPolicy {
+    /// Spread VMs across all nodes, so that each has spare capacity.
+    #[default]
+    Spread,
+    /// Pack VMs onto few nodes, so that others stay free for large VMs or can be powered off.
+    Binpack,
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ProjectStatus {
+    /// Current resource usage of the project. Derived when read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, u64>)]
+    pub used: Amounts,
+    /// The project's quota limits. Derived when read.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, u64>)]
+    pub quota: Amounts,
+}
+
+/// A project name: `NAME` in the default organization, `ORGANIZATION:NAME` in others.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, ToSchema)]
+#[serde(transparent)]
+#[schema(
+    value_type = String,
+    pattern = "^([a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?:)?[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$",
+    example = "acme:web"
+)]
+pub struct ProjectName(String);
+
+impl ProjectName {
+    pub fn new(text: impl Into<String>) -> Result<Self> {
+        let text = text.into();
+        let (organization, name) = text.split_once(':').unwrap_or((organization::DEFAULT, &text));
+        if organization == organization::DEFAULT && name.len() < text.len() {
+            let message =
+                format!("projects of organization \"{organization}\" take no organization prefix");
+            return Err(Error::invalid("meta.name", message).hint(format!("write {name}")));
+        }
+        Name::new(organization).and(Name::new(name))?;
+        Ok(Self(text))
+    }
+
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+}
+
+/// The organization part of a project name.
+pub fn organization_of(project: &str) -> &str {
+    project.split_once(':').map_or(organization::DEFAULT, |(organization, _)| organization)
+}
+
+impl fmt::Display for ProjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
+impl fmt::Debug for ProjectName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:?}", self.0)
+    }
+}
+
+impl<'de> Deserialize<'de> for ProjectName {
+    fn deserialize<D: serde::Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        Self::new(String::deserialize(from)?).map_err(|error| {
+            serde::de::Error::custom(format!("{error}; {}", error.hint.clone().unwrap_or_default()))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_project_is_written_with_its_organization_but_for_the_first() {
+        for (good, of) in [("web", "default"), ("acme:web", "acme"), ("acme:default", "acme")] {
+            assert!(ProjectName::new(good).is_ok(), "{good}");
+            assert_eq!(organization_of(good), of);
+        }
+        for bad in ["", ":", "acme:", ":web", "a:b:c", "default:web", "acme:Web", "acme/web"] {
+            assert!(ProjectName::new(bad).is_err(), "{bad}");
+        }
+    }
+}

@@ -1,0 +1,233 @@
+//! Queries and configures bridges and taps over a dedicated netlink connection.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use futures::stream::{BoxStream, StreamExt, TryStreamExt};
+use novacron_model::{Error, Result};
+use rtnetlink::packet_route::link::{
+    AfSpecInet6, AfSpecUnspec, In6AddrGenMode, InfoKind, LinkAttribute, LinkInfo, LinkMessage,
+};
+use rtnetlink::{Handle, LinkUnspec, MulticastGroup, new_multicast_connection};
+use tokio::sync::watch;
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::{Port, Tap, tap};
+use novacron_driver::{NicLink, no_such_bridge};
+
+/// The links of the network namespace in which this value was created.
+pub struct Links {
+    handle: Handle,
+    /// Bridges by name, with their indexes.
+    bridges: watch::Receiver<BTreeMap<String, u32>>,
+    /// Stops the background tasks on drop.
+    _stop: DropGuard,
+}
+
+/// The link attributes that this module uses.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Link {
+    index: u32,
+    name: String,
+    is_bridge: bool,
+    mtu: u32,
+    /// Index of the bridge that it is in.
+    master: Option<u32>,
+    alias: String,
+}
+
+impl Links {
+    /// Opens the connection; must be called within a tokio runtime.
+    pub fn new() -> io::Result<Self> {
+        let (connection, handle, mut messages) = new_multicast_connection(&[MulticastGroup::Link])?;
+        let stop = CancellationToken::new();
+        let (told, bridges) = watch::channel(BTreeMap::new());
+        tokio::spawn(stop.clone().run_until_cancelled_owned(connection));
+        let asks = handle.clone();
+        tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+            loop {
+                match list_bridges(&asks).await {
+                    Ok(now) => {
+                        told.send_if_modified(|before| {
+                            let changed = *before != now;
+                            *before = now;
+                            changed
+                        });
+                    }
+                    Err(error) => tracing::warn!(%error, "cannot list bridges"),
+                }
+                // Coalesce all pending notifications into one refresh.
+                if messages.next().await.is_none() {
+                    return;
+                }
+                while messages.try_recv().is_ok() {}
+            }
+        }));
+        Ok(Self { handle, bridges, _stop: stop.drop_guard() })
+    }
+
+    /// Yields a hint whenever a bridge appears or disappears.
+    pub fn changes(&self) -> BoxStream<'static, ()> {
+        let bridges = self.bridges.clone();
+        futures::stream::unfold(bridges, |mut bridges| async move {
+            bridges.changed().await.ok()?;
+            Some(((), bridges))
+        })
+        .boxed()
+    }
+
+    /// Whether a tap can be plugged into this bridge now.
+    pub async fn check(&self, bridge: &str) -> Result<()> {
+        self.bridge(bridge).await.map(drop)
+    }
+
+    /// Creates a tap, attaches it to its bridge and brings it up.
+    pub async fn open(&self, port: &Port<'_>) -> Result<Tap> {
+        let bridge = self.bridge(port.bridge).await?;
+        let name = port.link_name();
+        let fd = tap::make(&name).map_err(|error| not_made(&name, &error))?;
+        let Some(link) = self.find(&name).await? else {
+            return Err(Error::unavailable(format!("tap {name} vanished as soon as it was made")));
+        };
+        let own = LinkUnspec::new_with_index(link.index)
+            .alias(port.alias())
+            .address(port.host_mac().to_vec())
+            .build();
+        self.set(own, &name).await?;
+        self.keep_silent(link.index).await;
+        self.plug_in(link.index, &name, &bridge).await?;
+        Ok(Tap { fd, mtu: bridge.mtu })
+    }
+
+    /// How a live guest's tap is plugged in.
+    pub async fn plugged(&self, port: &Port<'_>) -> Result<NicLink> {
+        let Some(link) = self.own(port).await? else {
+            let text = format!("the tap of NIC {} was deleted: restart the VM", port.index);
+            return Ok(NicLink::Cut(text));
+        };
+        Ok(match self.bridge(port.bridge).await {
+            Err(error) => NicLink::Cut(error.message),
+            Ok(bridge) if link.master == Some(bridge.index) => NicLink::In,
+            Ok(_) => NicLink::Out,
+        })
+    }
+
+    /// Puts a live guest's tap into its bridge if it is not there.
+    pub async fn plug(&self, port: &Port<'_>) -> Result<()> {
+        let Some(link) = self.own(port).await? else { return Ok(()) };
+        let bridge = self.bridge(port.bridge).await?;
+        if link.master == Some(bridge.index) {
+            return Ok(());
+        }
+        self.plug_in(link.index, &link.name, &bridge).await
+    }
+
+    /// Disables IPv6 address generation, so that the host sends no IPv6 traffic to the guest. A
+    /// kernel without IPv6 rejects the request, but sends none either.
+    async fn keep_silent(&self, index: u32) {
+        let none = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
+        let inet6 = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![none])]);
+        let message = LinkUnspec::new_with_index(index).append_extra_attribute(inet6).build();
+        if let Err(error) = self.handle.link().set(message).execute().await {
+            tracing::debug!(%error, "cannot disable IPv6 addresses on the tap");
+        }
+    }
+
+    /// Attaches a tap. Sets the MTU first, because a bridge adopts the lowest MTU of its ports.
+    async fn plug_in(&self, index: u32, name: &str, bridge: &Link) -> Result<()> {
+        let sized = LinkUnspec::new_with_index(index).mtu(bridge.mtu).build();
+        self.set(sized, name).await?;
+        let plugged = LinkUnspec::new_with_index(index).controller(bridge.index).up().build();
+        self.set(plugged, name).await
+    }
+
+    async fn set(&self, message: LinkMessage, name: &str) -> Result<()> {
+        let done = self.handle.link().set(message).execute().await;
+        done.map_err(|error| {
+            Error::unavailable(format!("tap {name} cannot be plugged in: {}", says(&error)))
+        })
+    }
+
+    /// Finds the tap of a port, if NovaCron created it.
+    async fn own(&self, port: &Port<'_>) -> Result<Option<Link>> {
+        let found = self.find(&port.link_name()).await?;
+        Ok(found.filter(|link| link.alias == port.alias()))
+    }
+
+    async fn bridge(&self, name: &str) -> Result<Link> {
+        match self.find(name).await? {
+            None => Err(no_such_bridge(name)),
+            Some(link) if link.is_bridge => Ok(link),
+            Some(_) => Err(Error::conflict(format!("\"{name}\" is not a Linux bridge"))
+                .hint("add it to a bridge and use that bridge; see docs/networks.md")),
+        }
+    }
+
+    async fn find(&self, name: &str) -> Result<Option<Link>> {
+        let mut found = Box::pin(self.handle.link().get().match_name(name).execute());
+        match found.try_next().await {
+            Ok(message) => Ok(message.as_ref().map(read)),
+            Err(error) if code(&error) == Some(-libc::ENODEV) => Ok(None),
+            Err(error) => {
+                Err(Error::unavailable(format!("cannot query link \"{name}\": {}", says(&error))))
+            }
+        }
+    }
+}
+
+async fn list_bridges(handle: &Handle) -> Result<BTreeMap<String, u32>, rtnetlink::Error> {
+    let mut request = handle.link().get();
+    // Ask the kernel to list only bridges. It is harmless if the kernel ignores the filter.
+    let kind = LinkAttribute::LinkInfo(vec![LinkInfo::Kind(InfoKind::Bridge)]);
+    request.message_mut().attributes.push(kind);
+    let mut all = Box::pin(request.execute());
+    let mut bridges = BTreeMap::new();
+    while let Some(message) = all.try_next().await? {
+        let link = read(&message);
+        if link.is_bridge {
+            bridges.insert(link.name, link.index);
+        }
+    }
+    Ok(bridges)
+}
+
+fn read(message: &LinkMessage) -> Link {
+    let mut link = Link { index: message.header.index, ..Link::default() };
+    for attribute in &message.attributes {
+        match attribute {
+            LinkAttribute::IfName(name) => link.name.clone_from(name),
+            LinkAttribute::IfAlias(alias) => link.alias.clone_from(alias),
+            LinkAttribute::Mtu(mtu) => link.mtu = *mtu,
+            LinkAttribute::Controller(index) => link.master = Some(*index),
+            LinkAttribute::LinkInfo(infos) => {
+                link.is_bridge |= infos.contains(&LinkInfo::Kind(InfoKind::Bridge));
+            }
+            _ => {}
+        }
+    }
+    link
+}
+
+fn not_made(name: &str, error: &io::Error) -> Error {
+    let failed = Error::unavailable(format!("cannot create tap {name}: {error}"));
+    match error.raw_os_error() {
+        Some(libc::EBUSY) => failed.hint(format!(
+            "a link with this name already exists; `ip link delete {name}` removes it"
+        )),
+        Some(libc::ENOENT | libc::ENODEV) => failed.hint("load the kernel module tun"),
+        _ => failed,
+    }
+}
+
+fn code(error: &rtnetlink::Error) -> Option<i32> {
+    let rtnetlink::Error::NetlinkError(message) = error else { return None };
+    message.code.map(i32::from)
+}
+
+/// Formats an error, using the errno text if the kernel rejected the request.
+fn says(error: &rtnetlink::Error) -> String {
+    match code(error) {
+        Some(code) => io::Error::from_raw_os_error(-code).to_string(),
+        None => error.to_string(),
+    }
+}

@@ -1,0 +1,205 @@
+//! The catalogue of published images: built in, or read from a file or mirror in the same format.
+//!
+//! An entry holds the URLs of the image and of its publisher's checksums. Both are fetched on every
+//! import, so a release that the publisher has rebuilt is imported in its current version.
+
+use std::path::PathBuf;
+
+use novacron_model::storage::catalogue::{CatalogueEntry, image_name, is_entry};
+use novacron_model::{Error, Result};
+use serde::Deserialize;
+
+use crate::image::{Checksum, Published, Unreached, fetch_text};
+
+const BUILT_IN: &str = include_str!("catalogue.toml");
+const TEXT_MAX: u64 = 4 << 20;
+
+/// Where the catalogue comes from.
+#[derive(Debug, Clone, Default)]
+pub enum Catalogue {
+    #[default]
+    BuiltIn,
+    File(PathBuf),
+    Url(String),
+}
+
+#[derive(Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Listing {
+    format: u32,
+    image: Vec<CatalogueEntry>,
+}
+
+impl Catalogue {
+    /// Interprets `place` as a mirror URL or a file path.
+    pub fn at(place: &str) -> Self {
+        if place.starts_with("http://") || place.starts_with("https://") {
+            return Self::Url(place.to_owned());
+        }
+        Self::File(PathBuf::from(place))
+    }
+
+    pub async fn entries(&self) -> Result<Vec<CatalogueEntry>> {
+        self.read().await.map_err(|error| match error {
+            Unreached::Unreached(host) => {
+                Error::unavailable(format!("the catalogue at {host} cannot be reached"))
+                    .hint("check [images] catalogue in the settings")
+            }
+            Unreached::Other(error) => error,
+        })
+    }
+
+    /// Resolves a catalogue entry to its download URL and the publisher's current checksum.
+    pub async fn resolve(&self, name: &str) -> Result<Published> {
+        let entries = self.read().await.map_err(|error| unreached(name, error))?;
+        let entry = entries.into_iter().find(|entry| entry.name == name).ok_or_else(|| {
+            let mut error = Error::not_found("catalogue entry", name);
+            error.field = Some("spec.source.catalogue".to_owned());
+            error.hint("`novacron image catalogue` lists the available images")
+        })?;
+        let sum = match (&entry.sums, entry.sha256) {
+            (Some(sums), _) => {
+                let text = fetch_text(sums, TEXT_MAX).await;
+                let text = text.map_err(|error| unreached(name, error))?;
+                published_sum(&text, &entry.url).ok_or_else(|| {
+                    Error::unavailable(format!("the publisher's checksums do not list {name}"))
+                        .hint(
+                            "the file may have been renamed; a newer NovaCron may have the new URL",
+                        )
+                })?
+            }
+            (None, Some(sha256)) => Checksum::Sha256(sha256.to_ascii_lowercase()),
+            (None, None) => return Err(Error::internal("an entry without a checksum")),
+        };
+        Ok(Published { name: entry.name, url: entry.url, sum })
+    }
+
+    async fn read(&self) -> Result<Vec<CatalogueEntry>, Unreached> {
+        let text = match self {
+            Self::BuiltIn => BUILT_IN.to_owned(),
+            Self::File(path) => std::fs::read_to_string(path).map_err(|error| {
+                let message = format!("the catalogue {} cannot be read: {error}", path.display());
+                Error::unavailable(message).hint("check [images] catalogue in the settings")
+            })?,
+            Self::Url(url) => fetch_text(url, TEXT_MAX).await?,
+        };
+        Ok(parse(&text)?)
+    }
+}
+
+/// The error for an unreachable publisher.
+pub fn cannot_reach(name: &str) -> Error {
+    Error::unavailable(format!(
+        "cannot reach the source of {name}; import a file: novacron image import FILE --name {}",
+        image_name(name)
+    ))
+}
+
+fn unreached(name: &str, error: Unreached) -> Error {
+    match error {
+        Unreached::Unreached(host) => {
+            tracing::warn!(host, "a source of the catalogue cannot be reached");
+            cannot_reach(name)
+        }
+        Unreached::Other(error) => error,
+    }
+}
+
+fn parse(text: &str) -> Result<Vec<CatalogueEntry>> {
+    let bad = |what: String| Error::unavailable(format!("the catalogue cannot be used: {what}"));
+    let listing: Listing = if text.trim_start().starts_with('{') {
+        serde_json::from_str(text).map_err(|error| bad(error.to_string()))?
+    } else {
+        toml::from_str(text).map_err(|error| bad(error.to_string()))?
+    };
+    if listing.format != 1 {
+        return Err(bad(format!("format {} is unknown", listing.format)));
+    }
+    for (n, entry) in listing.image.iter().enumerate() {
+        let name = &entry.name;
+        let is_url = |url: &String| url.starts_with("http://") || url.starts_with("https://");
+        let hex = |sum: &String| sum.len() == 64 && sum.bytes().all(|b| b.is_ascii_hexdigit());
+        if !is_entry(name) {
+            return Err(bad(format!("\"{name}\" is not a valid name, such as debian/12")));
+        }
+        if listing.image[..n].iter().any(|other| other.name == *name) {
+            return Err(bad(format!("{name} is listed twice")));
+        }
+        if !is_url(&entry.url) || !entry.sums.iter().all(is_url) {
+            return Err(bad(format!("{name} has a URL that is not http or https")));
+        }
+        if entry.sums.is_some() == entry.sha256.is_some() || !entry.sha256.iter().all(hex) {
+            return Err(bad(format!("{name} needs either sums or a sha256 of 64 hex digits")));
+        }
+    }
+    Ok(listing.image)
+}
+
+/// Finds the checksum of the file at `url` in `sha256sum` or `sha512sum` output, with or without
+/// `--tag`.
+fn published_sum(text: &str, url: &str) -> Option<Checksum> {
+    let file = url.split(['?', '#']).next()?.rsplit('/').next()?;
+    text.lines().find_map(|line| {
+        let (sum, name) = match line.split_once(" = ") {
+            Some((tagged, sum)) => {
+                (sum, tagged.split_once(" (").and_then(|(_, name)| name.strip_suffix(')'))?)
+            }
+            None => line.split_once(char::is_whitespace)?,
+        };
+        let name = name.trim().trim_start_matches('*').trim_start_matches("./");
+        let sum = sum.trim().to_ascii_lowercase();
+        if name != file || !sum.bytes().all(|byte| byte.is_ascii_hexdigit()) {
+            return None;
+        }
+        match sum.len() {
+            64 => Some(Checksum::Sha256(sum)),
+            128 => Some(Checksum::Sha512(sum)),
+            _ => None,
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_built_in_catalogue_can_be_read() {
+        let entries = parse(BUILT_IN).unwrap();
+        assert!(entries.iter().any(|entry| entry.name == "debian/12"));
+        assert!(entries.iter().all(|entry| entry.url.starts_with("https://")));
+    }
+
+    #[test]
+    fn a_catalogue_may_be_json_and_is_checked() {
+        let sum = "a".repeat(64);
+        let entry = |rest: &str| {
+            parse(&format!(
+                r#"{{"format": 1, "image": [{{"name": "a/1", "url": "http://h/x"{rest}}}]}}"#
+            ))
+        };
+        assert_eq!(entry(&format!(r#", "sha256": "{sum}""#)).unwrap().len(), 1);
+        for (rest, words) in [
+            ("", "needs either"),
+            (r#", "sha256": "12""#, "needs either"),
+            (r#", "sums": "file:///x""#, "not http"),
+            (r#", "run": "x""#, "unknown field"),
+        ] {
+            let error = entry(rest).unwrap_err();
+            assert!(error.message.contains(words), "{error}");
+        }
+        assert!(parse("format = 2\nimage = []").unwrap_err().message.contains("format 2"));
+    }
+
+    #[test]
+    fn checksums_are_found_in_what_publishers_write() {
+        let (short, long) = ("ab".repeat(32), "CD".repeat(64));
+        let gnu = format!("{short}  other.img\n{short} *x.img\n");
+        assert_eq!(published_sum(&gnu, "https://h/a/x.img"), Some(Checksum::Sha256(short.clone())));
+        let tagged = format!("# x.img: 12 bytes\nSHA512 (x.img) = {long}\n");
+        let found = Some(Checksum::Sha512(long.to_ascii_lowercase()));
+        assert_eq!(published_sum(&tagged, "https://h/x.img"), found);
+        assert_eq!(published_sum(&gnu, "https://h/y.img"), None);
+        assert_eq!(published_sum("zz  x.img\nab x.img\n", "https://h/x.img"), None);
+    }
+}

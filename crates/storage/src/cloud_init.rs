@@ -1,0 +1,167 @@
+//! Builds the `cidata` disk that cloud-init's NoCloud data source reads.
+//!
+//! | file | content |
+//! |---|---|
+//! | `meta-data` | instance id, host name and SSH keys; the user's meta-data overrides them |
+//! | `user-data` | the user's text, unchanged |
+//! | `vendor-data` | the password, if one is set |
+//! | `network-config` | the user's text; without it cloud-init uses DHCP |
+//!
+//! cloud-init merges user data over vendor data, so the user's settings take precedence whatever the
+//! format of the user data.
+//!
+//! The instance id is the VM's uid. cloud-init therefore runs its first-boot steps only once, and a
+//! change of the settings does not rerun scripts or regenerate host keys.
+
+pub mod iso;
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{Cursor, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use novacron_model::compute::vm::CloudInit;
+use novacron_model::{Error, Result};
+use serde_json::{Map, Value, json};
+use uuid::Uuid;
+
+use crate::io_error;
+
+/// cloud-init finds the disk by this label.
+const LABEL: &str = "cidata";
+/// Maximum size of all files together. The disk is built in memory.
+const TEXT_MAX: usize = 4 << 20;
+
+/// Builds the disk image, deterministically. `password` is the decrypted `settings.password`.
+pub fn build(
+    vm: Uuid,
+    name: &str,
+    settings: &CloudInit,
+    password: Option<&str>,
+) -> Result<Vec<u8>> {
+    let meta_data = meta_data(vm, name, settings)?;
+    // NoCloud requires the file, and accepts an empty one.
+    let user_data = settings.user_data.as_deref().unwrap_or_default();
+    let vendor_data = vendor_data(password, !settings.ssh_keys.is_empty())?;
+    let mut files = vec![("meta-data", meta_data.as_bytes()), ("user-data", user_data.as_bytes())];
+    if let Some(vendor_data) = &vendor_data {
+        files.push(("vendor-data", vendor_data.as_bytes()));
+    }
+    if let Some(network) = &settings.network_config {
+        mapping("network_config", network)?;
+        files.push(("network-config", network.as_bytes()));
+    }
+    if files.iter().map(|(_, text)| text.len()).sum::<usize>() > TEXT_MAX {
+        return Err(invalid("user_data", "the cloud-init data is larger than 4 MiB"));
+    }
+    Ok(iso::image(LABEL, &files))
+}
+
+/// Writes the disk, readable by this user only. A running guest keeps the one it has open.
+pub fn write(path: &Path, disk: &[u8]) -> Result<()> {
+    let part = path.with_extension("part");
+    let written = || -> std::io::Result<()> {
+        let mut options = OpenOptions::new();
+        let mut file: File =
+            options.write(true).create(true).truncate(true).mode(0o600).open(&part)?;
+        file.write_all(disk)?;
+        file.sync_all()?;
+        fs::rename(&part, path)
+    };
+    written().map_err(|error| {
+        let _ = fs::remove_file(&part);
+        io_error::from_io(path, "write", &error)
+    })
+}
+
+fn meta_data(vm: Uuid, name: &str, settings: &CloudInit) -> Result<String> {
+    let hostname = settings.hostname.as_deref().unwrap_or(name);
+    check_hostname(hostname)?;
+    settings.ssh_keys.iter().try_for_each(|key| check_key(key))?;
+    let mut all = Map::new();
+    all.insert("instance-id".into(), json!(vm));
+    all.insert("local-hostname".into(), json!(hostname));
+    if !settings.ssh_keys.is_empty() {
+        let keys: Vec<_> = settings.ssh_keys.iter().map(|key| key.trim()).collect();
+        all.insert("public-keys".into(), json!(keys));
+    }
+    if let Some(more) = &settings.meta_data {
+        all.extend(mapping("meta_data", more)?);
+    }
+    yaml(&Value::Object(all))
+}
+
+/// Enables SSH password logins only if the VM has no SSH key.
+fn vendor_data(password: Option<&str>, has_key: bool) -> Result<Option<String>> {
+    let Some(password) = password else { return Ok(None) };
+    if password.is_empty() || password.contains(['\n', '\r', '\0']) {
+        return Err(invalid("password", "the password is empty or not one line"));
+    }
+    let mut all = json!({"password": password, "chpasswd": {"expire": false}});
+    if !has_key {
+        all["ssh_pwauth"] = json!(true);
+    }
+    Ok(Some(format!("#cloud-config\n{}", yaml(&all)?)))
+}
+
+/// Serializes into a buffer of fixed size, because indentation can multiply a document's size.
+fn yaml(value: &Value) -> Result<String> {
+    let mut buffer = vec![0; TEXT_MAX];
+    let mut cursor = Cursor::new(buffer.as_mut_slice());
+    serde_norway::to_writer(&mut cursor, value)
+        .map_err(|_| invalid("meta_data", "the cloud-init data is larger than 4 MiB"))?;
+    let length = usize::try_from(cursor.position()).unwrap_or(TEXT_MAX);
+    Ok(String::from_utf8_lossy(&buffer[..length]).into_owned())
+}
+
+fn mapping(field: &str, text: &str) -> Result<Map<String, Value>> {
+    // Admission checks this too, but an older version may have stored the VM.
+    novacron_model::yaml::parse_mapping(text)
+        .map_err(|error| invalid(field, &format!("spec.cloud_init.{field} {error}")))
+}
+
+fn check_hostname(name: &str) -> Result<()> {
+    let label = |label: &str| {
+        let inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'-';
+        (1..=63).contains(&label.len())
+            && label.bytes().all(inner)
+            && !label.starts_with('-')
+            && !label.ends_with('-')
+    };
+    if name.len() <= 253 && name.split('.').all(label) {
+        return Ok(());
+    }
+    let shown = name.escape_default().take(80).collect::<String>();
+    Err(invalid("hostname", &format!("\"{shown}\" is not a host name")))
+}
+
+fn check_key(key: &str) -> Result<()> {
+    let key = key.trim();
+    let words = key.split_ascii_whitespace().count();
+    if words >= 2 && !key.contains(char::is_control) && !key.starts_with('#') {
+        return Ok(());
+    }
+    let shown = key.escape_default().take(40).collect::<String>();
+    Err(invalid("ssh_keys", &format!("\"{shown}\" is not an ssh public key"))
+        .hint("a key is one line such as `ssh-ed25519 AAAA… name`"))
+}
+
+fn invalid(field: &str, message: &str) -> Error {
+    Error::invalid(format!("spec.cloud_init.{field}"), message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn meta_data_that_grows_when_it_is_serialized_is_refused() {
+        let (open, close) = ("{a: ".repeat(60), "}".repeat(60));
+        let (lines, aliases) = ("a\\n".repeat(13_000), "*a,".repeat(150));
+        let meta_data = format!("a: &a \"{lines}\"\nb: {open}[{aliases}]{close}");
+        let settings = CloudInit { meta_data: Some(meta_data), ..CloudInit::default() };
+        let error = build(Uuid::nil(), "web", &settings, None).unwrap_err();
+        assert_eq!(error.field.as_deref(), Some("spec.cloud_init.meta_data"), "{error}");
+        assert!(error.message.contains("the cloud-init data is larger"), "{error}");
+    }
+}

@@ -1,0 +1,505 @@
+//! A storage pool in a directory.
+//!
+//! ```text
+//!  PATH/novacron-pool          marks this directory as a pool; locked while it is open
+//!  PATH/images/UID/            an image's files, read-only
+//!  PATH/volumes/UID.FORMAT     a volume
+//!  PATH/epochs/UID/            the epoch of a volume's latest claim (shared pools only)
+//!  PATH/coming/UID             the migration that created a volume here
+//!  PATH/incoming/              files being created; renamed out of here when complete
+//!  PATH/incoming/NODE/         the same, for one node of a shared pool
+//! ```
+//!
+//! Everything in `images` and `volumes` is complete: it was created in `incoming`, synced, and
+//! renamed. A qcow2 volume refers to its image by a relative path, so a pool can be moved.
+
+mod claims;
+mod copy;
+mod files;
+pub mod marker;
+mod migration_owner;
+
+use std::fs::{self, File, OpenOptions};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
+use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+use self::files::{link_once, make_read_only, remove_any, remove_large, sync_dir, sync_tree};
+use self::marker::SharedPoolMember;
+use super::qemu_img::{Format, Layers};
+use super::{
+    Adopt, BackingImage, Claim, CopySource, ExportRequest, Exported, Percent, Pool, QemuImg,
+    Shipped, Usage, VolumeRequest, io_error, qcow2,
+};
+use crate::image::transfer;
+
+const FORMATS: [DiskFormat; 2] = [DiskFormat::Qcow2, DiskFormat::Raw];
+const SECTOR: u64 = 512;
+/// This file in a staging directory marks the image as fully received, so that crash cleanup keeps
+/// it.
+pub const ARRIVED: &str = "arrival.json";
+/// This file in a staging directory marks an upload that its client may resume.
+pub const UPLOAD: &str = "upload.json";
+
+#[derive(Debug, Clone)]
+pub struct DirPool {
+    inner: Arc<Inner>,
+}
+
+#[derive(Debug)]
+struct Inner {
+    path: PathBuf,
+    /// This node's staging area.
+    incoming: PathBuf,
+    qemu_img: QemuImg,
+    share: Option<SharedPoolMember>,
+    /// Holds a shared lock on the marker of a node-local pool. `None` for a shared pool, because an
+    /// open file would prevent unmounting.
+    _marker: Option<File>,
+}
+
+impl DirPool {
+    /// Opens a pool, creating it if needed, and removes crash leftovers. Rejects a directory that
+    /// holds unrelated files. Works on a full disk.
+    pub async fn open(path: impl Into<PathBuf>, qemu_img: QemuImg) -> Result<Self> {
+        Self::open_own(path, qemu_img, None).await
+    }
+
+    /// Opens a node-local pool whose directory other hosts might mount too. The pool belongs only
+    /// to the node that created it.
+    pub async fn open_own(
+        path: impl Into<PathBuf>,
+        qemu_img: QemuImg,
+        node: Option<String>,
+    ) -> Result<Self> {
+        let path = path.into();
+        blocking(move || {
+            let marker = marker::enter(&path, node.as_deref())?;
+            let incoming = path.join("incoming");
+            // No other process has the pool open, so nothing in `incoming` is in use.
+            if marker::alone(&marker) {
+                sweep(&incoming)?;
+            }
+            marker.lock_shared().map_err(io_error::at(&path, "lock"))?;
+            let (share, marker) = (None, Some(marker));
+            Ok(Self { inner: Arc::new(Inner { path, incoming, qemu_img, share, _marker: marker }) })
+        })
+        .await
+    }
+
+    /// Whether a directory can become a shared pool.
+    pub async fn check_vacant(path: PathBuf, share: SharedPoolMember) -> Result<()> {
+        blocking(move || marker::check_vacant(&path, &share)).await
+    }
+
+    /// Marks an empty directory as the shared pool, for all nodes.
+    pub async fn mark(path: PathBuf, share: SharedPoolMember) -> Result<()> {
+        blocking(move || marker::mark(&path, &share)).await
+    }
+
+    /// Opens a shared pool, which [`DirPool::mark`] must have created.
+    pub async fn open_shared(
+        path: impl Into<PathBuf>,
+        qemu_img: QemuImg,
+        share: SharedPoolMember,
+    ) -> Result<Self> {
+        let path = path.into();
+        blocking(move || {
+            marker::verify_mount(&path, &share)?;
+            let incoming = share.incoming(&path);
+            sweep(&incoming)?;
+            let share = Some(share);
+            Ok(Self { inner: Arc::new(Inner { path, incoming, qemu_img, share, _marker: None }) })
+        })
+        .await
+    }
+
+    fn volume_path(&self, uid: Uuid, format: DiskFormat) -> PathBuf {
+        self.inner.path.join("volumes").join(format!("{uid}.{}", format.as_str()))
+    }
+
+    fn image_path(&self, uid: Uuid) -> PathBuf {
+        self.inner.path.join("images").join(uid.to_string())
+    }
+
+    /// Creates a separate work directory for a volume. A `qemu-img` that briefly outlives a killed
+    /// daemon then has nowhere to write once the directory has been cleaned up.
+    fn begin(&self, volume: Uuid) -> Result<WorkDir> {
+        // Use a unique name: a step of a cancelled attempt may still be running.
+        WorkDir::new(self.inner.incoming.join(format!("{volume}-{}", Uuid::now_v7())))
+    }
+
+    /// Fills the file at `path`, which does not exist.
+    async fn make_volume(&self, wanted: &VolumeRequest, path: &Path) -> Result<()> {
+        let size = volume_size(wanted)?;
+        let (format, over) = (wanted.format, self.backing_of(wanted).cloned());
+        if let Some(base) = wanted.base.as_ref().filter(|_| over.is_none()) {
+            let from = (base.path.as_path(), base.format.into());
+            let to = (path, Format::from(format));
+            self.inner.qemu_img.convert(from, to, size, &mut |_| ()).await?;
+            self.enlarge(&BackingImage { path: path.to_owned(), format }, size).await?;
+        }
+        let (copied, path) = (wanted.base.is_some() && over.is_none(), path.to_owned());
+        let volumes = self.inner.path.join("volumes");
+        blocking(move || {
+            let mut options = OpenOptions::new();
+            let file = options.write(true).create(true).truncate(false).mode(0o600).open(&path);
+            let file = file.map_err(io_error::at(&path, "make"))?;
+            let written = match format {
+                _ if copied => Ok(()),
+                DiskFormat::Raw => file.set_len(size.0),
+                DiskFormat::Qcow2 => match &over {
+                    None => qcow2::create(&file, size, None),
+                    Some(base) => {
+                        let name = relative(&volumes, &base.path)?;
+                        qcow2::create(&file, size, Some((&name, base.format)))
+                    }
+                },
+            };
+            written.and_then(|()| file.sync_all()).map_err(io_error::at(&path, "write"))
+        })
+        .await
+    }
+
+    /// Returns the volume's backing image, if it gets one. Any other base is copied into the
+    /// volume.
+    fn backing_of<'a>(&self, wanted: &'a VolumeRequest) -> Option<&'a BackingImage> {
+        let images = self.inner.path.join("images");
+        let here =
+            |base: &&BackingImage| base.path.parent().and_then(Path::parent) == Some(&images);
+        let base = wanted.base.as_ref().filter(|_| wanted.format == DiskFormat::Qcow2);
+        base.filter(|base| self.inner.share.is_none() || here(base))
+    }
+
+    /// Grows a disk that is not in use to at least `size`.
+    async fn enlarge(&self, disk: &BackingImage, size: Bytes) -> Result<()> {
+        if disk_size(disk).await? >= size {
+            return Ok(());
+        }
+        if size > qcow2::SIZE_MAX {
+            return Err(too_large());
+        }
+        let format = disk.format;
+        if format == DiskFormat::Qcow2 {
+            self.inner.qemu_img.grow(&disk.path, size).await?;
+        }
+        let path = disk.path.clone();
+        blocking(move || {
+            let file = OpenOptions::new().write(true).open(&path);
+            let file = file.map_err(io_error::at(&path, "open"))?;
+            let grown = if format == DiskFormat::Raw { file.set_len(size.0) } else { Ok(()) };
+            grown.and_then(|()| file.sync_all()).map_err(io_error::at(&path, "grow"))
+        })
+        .await
+    }
+}
+
+#[async_trait]
+impl Pool for DirPool {
+    fn path(&self) -> &Path {
+        &self.inner.path
+    }
+
+    async fn usage(&self) -> Result<Usage> {
+        let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
+        blocking(move || {
+            if let Some(share) = share {
+                marker::verify_mount(&path, &share)?;
+            }
+            let stat = rustix::fs::statvfs(&path);
+            let stat = stat.map_err(|error| io_error::from_io(&path, "read", &error.into()))?;
+            let bytes = |blocks: u64| Bytes(blocks.saturating_mul(stat.f_frsize));
+            Ok(Usage { total: bytes(stat.f_blocks), free: bytes(stat.f_bavail) })
+        })
+        .await
+    }
+
+    async fn ensure_volume(&self, wanted: &VolumeRequest) -> Result<PathBuf> {
+        let path = self.volume_path(wanted.uid, wanted.format);
+        if path.exists() {
+            return Ok(path);
+        }
+        let making = self.begin(wanted.uid)?;
+        self.make_volume(wanted, &making.file()).await?;
+        making.finish(path).await
+    }
+
+    async fn ensure_copy(
+        &self,
+        wanted: &VolumeRequest,
+        original: &CopySource,
+        progress: Percent<'_>,
+    ) -> Result<PathBuf> {
+        let path = self.volume_path(wanted.uid, wanted.format);
+        if path.exists() {
+            return Ok(path);
+        }
+        let making = self.begin(wanted.uid)?;
+        self.copy_volume(wanted, original, &making.file(), progress).await?;
+        making.finish(path).await
+    }
+
+    async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
+        let path = self.volume_path(uid, format);
+        if path.exists() {
+            return Ok(path);
+        }
+        Err(Error::unavailable(format!("the volume's file {} is gone", path.display()))
+            .hint("is the pool's disk mounted? Otherwise the file was removed by hand"))
+    }
+
+    async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
+        let path = self.volume(uid, format).await?;
+        let disk = BackingImage { path, format };
+        self.enlarge(&disk, size).await?;
+        disk_size(&disk).await
+    }
+
+    async fn claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
+        let (path, claim) = (self.inner.path.clone(), *claim);
+        match self.inner.share {
+            Some(_) => blocking(move || claims::claim(&path, volume, &claim)).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn check_claim(&self, volume: Uuid, claim: &Claim) -> Result<()> {
+        let (path, claim) = (self.inner.path.clone(), *claim);
+        blocking(move || claims::check(&path, volume, &claim)).await
+    }
+
+    async fn export_volume(&self, wanted: &ExportRequest) -> Result<Exported> {
+        let path = self.volume(wanted.volume, wanted.format).await?;
+        let top = BackingImage { path, format: wanted.format };
+        let size = disk_size(&top).await?;
+        let name = format!("export-{}", Uuid::now_v7());
+        let making = WorkDir::new(self.inner.incoming.join(name))?;
+        let file = making.0.join("disk");
+        let from =
+            Layers { top: &top, backing: wanted.backing.as_ref(), snapshot: wanted.snapshot };
+        self.inner.qemu_img.flatten(from, (&file, wanted.into.into()), size).await?;
+        blocking(move || {
+            let open = File::open(&file).map_err(io_error::at(&file, "read"))?;
+            let size = open.metadata().map_err(io_error::at(&file, "read"))?.len();
+            drop(making);
+            Ok(Exported { file: open, size: Bytes(size) })
+        })
+        .await
+    }
+
+    async fn volume_usage(&self, uid: Uuid) -> Result<Bytes> {
+        let paths = FORMATS.map(|format| self.volume_path(uid, format));
+        blocking(move || {
+            let used = |path: &PathBuf| Some(fs::metadata(path).ok()?.blocks() * SECTOR);
+            Ok(Bytes(paths.iter().filter_map(used).sum()))
+        })
+        .await
+    }
+
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped> {
+        Ok(transfer::send_file(self.volume(uid, format).await?, WorkDir::FILE))
+    }
+
+    async fn receive_volume(
+        &self,
+        wanted: &VolumeRequest,
+        file: Shipped,
+        keep: Adopt,
+    ) -> Result<PathBuf> {
+        self.adopt(wanted, file, keep).await
+    }
+
+    async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+        let paths = FORMATS.map(|format| self.volume_path(uid, format));
+        let pool = self.inner.path.clone();
+        blocking(move || migration_owner::expect(&pool, uid, &paths, migration)).await
+    }
+
+    async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
+        let pool = self.inner.path.clone();
+        if blocking(move || migration_owner::is_by(&pool, uid, migration)).await? {
+            return self.delete_volume(uid).await;
+        }
+        Ok(())
+    }
+
+    async fn delete_volume(&self, uid: Uuid) -> Result<()> {
+        let paths = FORMATS.map(|format| self.volume_path(uid, format));
+        let pool = self.inner.path.clone();
+        blocking(move || {
+            paths.iter().try_for_each(|path| remove_any(path))?;
+            sync_dir(&pool.join("volumes"))?;
+            claims::forget(&pool, uid)?;
+            migration_owner::forget(&pool, uid)
+        })
+        .await
+    }
+
+    fn staging(&self, image: Uuid) -> PathBuf {
+        self.inner.incoming.join(image.to_string())
+    }
+
+    async fn publish_image(&self, image: Uuid, files: &Path) -> Result<()> {
+        let (from, to) = (files.to_owned(), self.image_path(image));
+        let staging = self.staging(image);
+        blocking(move || {
+            if !to.exists() {
+                make_read_only(&from)?;
+                sync_tree(&from)?;
+                rename(&from, &to)?;
+            }
+            remove_large(&staging)
+        })
+        .await
+    }
+
+    async fn image(&self, image: Uuid) -> Result<Option<PathBuf>> {
+        let path = self.image_path(image);
+        Ok(path.is_dir().then_some(path))
+    }
+
+    async fn delete_image(&self, image: Uuid) -> Result<()> {
+        let (path, staging) = (self.image_path(image), self.staging(image));
+        let doomed = self.inner.incoming.join(format!("deleted-{image}"));
+        let dir = self.inner.path.join("images");
+        blocking(move || {
+            // Rename first, so that a crash leaves no partial image in `images`.
+            remove_any(&doomed)?;
+            if path.exists() {
+                fs::rename(&path, &doomed).map_err(io_error::at(&path, "remove"))?;
+                sync_dir(&dir)?;
+            }
+            remove_any(&doomed)?;
+            remove_any(&staging)
+        })
+        .await
+    }
+
+    async fn release_pool(&self) -> Result<()> {
+        let (path, share) = (self.inner.path.clone(), self.inner.share.clone());
+        let Some(share) = share else { return Ok(()) };
+        blocking(move || marker::clear(&path, &share)).await
+    }
+}
+
+/// A temporary work directory, removed on completion or cancellation.
+struct WorkDir(PathBuf);
+
+impl WorkDir {
+    const FILE: &str = "disk";
+
+    fn new(path: PathBuf) -> Result<Self> {
+        remove_any(&path)?;
+        let made = fs::DirBuilder::new().mode(0o700).create(&path);
+        made.map_err(io_error::at(&path, "make"))?;
+        Ok(Self(path))
+    }
+
+    fn file(&self) -> PathBuf {
+        self.0.join(Self::FILE)
+    }
+
+    /// The commit point: gives the complete, durable file its final name, unless another node did
+    /// so first. Cancellation removes the directory, after which the file can no longer be
+    /// published.
+    async fn finish(&self, to: PathBuf) -> Result<PathBuf> {
+        let (folder, file) = (self.0.clone(), self.file());
+        blocking(move || {
+            link_once(&file, &to)?;
+            remove_any(&folder)?;
+            Ok(to)
+        })
+        .await
+    }
+}
+
+impl Drop for WorkDir {
+    fn drop(&mut self) {
+        let _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+/// Removes crash leftovers. Keeps the sources of fully received images, but not their work
+/// directories, and keeps uploads that can be resumed.
+fn sweep(incoming: &Path) -> Result<()> {
+    for entry in fs::read_dir(incoming).map_err(io_error::at(incoming, "read"))? {
+        let path = entry.map_err(io_error::at(incoming, "read"))?.path();
+        if path.join(ARRIVED).exists() && path.join(crate::image::SOURCE).exists() {
+            remove_any(&path.join(crate::image::WORK))?;
+            continue;
+        }
+        if path.join(UPLOAD).exists() && !crate::image::is_stale(&path) {
+            continue;
+        }
+        tracing::info!(path = %path.display(), "removing files left by a crash");
+        remove_any(&path)?;
+    }
+    Ok(())
+}
+
+fn volume_size(wanted: &VolumeRequest) -> Result<Bytes> {
+    let base = wanted.base.as_ref().map(base_size).transpose()?;
+    let size = match (wanted.size, base) {
+        (Bytes(0), None) => return Err(Error::invalid("spec.size", "a volume needs a size")),
+        (Bytes(0), Some(base)) => base,
+        (size, Some(base)) if size < base => {
+            let message = format!("{size} is less than the image's {base}");
+            return Err(Error::invalid("spec.size", message));
+        }
+        (size, _) => size,
+    };
+    let rounded = size.0.checked_next_multiple_of(SECTOR).filter(|size| *size <= qcow2::SIZE_MAX.0);
+    rounded.map(Bytes).ok_or_else(too_large)
+}
+
+fn too_large() -> Error {
+    Error::invalid("spec.size", format!("the maximum volume size is {}", qcow2::SIZE_MAX))
+}
+
+async fn disk_size(disk: &BackingImage) -> Result<Bytes> {
+    let disk = disk.clone();
+    blocking(move || base_size(&disk)).await
+}
+
+fn base_size(base: &BackingImage) -> Result<Bytes> {
+    let file = File::open(&base.path).map_err(io_error::at(&base.path, "read"))?;
+    match base.format {
+        DiskFormat::Qcow2 => Ok(qcow2::Header::read(&file)?.virtual_size),
+        DiskFormat::Raw => {
+            let meta = file.metadata().map_err(io_error::at(&base.path, "read"))?;
+            Ok(Bytes(meta.len()))
+        }
+    }
+}
+
+/// Makes `path` relative to `dir` if both are in the same pool; otherwise returns it unchanged.
+fn relative(dir: &Path, path: &Path) -> Result<String> {
+    let pool = dir.parent().unwrap_or(dir);
+    let seen = match path.strip_prefix(pool) {
+        Ok(rest) if rest.components().all(|part| matches!(part, Component::Normal(_))) => {
+            Path::new("..").join(rest)
+        }
+        _ => path.to_owned(),
+    };
+    let odd = || Error::internal(format!("{} is not UTF-8", path.display()));
+    seen.into_os_string().into_string().map_err(|_| odd())
+}
+
+fn rename(from: &Path, to: &Path) -> Result<()> {
+    fs::rename(from, to).map_err(io_error::at(to, "make"))?;
+    sync_dir(to.parent().unwrap_or(to))
+}
+
+/// Runs blocking file system work off the runtime's worker threads.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    let lost = |error| Error::internal(format!("a pool task failed: {error}"));
+    tokio::task::spawn_blocking(work).await.map_err(lost)?
+}

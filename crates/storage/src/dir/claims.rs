@@ -1,0 +1,116 @@
+//! The second line of defence against running a VM twice. For each volume, a shared pool records
+//! the latest epoch with which its VM opened it. A node with an older epoch has lost the VM to
+//! another node.
+//!
+//! ```text
+//!  PATH/epochs/VOLUME/VM.EPOCH    an empty file for each claim
+//! ```
+//!
+//! A node writes its claim *before* it checks for later ones. If two nodes race, the one with the
+//! older epoch therefore sees the other's claim; creating the file also makes a network file system
+//! reread the directory. There is no lock, because a failed node would never release it.
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+use super::files::{remove_any, sync_dir};
+use crate::{Claim, io_error};
+
+const FOLDER: &str = "epochs";
+
+/// The directory that holds a volume's claims.
+pub fn folder(pool: &Path, volume: Uuid) -> PathBuf {
+    pool.join(FOLDER).join(volume.to_string())
+}
+
+/// Records a claim durably and removes older claims.
+pub fn claim(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
+    let folder = folder(pool, volume);
+    let own = folder.join(name(claim));
+    let written = write(&folder, &own);
+    if let Err(error) = check(pool, volume, claim) {
+        remove_any(&own)?;
+        return Err(error);
+    }
+    match written {
+        // Succeed on a full disk: the guest must be able to start in order to free space.
+        Err(error) if error.kind() == ErrorKind::StorageFull => return Ok(()),
+        written => written.map_err(io_error::at(&own, "write"))?,
+    }
+    others(&folder, claim)?.iter().try_for_each(|path| remove_any(path))
+}
+
+fn write(folder: &Path, own: &Path) -> std::io::Result<()> {
+    if !folder.exists() {
+        fs::DirBuilder::new().mode(0o711).recursive(true).create(folder)?;
+        for made in folder.ancestors().skip(1).take(2) {
+            File::open(made)?.sync_all()?;
+        }
+    }
+    File::create(own)?;
+    File::open(folder)?.sync_all()
+}
+
+/// Fails if the same VM has a claim with a later epoch.
+pub fn check(pool: &Path, volume: Uuid, claim: &Claim) -> Result<()> {
+    let folder = folder(pool, volume);
+    let of_vm = entries(&folder)?.into_iter().filter_map(|path| parse(&path));
+    let latest = of_vm.filter(|other| other.vm == claim.vm).map(|other| other.epoch).max();
+    if latest.is_none_or(|latest| latest <= claim.epoch) {
+        return Ok(());
+    }
+    let message =
+        "the VM has been started elsewhere since: its disk was opened under a later epoch";
+    Err(Error::conflict(message).hint(format!(
+        "if that was in another cluster or in a discarded cluster state, make sure that no host \
+         runs the VM, then remove {}",
+        folder.display()
+    )))
+}
+
+/// Removes the claims of a deleted volume.
+pub fn forget(pool: &Path, volume: Uuid) -> Result<()> {
+    let folder = folder(pool, volume);
+    if folder.exists() {
+        remove_any(&folder)?;
+        sync_dir(&pool.join(FOLDER))?;
+    }
+    Ok(())
+}
+
+/// Removes all claims of a deleted pool.
+pub fn clear(pool: &Path) -> Result<()> {
+    remove_any(&pool.join(FOLDER))
+}
+
+fn others(folder: &Path, claim: &Claim) -> Result<Vec<PathBuf>> {
+    let mut others = entries(folder)?;
+    // Never remove a later claim that has appeared in the meantime.
+    others.retain(|path| {
+        parse(path).is_none_or(|other| other.vm != claim.vm || other.epoch < claim.epoch)
+    });
+    Ok(others)
+}
+
+fn entries(folder: &Path) -> Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(folder) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.map_err(io_error::at(folder, "read"))?,
+    };
+    let paths = entries.map(|entry| entry.map(|entry| entry.path()));
+    paths.collect::<std::io::Result<_>>().map_err(io_error::at(folder, "read"))
+}
+
+fn name(claim: &Claim) -> String {
+    format!("{}.{}", claim.vm, claim.epoch)
+}
+
+fn parse(path: &Path) -> Option<Claim> {
+    let (vm, epoch) = path.file_name()?.to_str()?.split_once('.')?;
+    Some(Claim { vm: vm.parse().ok()?, epoch: epoch.parse().ok()? })
+}

@@ -1,0 +1,118 @@
+//! Volume copies. A copy is immediately independent of its original: it shares the backing image
+//! but has its own clusters. On file systems with reflinks (xfs, btrfs) the file is cloned
+//! instantly; elsewhere the original's own clusters are copied.
+//!
+//! A volume from another host is received as a whole file, including its snapshots.
+
+use std::fs::{File, OpenOptions};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+
+use novacron_model::Result;
+use novacron_model::storage::volume::DiskFormat;
+use rustix::io::Errno;
+
+use super::super::qemu_img::Copy;
+use super::super::{
+    Adopt, BackingImage, CopySource, Percent, Pool, Shipped, VolumeRequest, io_error, qcow2,
+};
+use super::files::remove_any;
+use super::{DirPool, FORMATS, blocking, disk_size, relative};
+use crate::image::transfer;
+
+impl DirPool {
+    /// Fills the file at `path`, which does not exist.
+    pub(super) async fn copy_volume(
+        &self,
+        wanted: &VolumeRequest,
+        original: &CopySource,
+        path: &Path,
+        progress: Percent<'_>,
+    ) -> Result<()> {
+        let format = wanted.format;
+        let from = BackingImage { path: self.volume(original.uid, format).await?, format };
+        let held = disk_size(&from).await?;
+        let size = wanted.size.max(held);
+        if original.snapshot.is_none() && share(&from, path).await? {
+            return self.enlarge(&BackingImage { path: path.to_owned(), format }, size).await;
+        }
+        // A raw volume already contains its image's content.
+        let image = wanted.base.clone().filter(|_| format == DiskFormat::Qcow2);
+        let empty = VolumeRequest { size, base: image.clone(), ..wanted.clone() };
+        self.make_volume(&empty, path).await?;
+        let copy = Copy {
+            from: &from.path,
+            to: path,
+            format,
+            image: image.as_ref(),
+            snapshot: original.snapshot,
+            size,
+        };
+        self.inner.qemu_img.copy(&copy, progress).await?;
+        let path = path.to_owned();
+        blocking(move || {
+            let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
+            file.sync_all().map_err(io_error::at(&path, "write"))
+        })
+        .await
+    }
+}
+
+impl DirPool {
+    /// See [`Pool::receive_volume`].
+    pub(super) async fn adopt(
+        &self,
+        wanted: &VolumeRequest,
+        file: Shipped,
+        keep: Adopt,
+    ) -> Result<PathBuf> {
+        let making = self.begin(wanted.uid)?;
+        transfer::take(&making.0, wanted.size, file, &|_| ()).await?;
+        if keep == Adopt::Snapshots {
+            let path = making.file();
+            blocking(move || qcow2::blank(&path)).await?;
+        }
+        if let Some(base) = self.backing_of(wanted) {
+            // The header still names the base's path on the other host.
+            let name = relative(&self.inner.path.join("volumes"), &base.path)?;
+            self.inner.qemu_img.rebase(&making.file(), (&name, base.format)).await?;
+        }
+        if keep == Adopt::Snapshots {
+            self.inner.qemu_img.recount(&making.file(), self.backing_of(wanted)).await?;
+        }
+        let path = making.file();
+        let former = FORMATS.map(|format| self.volume_path(wanted.uid, format));
+        blocking(move || {
+            let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
+            file.sync_all().map_err(io_error::at(&path, "write"))?;
+            // Remove only the old files; the volume's claims and migration record stay.
+            former.iter().try_for_each(|path| remove_any(path))
+        })
+        .await?;
+        making.finish(self.volume_path(wanted.uid, wanted.format)).await
+    }
+}
+
+/// Creates `to` as a reflink of `from`. Returns `false`, leaving no file, if that is not possible.
+async fn share(from: &BackingImage, to: &Path) -> Result<bool> {
+    let (from, to) = (from.clone(), to.to_owned());
+    blocking(move || {
+        let source = File::open(&from.path).map_err(io_error::at(&from.path, "read"))?;
+        if from.format == DiskFormat::Qcow2 && qcow2::Header::read(&source)?.snapshots > 0 {
+            // The copy would contain internal snapshots that do not belong to its VM.
+            return Ok(false);
+        }
+        let mut options = OpenOptions::new();
+        let file = options.write(true).create_new(true).mode(0o600).open(&to);
+        let file = file.map_err(io_error::at(&to, "make"))?;
+        match rustix::fs::ioctl_ficlone(&file, &source) {
+            Ok(()) => file.sync_all().map(|()| true).map_err(io_error::at(&to, "write")),
+            Err(Errno::OPNOTSUPP | Errno::NOTTY | Errno::XDEV | Errno::INVAL) => {
+                std::fs::remove_file(&to).map_err(io_error::at(&to, "remove"))?;
+                Ok(false)
+            }
+            Err(error) => Err(io_error::from_io(&to, "write", &error.into())),
+        }
+    })
+    .await
+}

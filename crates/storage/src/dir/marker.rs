@@ -1,0 +1,254 @@
+//! The marker file that identifies a directory as a pool and, for a shared pool, holds its uid. It
+//! lets a node detect a missing or wrong mount before it writes to the path.
+
+use std::fs::{self, File, OpenOptions};
+use std::io::{ErrorKind, Write};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use novacron_model::{Error, Result};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::claims;
+use super::files::{link_once, remove_any, sync_dir};
+use crate::io_error;
+
+const MARKER: &str = "novacron-pool";
+/// The file that names the owner of a node-local pool that other nodes might mount too.
+const OWNER: &str = "novacron-pool-owner";
+const FORMAT: u32 = 1;
+const FOLDERS: [&str; 3] = ["images", "volumes", "incoming"];
+/// Attempts to take the pool's lock, `LOCK_PAUSE` apart, before it counts as held.
+const LOCK_TRIES: u32 = 20;
+const LOCK_PAUSE: Duration = Duration::from_millis(20);
+
+/// One node's membership in a shared pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedPoolMember {
+    pub pool: Uuid,
+    /// The node's name, which is also its staging subdirectory. Other nodes never touch that.
+    pub node: String,
+}
+
+impl SharedPoolMember {
+    pub fn incoming(&self, path: &Path) -> PathBuf {
+        path.join("incoming").join(&self.node)
+    }
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+struct Marker {
+    format: u32,
+    /// The uid of a shared pool.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pool: Option<Uuid>,
+}
+
+/// Opens the marker of a node-local pool, creating the pool if needed. `node` is this node's name,
+/// given if another node might mount the directory too.
+pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
+    if !path.is_absolute() {
+        let message = format!("\"{}\" is not an absolute path", path.display());
+        return Err(Error::invalid("spec.path", message));
+    }
+    fs::create_dir_all(path).map_err(io_error::at(path, "make"))?;
+    match read(path)? {
+        None => {
+            refuse_foreign(path)?;
+            // Write the owner first, so that any node that sees the marker also sees the owner.
+            node.map_or(Ok(()), |node| take(path, node))?;
+        }
+        Some(Marker { pool: Some(_), .. }) => return Err(belongs_to_another(path)),
+        Some(_) => {}
+    }
+    node.map_or(Ok(()), |node| check_owner(path, node))?;
+    let marker = path.join(MARKER);
+    let mut options = OpenOptions::new();
+    let file = options.read(true).write(true).create(true).truncate(false).open(&marker);
+    let mut file = file.map_err(io_error::at(&marker, "open"))?;
+    if file.metadata().is_ok_and(|meta| meta.len() == 0) {
+        // This doubles as a write test. On a full disk, existing data must remain usable.
+        let text = text(&Marker { format: FORMAT, pool: None })?;
+        let written = file.write_all(text.as_bytes()).and_then(|()| file.sync_all());
+        match written {
+            Err(error) if error.kind() != ErrorKind::StorageFull => {
+                return Err(io_error::from_io(&marker, "write", &error));
+            }
+            _ => (),
+        }
+    }
+    // Create these after the marker, so that a crash in between does not look like foreign files.
+    make_folders(path)?;
+    Ok(file)
+}
+
+/// Records this node as the owner of a new pool. If two nodes race, the first wins.
+fn take(path: &Path, node: &str) -> Result<()> {
+    let part = path.join(format!("{OWNER}.{node}"));
+    fs::write(&part, node).map_err(io_error::at(&part, "write"))?;
+    link_once(&part, &path.join(OWNER))?;
+    remove_any(&part)
+}
+
+/// Rejects a pool that another node owns, because each would treat the other's files as its own.
+/// Pools created by earlier versions have no owner.
+fn check_owner(path: &Path, node: &str) -> Result<()> {
+    let owner = path.join(OWNER);
+    let name = match fs::read_to_string(&owner) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        name => name.map_err(io_error::at(&owner, "read"))?,
+    };
+    if name == node {
+        return Ok(());
+    }
+    let message = format!(
+        "{} is the pool of node \"{name}\": a directory that several nodes use needs a pool with \
+         --shared",
+        path.display()
+    );
+    Err(Error::invalid("spec.path", message)
+        .hint(format!("if that node no longer exists, remove {OWNER} in it")))
+}
+
+/// Whether no other process has the pool open. Retries briefly: a daemon killed while spawning
+/// `qemu-img` leaves a child that holds the lock until it calls exec.
+pub fn alone(marker: &File) -> bool {
+    (0..LOCK_TRIES).any(|attempt| {
+        if attempt > 0 {
+            std::thread::sleep(LOCK_PAUSE);
+        }
+        marker.try_lock().is_ok()
+    })
+}
+
+/// Checks that a directory can become a shared pool: it exists, is writable and is empty. A
+/// directory that already has this pool's marker also passes.
+pub fn check_vacant(path: &Path, share: &SharedPoolMember) -> Result<()> {
+    check_there(path)?;
+    match read(path)? {
+        Some(marker) if marker.pool == Some(share.pool) => Ok(()),
+        Some(_) => Err(belongs_to_another(path)),
+        None => {
+            refuse_foreign(path)?;
+            let test = part(path, share);
+            let written = File::create(&test).and_then(|file| file.sync_all());
+            written.map_err(io_error::at(&test, "write"))?;
+            remove_any(&test)
+        }
+    }
+}
+
+/// The temporary path of a marker that is being written.
+fn part(path: &Path, share: &SharedPoolMember) -> PathBuf {
+    path.join(format!("{MARKER}.{}", share.node))
+}
+
+/// Marks an empty directory as the shared pool. Idempotent.
+pub fn mark(path: &Path, share: &SharedPoolMember) -> Result<()> {
+    check_vacant(path, share)?;
+    let (marker, part) = (path.join(MARKER), part(path, share));
+    let text = text(&Marker { format: FORMAT, pool: Some(share.pool) })?;
+    let sync = |path: &Path| File::open(path).and_then(|file| file.sync_all());
+    let written = fs::write(&part, text).and_then(|()| sync(&part));
+    written.and_then(|()| fs::rename(&part, &marker)).map_err(io_error::at(&marker, "write"))?;
+    sync_dir(path)
+}
+
+/// Verifies that this node can use the shared pool, by reading its marker and writing a probe file.
+pub fn verify_mount(path: &Path, share: &SharedPoolMember) -> Result<()> {
+    check_there(path)?;
+    match read(path)? {
+        Some(marker) if marker.pool == Some(share.pool) => {}
+        Some(_) => return Err(belongs_to_another(path)),
+        None => {
+            let message =
+                format!("{} is not the pool's directory: it has no marker of it", path.display());
+            return Err(Error::unavailable(message).hint(
+                "mount the same file system as on the other nodes; the check is retried \
+                 automatically",
+            ));
+        }
+    }
+    make_folders(path)?;
+    make_folder(&share.incoming(path))?;
+    let proof = share.incoming(path).with_extension("here");
+    match fs::write(&proof, &share.node) {
+        Err(error) if error.kind() != ErrorKind::StorageFull => {
+            Err(io_error::from_io(&proof, "write", &error))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Releases the directory of a deleted pool for reuse, unless it still holds volumes or images.
+pub fn clear(path: &Path, share: &SharedPoolMember) -> Result<()> {
+    if read(path)?.is_none_or(|marker| marker.pool != Some(share.pool)) {
+        return Ok(());
+    }
+    let gone = |folder| match fs::remove_dir(path.join(folder)) {
+        Ok(()) => true,
+        Err(error) => error.kind() == ErrorKind::NotFound,
+    };
+    if gone("volumes") && gone("images") {
+        remove_any(&path.join("incoming"))?;
+        claims::clear(path)?;
+        remove_any(&path.join(MARKER))?;
+    }
+    Ok(())
+}
+
+fn check_there(path: &Path) -> Result<()> {
+    if path.is_dir() {
+        return Ok(());
+    }
+    Err(Error::unavailable(format!("there is no directory {}", path.display()))
+        .hint("a shared pool is mounted at the same path on all nodes"))
+}
+
+fn belongs_to_another(path: &Path) -> Error {
+    let message = format!("{} belongs to another pool", path.display());
+    Error::invalid("spec.path", message).hint(format!(
+        "choose another directory; if no pool uses this one any more, remove {MARKER} in it"
+    ))
+}
+
+/// Reads the marker. An unparsable marker is treated as that of a node-local pool.
+fn read(path: &Path) -> Result<Option<Marker>> {
+    let marker = path.join(MARKER);
+    match fs::read_to_string(&marker) {
+        Ok(text) => Ok(Some(toml::from_str(&text).unwrap_or_default())),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        Err(error) => Err(io_error::from_io(&marker, "read", &error)),
+    }
+}
+
+fn text(marker: &Marker) -> Result<String> {
+    toml::to_string(marker).map_err(|error| Error::internal(format!("a pool's marker: {error}")))
+}
+
+fn make_folders(path: &Path) -> Result<()> {
+    FOLDERS.iter().try_for_each(|name| make_folder(&path.join(name)))
+}
+
+fn make_folder(path: &Path) -> Result<()> {
+    let made = fs::DirBuilder::new().mode(0o711).recursive(true).create(path);
+    made.map_err(io_error::at(path, "make"))
+}
+
+fn refuse_foreign(path: &Path) -> Result<()> {
+    for entry in fs::read_dir(path).map_err(io_error::at(path, "read"))? {
+        let name = entry.map_err(io_error::at(path, "read"))?.file_name();
+        let begun = name.to_string_lossy().starts_with(MARKER);
+        if name != "lost+found" && !begun {
+            let message = format!(
+                "{} is not a pool and is not empty (\"{}\")",
+                path.display(),
+                name.to_string_lossy()
+            );
+            return Err(Error::invalid("spec.path", message).hint("choose an empty directory"));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,70 @@
+//! Records which migration created a volume here. Rolling back a migration removes only the files
+//! it created, never a file that existed before, which may be the only copy.
+//!
+//! ```text
+//!  PATH/coming/VOLUME    a file with the migration's uid
+//! ```
+
+use std::fs::{self, File};
+use std::io::ErrorKind;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+use super::files::{remove_any, sync_dir};
+use crate::io_error;
+
+const FOLDER: &str = "coming";
+
+fn note_of(pool: &Path, volume: Uuid) -> PathBuf {
+    pool.join(FOLDER).join(volume.to_string())
+}
+
+/// Whether this migration created the local copy of a volume.
+pub fn is_by(pool: &Path, volume: Uuid, migration: Uuid) -> Result<bool> {
+    let note = note_of(pool, volume);
+    match fs::read_to_string(&note) {
+        Ok(text) => Ok(text == migration.to_string()),
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(io_error::from_io(&note, "read", &error)),
+    }
+}
+
+/// Records that a migration will create a volume. On a retry, removes the `files` that its earlier
+/// attempt created.
+pub fn expect(pool: &Path, volume: Uuid, files: &[PathBuf], migration: Uuid) -> Result<()> {
+    if is_by(pool, volume, migration)? {
+        return files.iter().try_for_each(|file| remove_any(file));
+    }
+    if let Some(file) = files.iter().find(|file| file.exists()) {
+        return Err(is_there(file));
+    }
+    write(pool, &note_of(pool, volume), migration)
+}
+
+/// Writes the record durably: after a crash, the volume's file must not exist without it.
+fn write(pool: &Path, note: &Path, migration: Uuid) -> Result<()> {
+    let folder = pool.join(FOLDER);
+    let made = fs::DirBuilder::new().mode(0o711).recursive(true).create(&folder);
+    made.map_err(io_error::at(&folder, "make"))?;
+    let written = fs::write(note, migration.to_string());
+    let synced = written.and_then(|()| File::open(note)).and_then(|file| file.sync_all());
+    synced.map_err(io_error::at(note, "write"))?;
+    sync_dir(&folder)?;
+    sync_dir(pool)
+}
+
+fn is_there(file: &Path) -> Error {
+    let message = format!("its file {} already exists", file.display());
+    Error::conflict(message).hint(
+        "if both nodes use the same directory, create its pool with --shared; otherwise check \
+         which of the two files belongs to the VM, and remove this one if it does not",
+    )
+}
+
+/// Removes the record of a deleted volume.
+pub fn forget(pool: &Path, volume: Uuid) -> Result<()> {
+    remove_any(&note_of(pool, volume))
+}

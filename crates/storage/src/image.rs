@@ -1,0 +1,395 @@
+//! Imports images: turns data from a URL or a client into backing files for volumes.
+//!
+//! ```text
+//!  receive ─▶ arrived (durable) ─▶ inspect ─▶ convert or unpack ─▶ publish (durable)
+//! ```
+//!
+//! Images are untrusted. Our own code detects the format; QEMU never probes it. An image that
+//! references other files, claims absurd sizes or is inconsistent is rejected before any external
+//! program reads it. An import can be cancelled at any time and leaves nothing behind, except a
+//! fully received source, from which [`Importer::finish`] resumes.
+//!
+//! Raw disks and ordinary qcow2 disks are used as received: they are hard-linked, not rewritten.
+//! Either can back a volume.
+
+mod boot;
+mod build;
+mod bundle;
+mod checksum;
+mod detect;
+mod fetch;
+mod iso;
+mod local_file;
+mod lock;
+pub mod pack;
+mod receive;
+mod record;
+mod sink;
+mod sparse;
+pub(crate) mod transfer;
+mod upload;
+mod vhdx;
+mod vmdk;
+mod writeback;
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes as Chunk;
+use futures::stream::BoxStream;
+use novacron_model::storage::image::Uploaded;
+use novacron_model::task::{Live, step as steps};
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use uuid::Uuid;
+
+use self::lock::{ImageLock, ImageLocks};
+use self::sink::{Sink, Written};
+use self::upload::UploadError;
+use crate::{Pool, QemuImg, io_error};
+
+pub use self::bundle::machine_in;
+pub(crate) use self::fetch::{Unreached, text as fetch_text};
+pub use self::receive::ReceivedSource;
+pub use self::record::ImageFiles;
+pub(crate) use self::upload::is_stale;
+pub use self::upload::{KEPT, Part};
+
+/// The subdirectory of the staging directory in which the image's files are built.
+pub(crate) const WORK: &str = "work";
+/// The name of the received source file in the staging directory.
+pub(crate) const SOURCE: &str = "source";
+const CD: &str = "cd.iso";
+
+/// Where an image comes from.
+pub enum Source {
+    /// `http` or `https`.
+    Url(String),
+    Published(Published),
+    Upload {
+        /// In bytes, if the client declared it.
+        length: Option<u64>,
+        content: BoxStream<'static, Result<Chunk>>,
+    },
+    /// A file opened by a client on this host.
+    File(File),
+}
+
+/// A catalogue image with its publisher's checksum.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Published {
+    /// The name of the catalogue entry.
+    pub name: String,
+    pub url: String,
+    pub sum: Checksum,
+}
+
+/// A checksum in lower-case hex.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Checksum {
+    Sha256(String),
+    Sha512(String),
+}
+
+/// Size limits for an image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limits {
+    /// The maximum size of the source file.
+    pub size: Bytes,
+    /// The maximum virtual disk size.
+    pub virtual_size: Bytes,
+}
+
+impl Default for Limits {
+    fn default() -> Self {
+        Self { size: Bytes::gib(8 << 10), virtual_size: Bytes::gib(8 << 10) }
+    }
+}
+
+/// A progress callback. It is called often and must be fast.
+pub type Progress<'a> = &'a (dyn Fn(Live) + Send + Sync);
+
+/// Imports images into one pool.
+pub struct Importer {
+    pool: Arc<dyn Pool>,
+    qemu_img: QemuImg,
+    limits: Limits,
+    busy: Arc<ImageLocks>,
+    /// The size and hash state of interrupted uploads that their clients may resume.
+    kept: Arc<Mutex<BTreeMap<Uuid, Written>>>,
+}
+
+impl Importer {
+    pub fn new(pool: Arc<dyn Pool>, qemu_img: QemuImg, limits: Limits) -> Self {
+        Self { pool, qemu_img, limits, busy: Arc::default(), kept: Arc::default() }
+    }
+
+    /// Imports an image. An existing image is returned unchanged, and a fully received source is
+    /// not fetched again. `sha256` is lower-case hex.
+    pub async fn import(
+        &self,
+        image: Uuid,
+        source: Source,
+        sha256: Option<&str>,
+        progress: Progress<'_>,
+    ) -> Result<ImageFiles> {
+        if let Some(files) = ImageFiles::open(&*self.pool, image).await? {
+            return Ok(files);
+        }
+        self.receive(image, source, sha256, progress).await?;
+        self.finish(image, progress).await
+    }
+
+    /// Receives the source and returns once it is durable. For a [`Source::File`] it returns once
+    /// the data is copied; the copy becomes durable with the image. Fails if the checksum is not
+    /// `sha256`.
+    pub async fn receive(
+        &self,
+        image: Uuid,
+        source: Source,
+        sha256: Option<&str>,
+        progress: Progress<'_>,
+    ) -> Result<ReceivedSource> {
+        let _busy = self.busy.lock_image(image)?;
+        if let Some(arrival) = self.arrived(image)? {
+            return Ok(arrival);
+        }
+        let staging = Staging::fresh(self.pool.staging(image))?;
+        let arrival =
+            receive::receive(&staging.path, source, sha256, self.limits.size, progress).await?;
+        staging.keep();
+        Ok(arrival)
+    }
+
+    /// Receives one part of a resumable upload. Received data is kept if the connection breaks, and
+    /// discarded after any other error. Rejects a part that does not start where the previous one
+    /// ended.
+    pub async fn receive_part(
+        &self,
+        image: Uuid,
+        mut part: Part,
+        sha256: Option<&str>,
+        progress: Progress<'_>,
+    ) -> Result<Uploaded> {
+        // Check before and after locking: a slow import of this upload may run in the meantime.
+        if let Some(whole) = self.whole(image).await? {
+            return Ok(whole);
+        }
+        let busy = Arc::new(self.busy.lock_image_soon(image).await?);
+        if let Some(whole) = self.whole(image).await? {
+            return Ok(whole);
+        }
+        let staging = self.pool.staging(image);
+        if part.offset == 0 {
+            Staging::fresh(staging.clone())?.keep();
+        }
+        let sink = self.open_part(image, &staging, &part, &busy);
+        let mut sink = sink.inspect_err(|_| self.forget_beginning(image, &part, &staging))?;
+        let taken = upload::take(&mut part, &mut sink, progress).await;
+        let offset = match taken {
+            Ok(()) if sink.size == part.total => {
+                let finished = upload::finish(&staging, sink, sha256).await;
+                return finished.inspect_err(|_| self.forget(image, &staging));
+            }
+            Ok(()) => sink.pause().await.inspect_err(|_| self.forget(image, &staging))?,
+            Err(UploadError::Broken(error)) => {
+                sink.pause().await.inspect_err(|_| self.forget(image, &staging))?;
+                return Err(error);
+            }
+            Err(UploadError::Final(error)) => {
+                // Wait for the writer thread to stop.
+                let _ = sink.pause().await;
+                self.forget(image, &staging);
+                return Err(error);
+            }
+        };
+        Ok(Uploaded { offset: Bytes(offset), complete: false })
+    }
+
+    /// Returns the status of an upload if it is already complete.
+    async fn whole(&self, image: Uuid) -> Result<Option<Uploaded>> {
+        if let Some(arrival) = self.arrived(image)?.filter(ReceivedSource::is_durable) {
+            return Ok(Some(Uploaded { offset: arrival.size, complete: true }));
+        }
+        let files = ImageFiles::open(&*self.pool, image).await?;
+        Ok(files.map(|files| Uploaded { offset: files.size, complete: true }))
+    }
+
+    fn open_part(
+        &self,
+        image: Uuid,
+        staging: &Path,
+        part: &Part,
+        busy: &Arc<ImageLock>,
+    ) -> Result<Sink> {
+        let (all, busy) = (Arc::clone(&self.kept), Arc::clone(busy));
+        upload::check(staging, part)?;
+        let kept = lock(&self.kept).remove(&image);
+        upload::open(staging, part, kept, self.limits.size, move |written| {
+            lock(&all).insert(image, written);
+            drop(busy);
+        })
+    }
+
+    /// Returns the progress of an upload.
+    pub fn uploaded(&self, image: Uuid) -> Result<Uploaded> {
+        match self.arrived(image)?.filter(ReceivedSource::is_durable) {
+            Some(arrival) => Ok(Uploaded { offset: arrival.size, complete: true }),
+            None => upload::uploaded(&self.pool.staging(image)),
+        }
+    }
+
+    /// Removes an upload that has not been resumed for a day.
+    pub fn drop_stale(&self, image: Uuid) -> Result<()> {
+        let staging = self.pool.staging(image);
+        let Ok(_busy) = self.busy.lock_image(image) else { return Ok(()) };
+        if self.arrived(image)?.is_none() && staging.exists() && is_stale(&staging) {
+            tracing::info!(%image, "removing an abandoned upload");
+            self.forget(image, &staging);
+        }
+        Ok(())
+    }
+
+    /// Drops the in-memory state of an upload. Call it when the image's files are removed.
+    pub fn forget_upload(&self, image: Uuid) {
+        lock(&self.kept).remove(&image);
+    }
+
+    /// Discards an upload. Files that cannot be removed now are cleaned up when the pool is opened.
+    fn forget(&self, image: Uuid, staging: &Path) {
+        lock(&self.kept).remove(&image);
+        if let Err(error) = std::fs::remove_dir_all(staging) {
+            tracing::warn!(%image, %error, "cannot remove an upload's directory yet");
+        }
+    }
+
+    fn forget_beginning(&self, image: Uuid, part: &Part, staging: &Path) {
+        if part.offset == 0 {
+            self.forget(image, staging);
+        }
+    }
+
+    /// Returns the fully received source of an unpublished image, including one from before a
+    /// crash.
+    pub fn arrived(&self, image: Uuid) -> Result<Option<ReceivedSource>> {
+        receive::arrived(&self.pool.staging(image))
+    }
+
+    /// Builds the image from its received source. An error leaves nothing behind; if the future is
+    /// dropped, the call can be repeated.
+    pub async fn finish(&self, image: Uuid, progress: Progress<'_>) -> Result<ImageFiles> {
+        let _busy = self.busy.lock_image(image)?;
+        if let Some(files) = ImageFiles::open(&*self.pool, image).await? {
+            return Ok(files);
+        }
+        let staging = self.pool.staging(image);
+        let Some(arrival) = receive::arrived(&staging)? else {
+            return Err(Error::conflict("the image's content has not been received yet"));
+        };
+        if let Err(error) = self.make(image, &staging, &arrival, progress).await {
+            self.pool.delete_image(image).await?;
+            return Err(error);
+        }
+        let lost = || Error::internal("the image is missing right after its import");
+        ImageFiles::open(&*self.pool, image).await?.ok_or_else(lost)
+    }
+
+    /// Streams the files of a ready image, for [`Importer::adopt`] on another node.
+    pub async fn ship(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
+        let lost = || Error::unavailable(format!("the files of image {image} are missing"));
+        self.pool.image(image).await?.map(transfer::send).ok_or_else(lost)
+    }
+
+    /// Receives the files of an image that another node imported. Cancellation or an error leaves
+    /// nothing behind. `sha256` is the source's checksum, if known; `stored` is the disk space of
+    /// the files.
+    pub async fn adopt(
+        &self,
+        image: Uuid,
+        (sha256, stored): (Option<&str>, Bytes),
+        files: BoxStream<'static, Result<Chunk>>,
+        progress: Progress<'_>,
+    ) -> Result<()> {
+        let _busy = self.busy.lock_image(image)?;
+        if self.pool.image(image).await?.is_some() {
+            return Ok(());
+        }
+        let staging = Staging::fresh(self.pool.staging(image))?;
+        let work = Staging::fresh(staging.path.join(WORK))?;
+        transfer::take(&work.path, stored, files, progress).await?;
+        step(progress, steps::CHECK);
+        let taken = ImageFiles::read(&work.path)?;
+        if let Some(wanted) = sha256.filter(|_| taken.as_it_came) {
+            let found = sum_of(&taken).await?;
+            if found != wanted {
+                let message = format!("the received files have SHA-256 {found}, not {wanted}");
+                return Err(Error::unavailable(message));
+            }
+        }
+        self.pool.publish_image(image, &work.path).await
+    }
+
+    /// SHA-256 of the source of an image that is ready.
+    pub async fn sum(&self, image: Uuid) -> Result<String> {
+        let lost = || Error::unavailable(format!("the files of image {image} are missing"));
+        let files = ImageFiles::open(&*self.pool, image).await?.ok_or_else(lost)?;
+        if !files.sha256.is_empty() {
+            return Ok(files.sha256);
+        }
+        sum_of(&files).await
+    }
+}
+
+/// SHA-256 of the source file that was kept unchanged.
+async fn sum_of(files: &ImageFiles) -> Result<String> {
+    let disk = files.disk.as_ref().map(|disk| &disk.path);
+    let lost = || Error::internal("an image without a disk has no source");
+    let source = files.iso.as_ref().or(disk).ok_or_else(lost)?;
+    // Hash only the original size: a raw disk was padded to a whole sector.
+    checksum::begin(source, files.size)?.end().await
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// A directory that is removed on drop unless it is kept.
+struct Staging {
+    path: PathBuf,
+    keep: bool,
+}
+
+impl Staging {
+    /// Creates an empty directory, replacing any existing one.
+    fn fresh(path: PathBuf) -> Result<Self> {
+        if path.exists() {
+            std::fs::remove_dir_all(&path).map_err(io_error::at(&path, "remove"))?;
+        }
+        let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
+        made.map_err(io_error::at(&path, "make"))?;
+        Ok(Self { path, keep: false })
+    }
+
+    fn keep(mut self) {
+        self.keep = true;
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        if !self.keep {
+            let _ = std::fs::remove_dir_all(&self.path);
+        }
+    }
+}
+
+fn step(progress: Progress<'_>, step: &str) {
+    report(progress, step, 0, 0);
+}
+
+fn report(progress: Progress<'_>, step: &str, done: u64, total: u64) {
+    progress(Live::at(step, done, total));
+}

@@ -1,0 +1,179 @@
+//! Receives a source into a staging file. The file is durable and has a known SHA-256, unless the
+//! source is a client's descriptor.
+
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+
+use bytes::Bytes as Chunk;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use novacron_model::task::step as steps;
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha512};
+
+use super::checksum::hex;
+use super::fetch::FetchError;
+use super::sink::Sink;
+use super::{Checksum, Progress, SOURCE, Source, boot, fetch, local_file, report};
+use crate::catalogue::cannot_reach;
+use crate::dir::ARRIVED;
+use crate::io_error;
+
+/// The name of the partially received source file.
+pub const PART: &str = "source.part";
+
+/// The record of a fully received source.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReceivedSource {
+    /// Lower-case hex; empty if it has not been computed yet.
+    pub sha256: String,
+    pub size: Bytes,
+    /// The id of the boot whose page cache holds the data; `None` once the data is durable.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub boot: Option<String>,
+}
+
+impl ReceivedSource {
+    pub fn is_durable(&self) -> bool {
+        self.boot.is_none()
+    }
+}
+
+pub async fn receive(
+    staging: &Path,
+    source: Source,
+    sha256: Option<&str>,
+    limit: Bytes,
+    progress: Progress<'_>,
+) -> Result<ReceivedSource> {
+    let sink = || Sink::create(&staging.join(PART), limit);
+    let arrival = match source {
+        Source::Url(url) => {
+            let mut sink = sink()?;
+            fetch::fetch(&url, &mut sink, progress).await.map_err(FetchError::into_error)?;
+            sink.finish().await?
+        }
+        Source::Published(published) => {
+            let mut sink = sink()?;
+            let fetched = fetch::fetch(&published.url, &mut sink, progress).await;
+            fetched.map_err(|trouble| unreached(&published.name, trouble))?;
+            let arrival = sink.finish().await?;
+            check_published(&staging.join(PART), &arrival, published.sum).await?;
+            arrival
+        }
+        Source::Upload { length, content } => {
+            let mut sink = sink()?;
+            take(length, content, &mut sink, progress).await?;
+            sink.finish().await?
+        }
+        Source::File(file) => local_file::receive(staging, file, sha256, limit, progress).await?,
+    };
+    accept(staging, &arrival, sha256)?;
+    Ok(arrival)
+}
+
+fn unreached(name: &str, trouble: FetchError) -> Error {
+    match trouble {
+        FetchError::Broken(error) => {
+            tracing::warn!(%error, "a source of the catalogue cannot be reached");
+            cannot_reach(name)
+        }
+        FetchError::Final(error) => error,
+    }
+}
+
+/// Verifies the download against its publisher's checksum.
+async fn check_published(path: &Path, arrival: &ReceivedSource, sum: Checksum) -> Result<()> {
+    let (found, wanted, kind) = match sum {
+        Checksum::Sha256(wanted) => (arrival.sha256.clone(), wanted, "SHA-256"),
+        Checksum::Sha512(wanted) => {
+            let path = path.to_owned();
+            let hashed = tokio::task::spawn_blocking(move || sha512(&path)).await;
+            let lost = |error| Error::internal(format!("the hashing task failed: {error}"));
+            (hashed.map_err(lost)??, wanted, "SHA-512")
+        }
+    };
+    if found == wanted {
+        return Ok(());
+    }
+    let message = format!("the image's {kind} is {found}, its publisher says {wanted}");
+    Err(Error::invalid("spec.source.catalogue", message)
+        .hint("the publisher may be updating it; try again in an hour"))
+}
+
+fn sha512(path: &Path) -> Result<String> {
+    let mut file = fs::File::open(path).map_err(io_error::at(path, "read"))?;
+    let (mut hash, mut buffer) = (Sha512::new(), vec![0; 1 << 20]);
+    loop {
+        match file.read(&mut buffer).map_err(io_error::at(path, "read"))? {
+            0 => return Ok(hex(&hash.finalize())),
+            n => hash.update(&buffer[..n]),
+        }
+    }
+}
+
+/// The commit point of receiving: verifies the file [`PART`] and renames it to the source file.
+pub fn accept(staging: &Path, arrival: &ReceivedSource, sha256: Option<&str>) -> Result<()> {
+    if arrival.size == Bytes(0) {
+        return Err(Error::invalid("spec.source", "the image is empty"));
+    }
+    if let Some(wanted) = sha256.filter(|wanted| *wanted != arrival.sha256) {
+        let message = format!("the image's SHA-256 is {}, not {wanted}", arrival.sha256);
+        return Err(Error::invalid("spec.sha256", message).hint(
+            "the file is damaged or is a different file; compare with its publisher's checksum",
+        ));
+    }
+    let to = staging.join(SOURCE);
+    fs::rename(staging.join(PART), &to).map_err(io_error::at(&to, "make"))?;
+    record(staging, ARRIVED, arrival)
+}
+
+/// Returns the fully received source in a staging directory, if there is one.
+pub fn arrived(staging: &Path) -> Result<Option<ReceivedSource>> {
+    let path = staging.join(ARRIVED);
+    // A record without its source is left over from a crash during removal of the directory.
+    if !path.exists() || !staging.join(SOURCE).exists() {
+        return Ok(None);
+    }
+    let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
+    let damaged = |error| Error::internal(format!("{} is damaged: {error}", path.display()));
+    let arrival: ReceivedSource = serde_json::from_slice(&text).map_err(damaged)?;
+    let here = arrival.boot.as_deref().is_none_or(boot::is_now);
+    Ok(here.then_some(arrival))
+}
+
+/// Writes `value` as JSON to the file `name`, atomically and durably.
+pub fn record(staging: &Path, name: &str, value: &impl Serialize) -> Result<()> {
+    let (part, path) = (staging.join(format!("{name}.part")), staging.join(name));
+    let text = serde_json::to_vec(value).map_err(|error| Error::internal(error.to_string()))?;
+    let sync = |path: &Path| fs::File::open(path).and_then(|file| file.sync_all());
+    let written = fs::write(&part, text)
+        .and_then(|()| sync(&part))
+        .and_then(|()| fs::rename(&part, &path))
+        .and_then(|()| sync(staging))
+        .and_then(|()| sync(staging.parent().unwrap_or(staging)));
+    written.map_err(io_error::at(&path, "write"))
+}
+
+async fn take(
+    length: Option<u64>,
+    mut content: BoxStream<'static, Result<Chunk>>,
+    sink: &mut Sink,
+    progress: Progress<'_>,
+) -> Result<()> {
+    sink.expect(length)?;
+    while let Some(chunk) = content.next().await {
+        sink.write(chunk?).await?;
+        report(progress, steps::RECEIVE, sink.size, length.unwrap_or(0));
+    }
+    match length {
+        Some(length) if length != sink.size => {
+            let message = format!("the upload ended after {} of {length} bytes", sink.size);
+            Err(Error::invalid("spec.source", message).hint("send it again"))
+        }
+        _ => Ok(()),
+    }
+}

@@ -1,0 +1,220 @@
+//! The metadata record that a pool stores next to an image's files.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+
+use novacron_model::storage::image::{ImageFormat, ImageKind, ImageMachine};
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Name, Result};
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use super::bundle::{self, Bundle};
+use super::{CD, ReceivedSource};
+use crate::{BackingImage, Pool, io_error};
+use novacron_driver::Boot;
+
+const FILE: &str = "image.json";
+const FORMAT: u32 = 1;
+
+/// The unit of `st_blocks` on every file system.
+const BLOCK: u64 = 512;
+
+/// The files and metadata of a ready image, as machines and volumes need them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ImageFiles {
+    pub kind: ImageKind,
+    /// The source's format; `None` if an older version imported the image.
+    pub format: Option<ImageFormat>,
+    /// The disk space that the image's files use.
+    pub stored: Bytes,
+    /// Lower-case hex SHA-256 of the source; empty if it has yet to be computed from the unchanged
+    /// source file.
+    pub sha256: String,
+    /// Bytes of the source as it arrived.
+    pub size: Bytes,
+    /// Zero where there is no disk.
+    pub virtual_size: Bytes,
+    /// The OS that a bundle declares; empty for a disk.
+    pub os: String,
+    /// The backing disk for volumes of this image; the first one if there are several.
+    pub disk: Option<BackingImage>,
+    /// All disks of a whole VM.
+    pub disks: BTreeMap<Name, BackingImage>,
+    /// The VM configuration of a whole-VM bundle.
+    pub machine: Option<ImageMachine>,
+    /// The ISO file, which machines use directly.
+    pub iso: Option<PathBuf>,
+    /// The disk or ISO is the unchanged source file. Not recorded by older versions.
+    pub as_it_came: bool,
+    pub boot: Boot,
+}
+
+impl ImageFiles {
+    /// Returns the image's files if it is published in the pool.
+    pub async fn open(pool: &dyn Pool, image: Uuid) -> Result<Option<Self>> {
+        let dir = pool.image(image).await?;
+        dir.map(|dir| Self::read(&dir)).transpose()
+    }
+
+    /// Reads the record in an image's directory.
+    pub(super) fn read(dir: &Path) -> Result<Self> {
+        let path = dir.join(FILE);
+        let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
+        let record: Record = serde_json::from_slice(&text).map_err(|error| {
+            Error::internal(format!("{} is damaged: {error}", path.display()))
+                .hint("remove the image and import it again")
+        })?;
+        let stored = stored(dir).map_err(io_error::at(dir, "read"))?;
+        Ok(ImageFiles { stored, ..record.files(dir) })
+    }
+}
+
+/// The allocated size of the files in `dir`, excluding holes.
+fn stored(dir: &Path) -> std::io::Result<Bytes> {
+    let blocks = fs::read_dir(dir)?.map(|entry| Ok(entry?.metadata()?.blocks()));
+    Ok(Bytes(blocks.sum::<std::io::Result<u64>>()? * BLOCK))
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct Record {
+    format: u32,
+    kind: ImageKind,
+    #[serde(default)]
+    source: Option<ImageFormat>,
+    pub sha256: String,
+    size: Bytes,
+    virtual_size: Bytes,
+    /// The disk's format. Records without it date from when qcow2 was the only format.
+    #[serde(default = "qcow2")]
+    disk: DiskFormat,
+    /// The format of each disk of a whole VM.
+    #[serde(default)]
+    disks: Vec<DiskFormat>,
+    #[serde(default)]
+    os: String,
+    #[serde(default)]
+    kernel: Option<Kernel>,
+    #[serde(default)]
+    machine: Option<ImageMachine>,
+    #[serde(default)]
+    pub as_it_came: bool,
+}
+
+fn qcow2() -> DiskFormat {
+    DiskFormat::Qcow2
+}
+
+/// A disk produced by an import.
+#[derive(Debug, Clone, Copy)]
+pub struct Disk {
+    pub format: DiskFormat,
+    /// The virtual size.
+    pub size: Bytes,
+    /// The disk is the unchanged source file.
+    pub as_it_came: bool,
+}
+
+/// A disk's file in the image's folder; the disks of a whole VM have names.
+pub fn disk_file(name: Option<&Name>, format: DiskFormat) -> String {
+    let format = format.as_str();
+    name.map_or_else(|| format!("disk.{format}"), |name| format!("disk-{name}.{format}"))
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Kernel {
+    initrd: bool,
+    cmdline: String,
+}
+
+impl Record {
+    /// Creates the record of a disk image; [`Record::set_bundle`] or [`Record::set_iso`] changes
+    /// the kind.
+    pub fn new(arrival: &ReceivedSource) -> Self {
+        Self {
+            format: FORMAT,
+            kind: ImageKind::Disk,
+            source: None,
+            sha256: arrival.sha256.clone(),
+            size: arrival.size,
+            virtual_size: Bytes(0),
+            disk: qcow2(),
+            disks: Vec::new(),
+            os: String::new(),
+            kernel: None,
+            machine: None,
+            as_it_came: false,
+        }
+    }
+
+    pub fn set_format(&mut self, source: ImageFormat) {
+        self.source = Some(source);
+    }
+
+    /// Records the disks in bundle order. By default, volumes are backed by the first.
+    pub fn set_disks(&mut self, disks: &[Disk]) {
+        if let Some(first) = disks.first() {
+            (self.virtual_size, self.disk) = (first.size, first.format);
+        }
+        self.disks = disks.iter().map(|disk| disk.format).collect();
+    }
+
+    pub fn set_bundle(&mut self, bundle: Bundle) {
+        self.kind = ImageKind::Bundle;
+        self.os = bundle.os;
+        let kernel = bundle.kernel;
+        self.kernel =
+            kernel.map(|kernel| Kernel { initrd: kernel.initrd, cmdline: kernel.cmdline });
+        self.machine = bundle.machine;
+    }
+
+    pub fn set_iso(&mut self) {
+        self.kind = ImageKind::Iso;
+    }
+
+    pub fn write(&self, dir: &Path) -> Result<()> {
+        let path = dir.join(FILE);
+        let text = serde_json::to_vec(self)
+            .map_err(|error| Error::internal(format!("an image's record: {error}")))?;
+        fs::write(&path, text).map_err(io_error::at(&path, "write"))
+    }
+
+    fn files(self, dir: &Path) -> ImageFiles {
+        let names = self.machine.iter().flat_map(|machine| &machine.disks).map(|disk| &disk.name);
+        let formats = self.disks.iter().copied().chain(std::iter::repeat(self.disk));
+        let base = |(name, format): (&Name, DiskFormat)| {
+            let path = dir.join(disk_file(Some(name), format));
+            (name.clone(), BackingImage { path, format })
+        };
+        let disks: Vec<(Name, BackingImage)> = names.zip(formats).map(base).collect();
+        let only =
+            || BackingImage { path: dir.join(disk_file(None, self.disk)), format: self.disk };
+        let first = disks.first().map_or_else(only, |(_, base)| base.clone());
+        let boot = match self.kernel {
+            None => Boot::Firmware,
+            Some(kernel) => Boot::Kernel {
+                kernel: dir.join(bundle::KERNEL),
+                initrd: kernel.initrd.then(|| dir.join(bundle::INITRD)),
+                cmdline: kernel.cmdline,
+            },
+        };
+        ImageFiles {
+            kind: self.kind,
+            format: self.source,
+            stored: Bytes(0),
+            sha256: self.sha256,
+            size: self.size,
+            virtual_size: self.virtual_size,
+            os: self.os,
+            disk: (self.virtual_size > Bytes(0)).then_some(first),
+            disks: disks.into_iter().collect(),
+            machine: self.machine,
+            iso: (self.kind == ImageKind::Iso).then(|| dir.join(CD)),
+            as_it_came: self.as_it_came,
+            boot,
+        }
+    }
+}

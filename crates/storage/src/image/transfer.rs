@@ -1,0 +1,238 @@
+//! Transfers the files of an image or a volume from one node's pool to another's.
+//!
+//! ```text
+//!  stream := piece* | 0 (u8) | SHA-256 of all preceding bytes
+//!  piece  := length of the name (u8) | name | offset (u64) | length (u32) | bytes
+//! ```
+//!
+//! Numbers are little-endian. Holes are skipped; the last piece of a file is empty, and its offset
+//! is the file's size. The stream's checksum cannot detect corruption of the sender's own files.
+//! The image's SHA-256 does, if the source file was kept unchanged.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, Read};
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes as Chunk;
+use futures::StreamExt;
+use futures::stream::{self, BoxStream};
+use novacron_model::task::step as steps;
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use sha2::{Digest, Sha256};
+use tokio::sync::mpsc::{Sender, channel};
+use tokio_util::io::{StreamReader, SyncIoBridge};
+use tokio_util::sync::CancellationToken;
+
+use super::bundle::{CancelOnDrop, is_plain};
+use super::sparse::next_data;
+use super::{Progress, report, sparse};
+use crate::io_error;
+
+/// The maximum size of a piece in bytes.
+const PIECE: usize = 1 << 20;
+/// Pieces that wait for the reader.
+const QUEUE: usize = 4;
+/// How often progress is reported.
+const TELL: Duration = Duration::from_millis(200);
+
+/// Streams the files of a flat directory. Dropping the stream stops the transfer.
+pub fn send(dir: PathBuf) -> BoxStream<'static, Result<Chunk>> {
+    begin(move |sending| sending.folder(&dir))
+}
+
+/// One file, which is called `name` on the other side.
+pub fn send_file(path: PathBuf, name: &'static str) -> BoxStream<'static, Result<Chunk>> {
+    begin(move |sending| sending.file(&path, name.as_bytes()))
+}
+
+fn begin(
+    work: impl FnOnce(&mut FileSender) -> Result<(), Option<Error>> + Send + 'static,
+) -> BoxStream<'static, Result<Chunk>> {
+    let (queue, receiver) = channel(QUEUE);
+    tokio::task::spawn_blocking(move || {
+        let mut sending = FileSender { queue, hash: Sha256::new() };
+        if let Err(Some(error)) = work(&mut sending).and_then(|()| sending.end()) {
+            // This fails only if the reader is gone.
+            let _ = sending.queue.blocking_send(Err(error));
+        }
+    });
+    stream::unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver))).boxed()
+}
+
+struct FileSender {
+    queue: Sender<Result<Chunk>>,
+    hash: Sha256,
+}
+
+impl FileSender {
+    /// `Err(None)` means that the reader is gone.
+    fn folder(&mut self, dir: &Path) -> Result<(), Option<Error>> {
+        for entry in std::fs::read_dir(dir).map_err(io_error::at(dir, "read"))? {
+            let path = entry.map_err(io_error::at(dir, "read"))?.path();
+            self.file(&path, path.file_name().unwrap_or_default().as_encoded_bytes())?;
+        }
+        Ok(())
+    }
+
+    fn end(&mut self) -> Result<(), Option<Error>> {
+        self.send(vec![0])?;
+        let sum = std::mem::take(&mut self.hash).finalize();
+        self.send(sum.to_vec())
+    }
+
+    fn file(&mut self, path: &Path, name: &[u8]) -> Result<(), Option<Error>> {
+        let unreadable = |error: io::Error| io_error::from_io(path, "read", &error);
+        let file = File::open(path).map_err(unreadable)?;
+        let size = file.metadata().map_err(unreadable)?.len();
+        let mut at = 0;
+        while let Some((data, hole)) = next_data(&file, size, at).map_err(unreadable)? {
+            at = data;
+            while at < hole {
+                let length = usize::try_from(hole - at).unwrap_or(PIECE).min(PIECE);
+                let mut piece = head(name, at, length);
+                let begin = piece.len();
+                piece.resize(begin + length, 0);
+                file.read_exact_at(&mut piece[begin..], at).map_err(unreadable)?;
+                self.send(piece)?;
+                at += length as u64;
+            }
+        }
+        self.send(head(name, size, 0))
+    }
+
+    fn send(&mut self, bytes: Vec<u8>) -> Result<(), Option<Error>> {
+        self.hash.update(&bytes);
+        self.queue.blocking_send(Ok(bytes.into())).map_err(|_| None)
+    }
+}
+
+fn head(name: &[u8], offset: u64, length: usize) -> Vec<u8> {
+    let mut head = Vec::with_capacity(1 + name.len() + 12 + length);
+    head.push(u8::try_from(name.len()).unwrap_or(0));
+    head.extend(name);
+    head.extend(offset.to_le_bytes());
+    head.extend(u32::try_from(length).unwrap_or(0).to_le_bytes());
+    head
+}
+
+/// Writes the stream from [`send`] into an empty directory, without syncing. `total` is the
+/// approximate number of bytes.
+pub async fn take(
+    to: &Path,
+    total: Bytes,
+    bytes: BoxStream<'static, Result<Chunk>>,
+    progress: Progress<'_>,
+) -> Result<()> {
+    let (cancel, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+    let _guard = CancelOnDrop(cancel.clone());
+    // On cancellation, also end a stalled stream; its reader thread would block forever.
+    let left = CancellationToken::new();
+    let _left = left.clone().drop_guard();
+    let bytes = bytes.take_until(left.cancelled_owned()).boxed();
+    let reader = StreamReader::new(bytes.map(|chunk| chunk.map_err(io::Error::other)));
+    let from = SyncIoBridge::new(reader);
+    let taking = FileReceiver {
+        from,
+        hash: Sha256::new(),
+        to: to.to_owned(),
+        files: BTreeMap::new(),
+        cancel,
+    };
+    let written = done.clone();
+    let mut taken = tokio::task::spawn_blocking(move || taking.run(&written));
+    loop {
+        report(progress, steps::DOWNLOAD, done.load(Ordering::Relaxed).min(total.0), total.0);
+        if let Ok(taken) = tokio::time::timeout(TELL, &mut taken).await {
+            return taken
+                .map_err(|error| Error::internal(format!("the writer task failed: {error}")))?;
+        }
+    }
+}
+
+struct FileReceiver<R> {
+    from: R,
+    hash: Sha256,
+    to: PathBuf,
+    files: BTreeMap<String, File>,
+    cancel: Arc<AtomicBool>,
+}
+
+impl<R: Read> FileReceiver<R> {
+    fn run(mut self, done: &AtomicU64) -> Result<()> {
+        let mut buffer = vec![0; PIECE];
+        while !self.cancel.load(Ordering::Relaxed) {
+            let [length] = self.read()?;
+            if length == 0 {
+                return self.check_sum();
+            }
+            let mut name = vec![0; usize::from(length)];
+            self.fill(&mut name)?;
+            let (offset, length) =
+                (u64::from_le_bytes(self.read()?), u32::from_le_bytes(self.read()?));
+            let piece = usize::try_from(length).ok().and_then(|length| buffer.get_mut(..length));
+            let piece = piece.ok_or_else(damaged)?;
+            self.from.read_exact(piece).map_err(broken)?;
+            self.hash.update(&*piece);
+            self.write(name, offset, piece)?;
+            done.fetch_add(u64::from(length), Ordering::Relaxed);
+        }
+        Err(Error::unavailable("the file transfer was cancelled"))
+    }
+
+    fn write(&mut self, name: Vec<u8>, offset: u64, piece: &[u8]) -> Result<()> {
+        let name = String::from_utf8(name).ok().filter(|name| is_plain(name.as_bytes()));
+        let name = name.ok_or_else(damaged)?;
+        let path = self.to.join(&name);
+        if !self.files.contains_key(&name) {
+            let file = File::create_new(&path).map_err(io_error::at(&path, "make"))?;
+            self.files.insert(name.clone(), file);
+        }
+        let Some(file) = self.files.get(&name) else { return Err(damaged()) };
+        let written = match piece {
+            [] => file.set_len(offset),
+            _ => sparse::write_at(file, piece, offset),
+        };
+        written.map_err(io_error::at(&path, "write"))
+    }
+
+    fn check_sum(mut self) -> Result<()> {
+        let found = self.hash.finalize();
+        let mut sent = [0; 32];
+        self.from.read_exact(&mut sent).map_err(broken)?;
+        if found[..] == sent { Ok(()) } else { Err(damaged()) }
+    }
+
+    fn read<const N: usize>(&mut self) -> Result<[u8; N]> {
+        let mut bytes = [0; N];
+        self.fill(&mut bytes).map(|()| bytes)
+    }
+
+    fn fill(&mut self, bytes: &mut [u8]) -> Result<()> {
+        self.from.read_exact(bytes).map_err(broken)?;
+        self.hash.update(&*bytes);
+        Ok(())
+    }
+}
+
+fn damaged() -> Error {
+    Error::unavailable("files were damaged in transit")
+}
+
+/// Converts a read error, preferring the stream's own error if it has one.
+fn broken(error: io::Error) -> Error {
+    let ended = error.kind() == io::ErrorKind::UnexpectedEof;
+    let own = error.into_inner().and_then(|inner| inner.downcast::<Error>().ok());
+    own.map_or_else(
+        || {
+            let how = if ended { "ended early" } else { "broke" };
+            Error::unavailable(format!("the stream of files {how}"))
+        },
+        |own| *own,
+    )
+}

@@ -1,0 +1,185 @@
+//! Resumable uploads. Received data is kept when the connection breaks or the daemon dies, and the
+//! client resumes from that offset.
+//!
+//! ```text
+//!  STAGING/source.part    the data received so far
+//!  STAGING/upload.json    the total length, and how much of the data is durable
+//! ```
+//!
+//! After a daemon crash, the file's length is reliable, because the kernel has all the data. After
+//! a host crash, only synced data is reliable, and the rest is truncated.
+
+use std::fs::{self, OpenOptions};
+use std::path::Path;
+use std::time::Duration;
+
+use bytes::Bytes as Chunk;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use novacron_model::storage::image::Uploaded;
+use novacron_model::task::step as steps;
+use novacron_model::units::Bytes;
+use novacron_model::{Error, Result};
+use serde::{Deserialize, Serialize};
+
+use super::receive::{PART, accept, record};
+use super::sink::{AtEnd, Sink, Written};
+use super::{Progress, boot, report};
+use crate::dir::UPLOAD;
+use crate::io_error;
+
+/// How long an incomplete upload is kept for its client to resume.
+pub const KEPT: Duration = Duration::from_hours(24);
+
+/// The part of an upload that one request carries.
+pub struct Part {
+    /// The part's byte offset in the image.
+    pub offset: u64,
+    /// Bytes of the whole image.
+    pub total: u64,
+    pub content: BoxStream<'static, Result<Chunk>>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct State {
+    total: u64,
+    durable: u64,
+    /// The host's boot id when this state was written.
+    boot: String,
+}
+
+/// Returns the progress of an upload.
+pub fn uploaded(staging: &Path) -> Result<Uploaded> {
+    let offset = match State::read(staging)? {
+        Some(state) => state.length(staging)?,
+        None => 0,
+    };
+    Ok(Uploaded { offset: Bytes(offset), complete: false })
+}
+
+/// Whether an upload has been idle for so long that it counts as abandoned.
+pub fn is_stale(staging: &Path) -> bool {
+    let modified = |name| fs::metadata(staging.join(name)).and_then(|meta| meta.modified()).ok();
+    let newest = modified(UPLOAD).max(modified(PART));
+    newest.is_none_or(|time| time.elapsed().is_ok_and(|age| age > KEPT))
+}
+
+/// Checks that a part starts where the previous one ended. Changes nothing.
+pub fn check(staging: &Path, part: &Part) -> Result<()> {
+    there(staging, part).map(drop)
+}
+
+/// Returns the length of the upload that a part continues, and how much of it is durable.
+fn there(staging: &Path, part: &Part) -> Result<(u64, u64)> {
+    if part.offset > part.total {
+        let message = format!("offset {} is past the end at {}", part.offset, part.total);
+        return Err(Error::invalid("Upload-Offset", message));
+    }
+    if part.offset == 0 {
+        return Ok((0, 0));
+    }
+    let found = State::read(staging)?.ok_or_else(|| elsewhere(0, part.offset))?;
+    let length = found.length(staging)?;
+    if length != part.offset {
+        return Err(elsewhere(length, part.offset));
+    }
+    if found.total != part.total {
+        let message = format!("the upload started with a length of {} bytes", found.total);
+        return Err(Error::invalid("Upload-Length", message)
+            .hint("send the same file, or restart at offset 0"));
+    }
+    Ok((length, found.durable))
+}
+
+/// Opens the upload's file to append a part. `kept` is this process's cached state of the file.
+/// `at_end` receives the new state if the sink closes before the upload is complete.
+pub fn open(
+    staging: &Path,
+    part: &Part,
+    kept: Option<Written>,
+    limit: Bytes,
+    at_end: impl FnOnce(Written) + Send + 'static,
+) -> Result<Sink> {
+    let (length, durable) = there(staging, part)?;
+    let state = State { total: part.total, durable, boot: boot::id() };
+    let path = staging.join(PART);
+    let mut options = OpenOptions::new();
+    let file = options.read(true).write(true).create(true).truncate(false).open(&path);
+    let file = file.map_err(io_error::at(&path, "make"))?;
+    file.set_len(length).map_err(io_error::at(&path, "write"))?;
+    record(staging, UPLOAD, &state)?;
+    let folder = staging.to_owned();
+    let keep: AtEnd = Box::new(move |written| {
+        let Some(written) = written else {
+            // The file's content is unknown, so the upload must restart.
+            let path = folder.join(UPLOAD);
+            return fs::remove_file(&path).map_err(io_error::at(&path, "remove"));
+        };
+        record(&folder, UPLOAD, &State { durable: written.size, ..state })?;
+        at_end(written);
+        Ok(())
+    });
+    Ok(Sink::go_on(&path, file, (length, kept), limit, Some(keep)))
+}
+
+/// Why a part ended early.
+pub enum UploadError {
+    /// The client or its connection failed; the received data is kept.
+    Broken(Error),
+    /// A retry would fail in the same way.
+    Final(Error),
+}
+
+/// Writes a part's data to the sink.
+pub async fn take(
+    part: &mut Part,
+    sink: &mut Sink,
+    progress: Progress<'_>,
+) -> Result<(), UploadError> {
+    let total = part.total;
+    sink.expect(Some(total.saturating_sub(sink.size))).map_err(UploadError::Final)?;
+    report(progress, steps::RECEIVE, sink.size, total);
+    while let Some(chunk) = part.content.next().await {
+        let chunk = chunk.map_err(UploadError::Broken)?;
+        if sink.size.saturating_add(chunk.len() as u64) > total {
+            let message = format!("received more than the declared {total} bytes");
+            return Err(UploadError::Final(Error::invalid("Upload-Length", message)));
+        }
+        sink.write(chunk).await.map_err(UploadError::Final)?;
+        report(progress, steps::RECEIVE, sink.size, total);
+    }
+    Ok(())
+}
+
+/// Completes an upload whose data has all been received.
+pub async fn finish(staging: &Path, sink: Sink, sha256: Option<&str>) -> Result<Uploaded> {
+    let arrival = sink.finish().await?;
+    accept(staging, &arrival, sha256)?;
+    Ok(Uploaded { offset: arrival.size, complete: true })
+}
+
+impl State {
+    fn read(staging: &Path) -> Result<Option<Self>> {
+        let path = staging.join(UPLOAD);
+        if !path.exists() || !staging.join(PART).exists() {
+            return Ok(None);
+        }
+        let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
+        // Treat an unparsable state as missing: the upload restarts.
+        Ok(serde_json::from_slice(&text).ok())
+    }
+
+    /// Bytes that can be relied on.
+    fn length(&self, staging: &Path) -> Result<u64> {
+        let path = staging.join(PART);
+        let length = fs::metadata(&path).map_err(io_error::at(&path, "read"))?.len();
+        let here = boot::is_now(&self.boot);
+        Ok(if here { length } else { length.min(self.durable) })
+    }
+}
+
+fn elsewhere(here: u64, asked: u64) -> Error {
+    Error::conflict(format!("{here} bytes of the image have arrived, not {asked}"))
+        .at("Upload-Offset")
+        .hint("query the offset and resume from there")
+}

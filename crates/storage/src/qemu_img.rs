@@ -1,0 +1,377 @@
+//! Runs `qemu-img` with explicit formats and with limits on memory, CPU, output size and time. The
+//! process is killed if its caller is cancelled or the daemon dies. Errors include its output.
+
+mod flatten;
+
+use std::ffi::{OsStr, OsString};
+use std::path::{Path, PathBuf};
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use novacron_model::storage::volume::DiskFormat;
+use novacron_model::units::Bytes;
+use novacron_model::{Code, Error, Result};
+use rustix::io::Errno;
+use rustix::process::{
+    Pid, Resource, Rlimit, Signal, getpid, getppid, prlimit, set_parent_process_death_signal,
+};
+use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::process::{Child, Command};
+use tokio::time::timeout;
+use uuid::Uuid;
+
+pub use self::flatten::Layers;
+use super::qcow2::check_names;
+use super::{BackingImage, Percent, io_error, layers};
+
+/// Address space: caches and thread stacks of a conversion fit several times.
+const MEMORY_MAX: u64 = 4 << 30;
+/// A disk is expected to be read and written with at least this rate (bytes per second).
+const RATE_MIN: u64 = 10 << 20;
+const TIMEOUT: Duration = Duration::from_mins(10);
+/// How many bytes of its output are kept.
+const OUTPUT_MAX: u64 = 4096;
+
+/// The `qemu-img` binary on this host.
+#[derive(Debug, Clone)]
+pub struct QemuImg {
+    program: PathBuf,
+}
+
+impl Default for QemuImg {
+    fn default() -> Self {
+        Self::new("qemu-img")
+    }
+}
+
+/// A disk format, as `qemu-img -f` names it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Format {
+    Qcow2,
+    Raw,
+    Vmdk,
+    Vhdx,
+}
+
+impl Format {
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Qcow2 => "qcow2",
+            Self::Raw => "raw",
+            Self::Vmdk => "vmdk",
+            Self::Vhdx => "vhdx",
+        }
+    }
+
+    /// Whether this format's tables are first read, and thus validated, during conversion.
+    fn is_unchecked(self) -> bool {
+        matches!(self, Self::Vmdk | Self::Vhdx)
+    }
+}
+
+impl From<DiskFormat> for Format {
+    fn from(format: DiskFormat) -> Self {
+        match format {
+            DiskFormat::Qcow2 => Self::Qcow2,
+            DiskFormat::Raw => Self::Raw,
+        }
+    }
+}
+
+/// The parameters of [`QemuImg::copy`].
+#[derive(Debug)]
+pub struct Copy<'a> {
+    pub from: &'a Path,
+    pub to: &'a Path,
+    pub format: DiskFormat,
+    /// The backing image of both disks.
+    pub image: Option<&'a BackingImage>,
+    /// The tag of the snapshot to copy. A snapshot does not change while a guest writes to the
+    /// disk, so the guest's lock is bypassed. Without a snapshot, a disk in use is rejected.
+    pub snapshot: Option<Uuid>,
+    /// The size of the new disk.
+    pub size: Bytes,
+}
+
+impl Copy<'_> {
+    fn arguments(&self) -> Vec<OsString> {
+        let image = self.image.map(|image| (image.path.as_path(), image.format));
+        let mut args = vec!["convert", "-p", "-n", "--image-opts", "--target-image-opts"];
+        args.extend(self.snapshot.map(|_| "-U"));
+        let mut args: Vec<OsString> = args.into_iter().map(OsString::from).collect();
+        if let Some(tag) = self.snapshot {
+            args.extend(["-l".into(), format!("snapshot.name={tag}").into()]);
+        }
+        match image {
+            // Write only the clusters that differ from the backing image.
+            Some((path, format)) => {
+                args.extend(["-B".into(), path.into(), "-F".into(), format.as_str().into()]);
+            }
+            None => args.push("--target-is-zero".into()),
+        }
+        args.push(layers::options((self.from, self.format), image).into());
+        args.push(layers::options((self.to, self.format), image).into());
+        args
+    }
+}
+
+/// What `check` found in a disk that can be used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Check {
+    Clean,
+    /// Some clusters are leaked; the data is intact.
+    Leaks,
+}
+
+impl QemuImg {
+    /// A path, or a name that is looked up in `PATH`.
+    pub fn new(program: impl Into<PathBuf>) -> Self {
+        Self { program: program.into() }
+    }
+
+    /// First line of `--version`, such as `qemu-img version 10.0.2 (…)`.
+    pub async fn version(&self) -> Result<String> {
+        let ended = self.run(&[OsStr::new("--version")], Limits::small(), &mut |_| ()).await?;
+        let line = ended.stdout.lines().next().unwrap_or_default().to_owned();
+        ended.succeeded(&line).map(|()| line)
+    }
+
+    /// Verifies the tables of a qcow2 disk.
+    pub async fn check(&self, path: &Path) -> Result<Check> {
+        let size = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let limits = Limits { output: 0, time: time_for(size) };
+        let args = ["check", "-q", "-f", "qcow2"].map(OsStr::new);
+        let args = [args.as_slice(), &[path.as_os_str()]].concat();
+        let ended = self.run(&args, limits, &mut |_| ()).await?;
+        // exit codes as in qemu-img's manual
+        match ended.status.code() {
+            Some(0) => Ok(Check::Clean),
+            Some(3) => Ok(Check::Leaks),
+            Some(2) => Err(Error::invalid("spec.source", "the image's tables are damaged")
+                .hint("run `qemu-img check` on the original for details")),
+            _ => Err(ended.failure("check")),
+        }
+    }
+
+    /// Converts `from` into a new file, without syncing. `progress` receives percentages.
+    pub async fn convert(
+        &self,
+        from: (&Path, Format),
+        to: (&Path, Format),
+        size: Bytes,
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<()> {
+        let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
+        let args = ["convert", "-p", "-f", from.1.as_str(), "-O", to.1.as_str()].map(OsStr::new);
+        let args = [args.as_slice(), &[from.0.as_os_str(), to.0.as_os_str()]].concat();
+        let ended = self.run(&args, limits, progress).await?;
+        if io_error::is_no_space(&ended.stderr) {
+            return Err(io_error::full(to.0));
+        }
+        if !ended.status.success() && from.1.is_unchecked() {
+            let message = format!("the image's disk cannot be read: {}", ended.words());
+            return Err(Error::invalid("spec.source", message)
+                .hint("the file is damaged or cut short; compare it with the original"));
+        }
+        ended.succeeded("convert")
+    }
+
+    /// Copies a disk's own clusters into an empty disk with the same format and backing image,
+    /// without syncing. `progress` receives percentages.
+    pub async fn copy(&self, copy: &Copy<'_>, progress: Percent<'_>) -> Result<()> {
+        check_names((copy.from, copy.format), copy.image.is_some())?;
+        let limits = Limits { output: max_file_size(copy.size), time: time_for(copy.size.0) };
+        let args = copy.arguments();
+        let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
+        let ended = self.run(&args, limits, progress).await?;
+        if io_error::is_no_space(&ended.stderr) {
+            return Err(io_error::full(copy.to));
+        }
+        ended.succeeded("convert")
+    }
+
+    /// Grows a qcow2 disk that is not in use, without syncing. The new tables are written first and
+    /// the header last, so a crash leaves either the old size or the new one.
+    pub async fn grow(&self, path: &Path, size: Bytes) -> Result<()> {
+        check_names((path, DiskFormat::Qcow2), true)?;
+        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        // Allow for the tables of the new part; snapshots keep their own tables as well.
+        let output = now.saturating_add(size.0 / 1000).saturating_add(64 << 20);
+        let limits = Limits { output, time: TIMEOUT };
+        let bytes = size.0.to_string();
+        let args = ["resize", "-q", "-f", "qcow2"].map(OsStr::new);
+        let args = [args.as_slice(), &[path.as_os_str(), OsStr::new(&bytes)]].concat();
+        let ended = self.run(&args, limits, &mut |_| ()).await?;
+        if io_error::is_no_space(&ended.stderr) {
+            return Err(io_error::full(path));
+        }
+        ended.succeeded("resize")
+    }
+
+    /// Changes the backing file name of a qcow2 disk that is not in use, without syncing. The new
+    /// backing image must have the same content as the old one.
+    pub async fn rebase(&self, path: &Path, base: (&str, DiskFormat)) -> Result<()> {
+        check_names((path, DiskFormat::Qcow2), true)?;
+        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let limits = Limits { output: now.saturating_add(64 << 20), time: TIMEOUT };
+        let (name, format) = (base.0, base.1.as_str());
+        let args = ["rebase", "-q", "-u", "-f", "qcow2", "-F", format, "-b", name].map(OsStr::new);
+        let args = [args.as_slice(), &[path.as_os_str()]].concat();
+        self.run(&args, limits, &mut |_| ()).await?.succeeded("rebase")
+    }
+
+    /// Rebuilds the refcounts of a qcow2 disk that is not in use, without syncing.
+    pub async fn recount(&self, path: &Path, image: Option<&BackingImage>) -> Result<()> {
+        check_names((path, DiskFormat::Qcow2), image.is_some())?;
+        let now = std::fs::metadata(path).map_err(io_error::at(path, "read"))?.len();
+        let limits = Limits { output: max_file_size(Bytes(now)), time: time_for(now) };
+        let image = image.map(|image| (image.path.as_path(), image.format));
+        let layers = layers::options((path, DiskFormat::Qcow2), image);
+        let args = ["check", "-q", "-r", "all", "--image-opts", &layers].map(OsStr::new);
+        self.run(&args, limits, &mut |_| ()).await?.succeeded("check")
+    }
+
+    async fn run(
+        &self,
+        args: &[&OsStr],
+        limits: Limits,
+        progress: &mut (dyn FnMut(u64) + Send),
+    ) -> Result<Ended> {
+        let mut command = Command::new(&self.program);
+        command.args(args).env("LC_ALL", "C").kill_on_drop(true);
+        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        die_with(&mut command, getpid());
+        let mut child = command.spawn().map_err(|error| self.absent(&error))?;
+        limits.put_on(&child)?;
+        let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
+        let mut deaf = |_| ();
+        let all = async {
+            let (stdout, stderr) =
+                tokio::join!(listen(stdout, progress), listen(stderr, &mut deaf));
+            child.wait().await.map(|status| Ended { status, stdout, stderr })
+        };
+        match timeout(limits.time, all).await {
+            Ok(Ok(ended)) => Ok(ended),
+            Ok(Err(error)) => Err(Error::internal(format!("cannot wait for qemu-img: {error}"))),
+            Err(_) => Err(Error::new(
+                Code::Timeout,
+                format!("qemu-img did not finish in {} s and was killed", limits.time.as_secs()),
+            )),
+        }
+    }
+
+    fn absent(&self, error: &std::io::Error) -> Error {
+        let program = self.program.display();
+        Error::unsupported(format!("`{program}` cannot be run: {error}"))
+            .hint("on Debian: apt install qemu-utils")
+    }
+}
+
+/// Kills the child when this process exits for any reason, so that it cannot write to a pool that
+/// the next daemon cleans up, or hold a disk that the next daemon needs. The kernel ties the signal
+/// to the spawning thread, which is a runtime worker that lives as long as the process.
+pub fn die_with(command: &mut Command, parent: Pid) {
+    let ask = move || {
+        set_parent_process_death_signal(Some(Signal::KILL))?;
+        // The parent may have exited before the signal was requested.
+        if getppid() == Some(parent) { Ok(()) } else { Err(Errno::SRCH.into()) }
+    };
+    // SAFETY: between fork and exec `ask` does two system calls, and neither allocates nor locks.
+    unsafe {
+        command.pre_exec(ask);
+    }
+}
+
+/// The file size limit for a disk of `size`. qcow2 tables take about 1/8000 of the content.
+fn max_file_size(size: Bytes) -> u64 {
+    size.0.saturating_add(size.0 / 1000).saturating_add(64 << 20)
+}
+
+fn time_for(bytes: u64) -> Duration {
+    TIMEOUT + Duration::from_secs(bytes / RATE_MIN)
+}
+
+struct Ended {
+    status: ExitStatus,
+    stdout: String,
+    stderr: String,
+}
+
+impl Ended {
+    fn succeeded(&self, doing: &str) -> Result<()> {
+        if self.status.success() { Ok(()) } else { Err(self.failure(doing)) }
+    }
+
+    /// The first non-empty line of stderr, without the program name.
+    fn words(&self) -> &str {
+        let words = self.stderr.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
+        words.strip_prefix("qemu-img: ").unwrap_or(words)
+    }
+
+    fn failure(&self, doing: &str) -> Error {
+        let words = self.words();
+        if words.is_empty() {
+            return Error::internal(format!("qemu-img {doing} ended with {}", self.status));
+        }
+        Error::internal(format!("qemu-img {doing} failed: {words}"))
+    }
+}
+
+struct Limits {
+    /// The maximum size in bytes of a file that the process may write.
+    output: u64,
+    time: Duration,
+}
+
+impl Limits {
+    fn small() -> Self {
+        Self { output: 0, time: Duration::from_secs(30) }
+    }
+
+    /// Applies the limits. The child runs briefly without them, before it has opened anything.
+    fn put_on(&self, child: &Child) -> Result<()> {
+        let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
+        let Some(pid) = pid else { return Ok(()) };
+        let limits = [
+            (Resource::As, MEMORY_MAX),
+            (Resource::Fsize, self.output),
+            (Resource::Cpu, self.time.as_secs()),
+            (Resource::Core, 0),
+        ];
+        for (resource, value) in limits {
+            let limit = Rlimit { current: Some(value), maximum: Some(value) };
+            match prlimit(Some(pid), resource, limit) {
+                // the child has already exited
+                Ok(_) | Err(Errno::SRCH) => (),
+                Err(error) => {
+                    return Err(Error::internal(format!("qemu-img cannot be limited: {error}")));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Reads a stream to its end, keeps the start, and reports qemu-img's progress (`(12.34/100%)`).
+async fn listen(
+    from: Option<impl AsyncRead + Unpin>,
+    progress: &mut (dyn FnMut(u64) + Send),
+) -> String {
+    let Some(mut from) = from else { return String::new() };
+    let mut kept = Vec::new();
+    let mut buffer = [0; 1024];
+    while let Ok(n @ 1..) = from.read(&mut buffer).await {
+        let chunk = String::from_utf8_lossy(&buffer[..n]);
+        if let Some(percent) = chunk.rsplit('(').next().and_then(percent) {
+            progress(percent);
+        }
+        if (kept.len() as u64) < OUTPUT_MAX {
+            kept.extend_from_slice(&buffer[..n]);
+        }
+    }
+    String::from_utf8_lossy(&kept).into_owned()
+}
+
+fn percent(text: &str) -> Option<u64> {
+    text.split_once("/100%")?.0.split('.').next()?.trim().parse().ok()
+}

@@ -1,0 +1,95 @@
+//! The in-process network between simulated machines.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+use novacron_agent::{AgentHandle, ByteStream, Duplex, Opening, PeerClient, Pools};
+use novacron_model::storage::pool::PoolSpec;
+use novacron_model::{Error, Name, Result};
+use uuid::Uuid;
+
+use crate::cluster::SimNode;
+use crate::pool::SimPools;
+
+/// A connection's buffer size in bytes.
+const LINE: usize = 64 << 10;
+
+/// Machines by node name. Clones share them.
+#[derive(Clone, Default)]
+pub struct SimPeerNetwork(Arc<Mutex<Machines>>);
+
+#[derive(Default)]
+struct Machines {
+    pools: BTreeMap<Name, SimPools>,
+    agents: BTreeMap<Name, AgentHandle>,
+    lost: BTreeSet<Name>,
+}
+
+impl SimPeerNetwork {
+    fn lock(&self) -> MutexGuard<'_, Machines> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the node reachable by others.
+    pub fn add(&self, node: &SimNode) {
+        self.lock().pools.insert(node.name.clone(), node.pools.clone());
+    }
+
+    /// Partitions the node from all others.
+    pub fn lose(&self, node: &Name) {
+        self.lock().lost.insert(node.clone());
+    }
+
+    /// Ends the node's partition.
+    pub fn find(&self, node: &Name) {
+        self.lock().lost.remove(node);
+    }
+
+    /// Routes new connections for the node to this agent.
+    pub fn connect(&self, node: &Name, agent: &AgentHandle) {
+        self.lock().agents.insert(node.clone(), agent.clone());
+    }
+
+    /// A node's client for reaching the other nodes.
+    pub fn of(&self, node: &Name) -> Arc<dyn PeerClient> {
+        Arc::new(Caller { around: self.clone(), node: node.clone() })
+    }
+}
+
+struct Caller {
+    around: SimPeerNetwork,
+    node: Name,
+}
+
+impl Caller {
+    fn reach<T: Clone>(
+        &self,
+        node: &Name,
+        of: impl Fn(&Machines) -> &BTreeMap<Name, T>,
+    ) -> Result<T> {
+        let machines = self.around.lock();
+        let silent = || Error::unavailable("it does not answer");
+        if machines.lost.contains(node) || machines.lost.contains(&self.node) {
+            return Err(silent());
+        }
+        of(&machines).get(node).cloned().ok_or_else(silent)
+    }
+}
+
+#[async_trait]
+impl PeerClient for Caller {
+    async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream> {
+        let pools = self.reach(node, |machines| &machines.pools)?;
+        let (uid, spec) = (Uuid::nil(), PoolSpec::default());
+        let opening = Opening { name: pool, uid, spec: &spec, node: node.as_str() };
+        pools.open(&opening).await?.ship(image).await
+    }
+
+    async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>> {
+        let agent = self.reach(node, |machines| &machines.agents)?;
+        let (ours, theirs) = tokio::io::duplex(LINE);
+        agent.hear(self.node.clone(), Box::new(theirs));
+        Ok(Box::new(ours))
+    }
+}

@@ -1,0 +1,117 @@
+//! The fencing watchdog of a simulated machine. It outlives agents, and kills guests when the lease
+//! expires.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use novacron_driver::Handle;
+use novacron_driver_sim::SimWorld;
+use novacron_host::watchdog::FencingWatchdog;
+use novacron_model::Result;
+use novacron_model::cluster::lease::Lease;
+use tokio::time::{Instant, sleep};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+/// The watchdog for one boot of a machine. Clones share it.
+#[derive(Clone)]
+pub struct SimWatchdog(Arc<Shared>);
+
+struct Shared {
+    world: SimWorld,
+    booted: Instant,
+    rate: f64,
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    lease: Option<Lease>,
+    guests: Vec<Handle>,
+    ended: Vec<Handle>,
+    idle: bool,
+}
+
+impl SimWatchdog {
+    /// Starts a watchdog that runs until its last clone is dropped; must be called within a
+    /// runtime. `rate` is its clock's speed relative to real time.
+    pub fn new(world: SimWorld, rate: f64) -> Self {
+        let shared = Shared { world, booted: Instant::now(), rate, state: Mutex::default() };
+        let keeper = Self(Arc::new(shared));
+        tokio::spawn(watch(Arc::downgrade(&keeper.0)));
+        keeper
+    }
+
+    /// A planted fault: the lease is ignored.
+    pub fn ignore(&self) {
+        self.0.lock().idle = true;
+    }
+}
+
+async fn watch(keeper: Weak<Shared>) {
+    while let Some(keeper) = keeper.upgrade() {
+        keeper.look();
+        drop(keeper);
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+impl Shared {
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn now(&self) -> Duration {
+        self.booted.elapsed().mul_f64(self.rate)
+    }
+
+    fn look(&self) {
+        let (now, mut state) = (self.now(), self.lock());
+        if state.idle || state.lease.is_some_and(|lease| lease.holds(now)) {
+            return;
+        }
+        for guest in std::mem::take(&mut state.guests) {
+            if self.world.kill(&guest) {
+                state.ended.push(guest);
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl FencingWatchdog for SimWatchdog {
+    fn now(&self) -> Duration {
+        self.0.now()
+    }
+
+    async fn set(&self, lease: Lease) -> Result<()> {
+        self.0.lock().lease = Some(lease);
+        Ok(())
+    }
+
+    async fn guard(&self, guest: &Handle) -> Result<()> {
+        let mut state = self.0.lock();
+        if !state.guests.contains(guest) {
+            state.guests.push(guest.clone());
+        }
+        Ok(())
+    }
+
+    async fn release(&self, guest: &Handle) -> Result<()> {
+        self.0.lock().guests.retain(|each| each != guest);
+        Ok(())
+    }
+
+    fn guards(&self, guest: &Handle) -> bool {
+        self.0.lock().guests.contains(guest)
+    }
+
+    fn is_needed(&self) -> bool {
+        !self.0.lock().guests.is_empty()
+    }
+
+    fn has_ended(&self, guest: &Handle) -> bool {
+        self.0.lock().ended.contains(guest)
+    }
+}

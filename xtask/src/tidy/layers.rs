@@ -1,0 +1,126 @@
+//! Checks that each crate depends only on crates in lower layers.
+
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Context, Result, bail};
+use serde::Deserialize;
+
+/// The layer of each crate. `dev-dependencies` are exempt.
+const LAYERS: &[(&str, u8)] = &[
+    ("novacron-model", 0),
+    ("novacron-store", 1),
+    ("novacron-host", 1),
+    ("novacron-driver", 1),
+    ("novacron-cli", 1),
+    ("novacron-pki", 1),
+    ("novacron-lab", 1),
+    ("novacron-access", 2),
+    ("novacron-control", 2),
+    ("novacron-history", 2),
+    ("novacron-raft", 2),
+    ("novacron-storage", 2),
+    ("novacron-network", 2),
+    ("novacron-driver-sim", 2),
+    ("novacron-agent", 3),
+    ("novacron-api", 3),
+    ("novacron-raft-sim", 3),
+    ("novacron-driver-qemu", 3),
+    ("novacron-leader", 4),
+    ("novacron-sim", 4),
+    ("novacron", 6),
+    ("xtask", 7),
+];
+
+/// Dependencies that the layers alone would allow but the design does not.
+const FORBIDDEN: &[(&str, &str)] = &[
+    ("novacron-storage", "novacron-store"),
+    ("novacron-network", "novacron-store"),
+    ("novacron-driver-qemu", "novacron-store"),
+    ("novacron-driver-sim", "novacron-store"),
+    ("novacron-control", "novacron-driver"),
+    ("novacron-api", "novacron-driver"),
+    ("novacron-api", "novacron-storage"),
+    ("novacron-api", "novacron-network"),
+    ("novacron-host", "novacron-store"),
+    ("novacron-cli", "novacron-store"),
+    ("novacron-pki", "novacron-store"),
+    ("novacron-agent", "novacron-pki"),
+    ("novacron-control", "novacron-host"),
+    ("novacron-agent", "novacron-control"),
+    ("novacron-agent", "novacron-raft"),
+    ("novacron-api", "novacron-raft"),
+    ("novacron-api", "novacron-host"),
+    ("novacron-sim", "novacron-raft"),
+    ("novacron-sim", "novacron-raft-sim"),
+    ("novacron", "novacron-raft-sim"),
+];
+
+#[derive(Deserialize)]
+struct Metadata {
+    packages: Vec<Package>,
+}
+
+#[derive(Deserialize)]
+struct Package {
+    name: String,
+    dependencies: Vec<Dependency>,
+}
+
+#[derive(Deserialize)]
+struct Dependency {
+    name: String,
+    kind: Option<String>,
+}
+
+pub fn breaches(root: &Path) -> Result<Vec<String>> {
+    let cargo = Command::new(env!("CARGO"))
+        .args(["metadata", "--no-deps", "--format-version=1", "--offline"])
+        .current_dir(root)
+        .output()
+        .context("cargo metadata")?;
+    if !cargo.status.success() {
+        bail!("cargo metadata: {}", String::from_utf8_lossy(&cargo.stderr));
+    }
+    let metadata: Metadata = serde_json::from_slice(&cargo.stdout)?;
+    Ok(metadata.packages.iter().flat_map(package_breaches).collect())
+}
+
+fn package_breaches(package: &Package) -> Vec<String> {
+    let Some(own) = layer(&package.name) else {
+        return vec![format!("crate {} has no layer; give it one in tidy/layers.rs", package.name)];
+    };
+    let built = package.dependencies.iter().filter(|each| each.kind.as_deref() != Some("dev"));
+    built
+        .filter(|each| {
+            layer(&each.name).is_some_and(|below| below >= own) || is_forbidden(package, each)
+        })
+        .map(|each| format!("crate {} must not use {}", package.name, each.name))
+        .collect()
+}
+
+fn layer(name: &str) -> Option<u8> {
+    LAYERS.iter().find(|(each, _)| *each == name).map(|(_, layer)| *layer)
+}
+
+fn is_forbidden(package: &Package, dependency: &Dependency) -> bool {
+    FORBIDDEN.iter().any(|(from, to)| *from == package.name && *to == dependency.name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn package(name: &str, uses: &str) -> Package {
+        let dependency = Dependency { name: uses.into(), kind: None };
+        Package { name: name.into(), dependencies: vec![dependency] }
+    }
+
+    #[test]
+    fn a_crate_uses_lower_layers_only() {
+        assert!(package_breaches(&package("novacron-control", "novacron-store")).is_empty());
+        assert_eq!(package_breaches(&package("novacron-store", "novacron-control")).len(), 1);
+        assert_eq!(package_breaches(&package("novacron-control", "novacron-host")).len(), 1);
+        assert_eq!(package_breaches(&package("newcomer", "serde")).len(), 1);
+    }
+}
