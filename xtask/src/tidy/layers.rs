@@ -14,6 +14,7 @@ const LAYERS: &[(&str, u8)] = &[
     ("novacron-driver", 1),
     ("novacron-cli", 1),
     ("novacron-pki", 1),
+    ("novacron-backup", 1),
     ("novacron-lab", 1),
     ("novacron-access", 2),
     ("novacron-control", 2),

@@ -1,0 +1,1 @@
+//! Deduplicated, compressed and encrypted backups of block devices.
