@@ -19,6 +19,7 @@ pub use numa::cells;
 pub struct Hardware {
     pub hostname: String,
     /// Changes with every boot.
+    /// The kernel's boot id, which changes on every boot; empty if it cannot be read.
     pub boot_id: String,
     /// CPUs that this process may use.
     pub cpus: u32,
@@ -62,9 +63,9 @@ fn usable_cpus() -> CpuSet {
 pub fn since_boot() -> Duration {
     let mut now = libc::timespec { tv_sec: 0, tv_nsec: 0 };
     // SAFETY: the kernel writes one `timespec`, to which the pointer leads.
-    let told = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
+    let result = unsafe { libc::clock_gettime(libc::CLOCK_BOOTTIME, &raw mut now) };
     // The call fails only for an unsupported clock, and `CLOCK_BOOTTIME` predates pidfds.
-    debug_assert_eq!(told, 0);
+    debug_assert_eq!(result, 0);
     let seconds = u64::try_from(now.tv_sec).unwrap_or(0);
     Duration::new(seconds, u32::try_from(now.tv_nsec).unwrap_or(0))
 }
@@ -83,6 +84,7 @@ pub enum Accelerator {
 }
 
 impl Accelerator {
+    /// The name that QEMU's `-accel` option takes.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::Kvm => "kvm",
@@ -150,15 +152,15 @@ mod tests {
     }
 
     #[test]
-    fn the_time_since_the_boot_is_the_kernels_own() {
+    fn time_since_boot_matches_uptime() {
         let uptime = fs::read_to_string("/proc/uptime").unwrap();
-        let told: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
+        let seconds: f64 = uptime.split(' ').next().unwrap().parse().unwrap();
         // Rounded down to hundredths, and read a moment earlier.
-        assert!(since_boot().as_secs_f64() >= told, "{uptime}");
+        assert!(since_boot().as_secs_f64() >= seconds, "{uptime}");
     }
 
     #[test]
-    fn this_machine_has_cpus_memory_and_a_boot() {
+    fn probe_finds_cpus_memory_and_boot_id() {
         let hardware = Hardware::probe();
         assert!(hardware.cpus > 0 && hardware.memory.0 > Bytes::MIB, "{hardware:?}");
         assert_eq!(hardware.boot_id.len(), 36, "{hardware:?}");

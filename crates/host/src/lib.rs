@@ -1,4 +1,5 @@
-//! The local machine: hardware discovery, load, processes and the fencing watchdogs.
+//! Access to the host that the daemon runs on: [`hardware`] discovery, usage [`metrics`],
+//! pidfd-based [`process`] handles, and the fencing [`watchdog`].
 
 pub mod hardware;
 pub mod metrics;

@@ -98,12 +98,12 @@ fn network(dev: &str, route: &str, is_device: impl Fn(&str) -> bool) -> Option<N
     let counted: Vec<(&str, NetworkCounters)> = dev.lines().filter_map(interface).collect();
     let sum = |wanted: &dyn Fn(&str) -> bool| {
         let wanted = counted.iter().filter(|(name, _)| wanted(name)).map(|(_, totals)| *totals);
-        wanted.reduce(|sum, each| NetworkCounters {
-            received: sum.received + each.received,
-            sent: sum.sent + each.sent,
+        wanted.reduce(|sum, totals| NetworkCounters {
+            received: sum.received + totals.received,
+            sent: sum.sent + totals.sent,
         })
     };
-    sum(&is_device).or_else(|| sum(&|name| leads_out(route, name)))
+    sum(&is_device).or_else(|| sum(&|name| has_default_route(route, name)))
 }
 
 /// Parses a line of `/proc/net/dev`: `eth0: bytes packets … (eight receive fields), bytes …`.
@@ -116,7 +116,7 @@ fn interface(line: &str) -> Option<(&str, NetworkCounters)> {
 }
 
 /// Whether the default route goes over an interface.
-fn leads_out(route: &str, interface: &str) -> bool {
+fn has_default_route(route: &str, interface: &str) -> bool {
     route.lines().skip(1).any(|line| {
         let mut fields = line.split_whitespace();
         fields.next() == Some(interface) && fields.next() == Some("00000000")
@@ -142,20 +142,20 @@ mod tests {
     const ROUTE: &str = "Iface\tDestination\tGateway\neth0\t00000000\t0102A8C0\n";
 
     #[test]
-    fn idle_waiting_and_stolen_time_is_not_use() {
+    fn busy_time_excludes_idle_iowait_and_steal() {
         assert_eq!(busy(STAT), Some(ticks(160)));
         assert_eq!(busy("intr 1 2 3"), None);
     }
 
     #[test]
-    fn memory_that_could_be_had_is_not_in_use() {
+    fn used_memory_excludes_available_memory() {
         let meminfo = "MemTotal:  1000 kB\nMemFree:  10 kB\nMemAvailable:  600 kB\n";
         assert_eq!(memory(meminfo), Some(Bytes(400 << 10)));
         assert_eq!(memory("MemTotal: 1000 kB\n"), None);
     }
 
     #[test]
-    fn partitions_and_loops_count_no_disk_twice() {
+    fn disk_counters_exclude_partitions_and_loop_devices() {
         let device = |name: &str| matches!(name, "sda" | "vda");
         let sum = DiskCounters { read: 208 * 512, written: 416 * 512, reads: 11, writes: 22 };
         assert_eq!(disks(DISKS, device), Some(sum));
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn guests_talking_to_each_other_is_no_traffic_of_the_host() {
+    fn network_counters_exclude_taps_and_loopback() {
         let eth0 = Some(NetworkCounters { received: 1000, sent: 300 });
         assert_eq!(network(DEV, "", |name| name == "eth0"), eth0);
         assert_eq!(network(DEV, ROUTE, |_| false), eth0, "in a container");
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn this_machine_has_used_something() {
+    fn host_counters_are_nonzero() {
         let totals = HostLoad.totals();
         assert!(totals.cpu.is_some_and(|cpu| !cpu.is_zero()), "{totals:?}");
         assert!(totals.memory.is_some_and(|memory| memory.0 > 0), "{totals:?}");

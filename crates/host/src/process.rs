@@ -14,6 +14,7 @@ use rustix::process::{
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
+/// A live process. The pidfd ensures that signals never reach another process with the same pid.
 pub struct Process {
     pub pid: u32,
     /// Field 22 of `/proc/PID/stat`.
@@ -28,10 +29,10 @@ impl Process {
     pub fn open(pid: u32) -> io::Result<Option<Self>> {
         let Some(raw) = i32::try_from(pid).ok().and_then(Pid::from_raw) else { return Ok(None) };
         let pidfd = pidfd_open(raw, PidfdFlags::empty()).map_err(io::Error::from);
-        let Some(pidfd) = unless_gone(pidfd)? else { return Ok(None) };
+        let Some(pidfd) = none_if_exited(pidfd)? else { return Ok(None) };
         // Read this after opening the pidfd. If the process exited in between, its entry is gone or
         // its start time differs from the handle's.
-        let stat = unless_gone(fs::read_to_string(stat_path(pid)))?;
+        let stat = none_if_exited(fs::read_to_string(stat_path(pid)))?;
         let Some(start_ticks) = stat.as_deref().and_then(live_start_ticks) else { return Ok(None) };
         // SAFETY: an `OwnedFd` keeps its one descriptor open for as long as it lives.
         let pidfd = unsafe { AsyncFd::register_with_interest(pidfd, Interest::READABLE) };
@@ -53,6 +54,7 @@ impl Process {
         Some(describe(&status))
     }
 
+    /// Sends SIGKILL. Succeeds if the process has already exited.
     pub fn kill(&self) -> io::Result<()> {
         match pidfd_send_signal(self.pidfd.get_ref(), Signal::KILL) {
             Err(Errno::SRCH) | Ok(()) => Ok(()),
@@ -62,11 +64,13 @@ impl Process {
 }
 
 /// Maps "no such process" errors to `None`.
-fn unless_gone<T>(looked: io::Result<T>) -> io::Result<Option<T>> {
-    let gone = [Errno::SRCH, Errno::NOENT].map(Errno::raw_os_error);
-    match looked {
-        Err(error) if error.raw_os_error().is_some_and(|code| gone.contains(&code)) => Ok(None),
-        looked => looked.map(Some),
+fn none_if_exited<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+    let no_such_process = [Errno::SRCH, Errno::NOENT].map(Errno::raw_os_error);
+    match result {
+        Err(error) if error.raw_os_error().is_some_and(|code| no_such_process.contains(&code)) => {
+            Ok(None)
+        }
+        result => result.map(Some),
     }
 }
 
@@ -105,12 +109,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_cannot_be_looked_at_is_not_taken_for_gone() {
+    async fn inspection_error_is_not_treated_as_exit() {
         let own = Process::open(std::process::id()).unwrap();
         assert!(own.is_some());
         assert!(Process::open(i32::MAX.unsigned_abs()).unwrap().is_none());
         let full: io::Result<()> = Err(Errno::MFILE.into());
-        assert!(unless_gone(full).is_err());
+        assert!(none_if_exited(full).is_err());
     }
 
     #[test]

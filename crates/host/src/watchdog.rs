@@ -1,5 +1,5 @@
-//! The fencing watchdog (`novacron keeper`): kills guests when their node's lease expires, even if the
-//! daemon is dead or hung.
+//! The fencing watchdog (`novacron keeper`): kills guests when their node's lease expires, even if
+//! the daemon is dead or hung.
 //!
 //! ```text
 //!  daemon ── lease, guests ──▶ <data>/keeper/ ◀── poll ── two watchdogs ── kill ──▶ guests
@@ -49,5 +49,5 @@ pub trait FencingWatchdog: Send + Sync + 'static {
     fn is_needed(&self) -> bool;
 
     /// Whether this guest was killed because a lease expired.
-    fn has_ended(&self, guest: &Handle) -> bool;
+    fn was_fenced(&self, guest: &Handle) -> bool;
 }

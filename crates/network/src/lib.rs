@@ -1,11 +1,12 @@
-//! NICs on host bridges. Each has a tap that QEMU holds open and that the kernel removes with its
-//! last descriptor. No tap outlives its guest, whichever process dies first, so none needs cleanup.
+//! Host networking for guests: connects NICs to Linux bridges. Each NIC has a tap that QEMU holds
+//! open and that the kernel removes with its last descriptor. No tap outlives its guest, whichever
+//! process dies first, so none needs cleanup.
 //!
 //! * `tap`: creates a named tap.
 //! * `links`: queries bridges and taps over netlink, and attaches taps to bridges.
-//! * `rights`: checks that this process has the required privileges.
+//! * [`privileges`]: checks that this process has the required privileges.
 //!
-//! The module changes no link except its own taps. The host's administrator creates the bridges and
+//! This crate changes no link except its own taps. The host's administrator creates the bridges and
 //! assigns their addresses.
 
 mod links;
@@ -54,7 +55,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_taps_name_fits_and_tells_vms_and_nics_apart() {
+    fn tap_name_fits_and_is_unique_per_nic() {
         let port = |uid, index| Port { uid, index, mac: [0x52, 1, 2, 3, 4, 5], bridge: "br0" };
         let uid = Uuid::from_u128(0x0195_0000_0000_7000_8000_0234_5678_9aff);
         assert_eq!(port(uid, 7).link_name(), "nc023456789aff7");

@@ -41,14 +41,14 @@ impl Links {
     pub fn new() -> io::Result<Self> {
         let (connection, handle, mut messages) = new_multicast_connection(&[MulticastGroup::Link])?;
         let stop = CancellationToken::new();
-        let (told, bridges) = watch::channel(BTreeMap::new());
+        let (bridges_tx, bridges) = watch::channel(BTreeMap::new());
         tokio::spawn(stop.clone().run_until_cancelled_owned(connection));
-        let asks = handle.clone();
+        let query_handle = handle.clone();
         tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
             loop {
-                match list_bridges(&asks).await {
+                match list_bridges(&query_handle).await {
                     Ok(now) => {
-                        told.send_if_modified(|before| {
+                        bridges_tx.send_if_modified(|before| {
                             let changed = *before != now;
                             *before = now;
                             changed
@@ -76,7 +76,7 @@ impl Links {
         .boxed()
     }
 
-    /// Whether a tap can be plugged into this bridge now.
+    /// Checks that a tap can be attached to this bridge now.
     pub async fn check(&self, bridge: &str) -> Result<()> {
         self.bridge(bridge).await.map(drop)
     }
@@ -85,46 +85,48 @@ impl Links {
     pub async fn open(&self, port: &Port<'_>) -> Result<Tap> {
         let bridge = self.bridge(port.bridge).await?;
         let name = port.link_name();
-        let fd = tap::make(&name).map_err(|error| not_made(&name, &error))?;
+        let fd = tap::make(&name).map_err(|error| create_error(&name, &error))?;
         let Some(link) = self.find(&name).await? else {
-            return Err(Error::unavailable(format!("tap {name} vanished as soon as it was made")));
+            return Err(Error::unavailable(format!(
+                "tap {name} disappeared right after it was created"
+            )));
         };
         let own = LinkUnspec::new_with_index(link.index)
             .alias(port.alias())
             .address(port.host_mac().to_vec())
             .build();
         self.set(own, &name).await?;
-        self.keep_silent(link.index).await;
-        self.plug_in(link.index, &name, &bridge).await?;
+        self.disable_ipv6(link.index).await;
+        self.attach_to(link.index, &name, &bridge).await?;
         Ok(Tap { fd, mtu: bridge.mtu })
     }
 
-    /// How a live guest's tap is plugged in.
-    pub async fn plugged(&self, port: &Port<'_>) -> Result<NicLink> {
-        let Some(link) = self.own(port).await? else {
+    /// Returns whether a live guest's tap is attached to its bridge.
+    pub async fn link_state(&self, port: &Port<'_>) -> Result<NicLink> {
+        let Some(link) = self.find_own_tap(port).await? else {
             let text = format!("the tap of NIC {} was deleted: restart the VM", port.index);
-            return Ok(NicLink::Cut(text));
+            return Ok(NicLink::Unavailable(text));
         };
         Ok(match self.bridge(port.bridge).await {
-            Err(error) => NicLink::Cut(error.message),
-            Ok(bridge) if link.master == Some(bridge.index) => NicLink::In,
-            Ok(_) => NicLink::Out,
+            Err(error) => NicLink::Unavailable(error.message),
+            Ok(bridge) if link.master == Some(bridge.index) => NicLink::Attached,
+            Ok(_) => NicLink::Detached,
         })
     }
 
-    /// Puts a live guest's tap into its bridge if it is not there.
-    pub async fn plug(&self, port: &Port<'_>) -> Result<()> {
-        let Some(link) = self.own(port).await? else { return Ok(()) };
+    /// Attaches a live guest's tap to its bridge. Idempotent.
+    pub async fn attach(&self, port: &Port<'_>) -> Result<()> {
+        let Some(link) = self.find_own_tap(port).await? else { return Ok(()) };
         let bridge = self.bridge(port.bridge).await?;
         if link.master == Some(bridge.index) {
             return Ok(());
         }
-        self.plug_in(link.index, &link.name, &bridge).await
+        self.attach_to(link.index, &link.name, &bridge).await
     }
 
     /// Disables IPv6 address generation, so that the host sends no IPv6 traffic to the guest. A
     /// kernel without IPv6 rejects the request, but sends none either.
-    async fn keep_silent(&self, index: u32) {
+    async fn disable_ipv6(&self, index: u32) {
         let none = AfSpecInet6::AddrGenMode(In6AddrGenMode::None);
         let inet6 = LinkAttribute::AfSpecUnspec(vec![AfSpecUnspec::Inet6(vec![none])]);
         let message = LinkUnspec::new_with_index(index).append_extra_attribute(inet6).build();
@@ -134,7 +136,7 @@ impl Links {
     }
 
     /// Attaches a tap. Sets the MTU first, because a bridge adopts the lowest MTU of its ports.
-    async fn plug_in(&self, index: u32, name: &str, bridge: &Link) -> Result<()> {
+    async fn attach_to(&self, index: u32, name: &str, bridge: &Link) -> Result<()> {
         let sized = LinkUnspec::new_with_index(index).mtu(bridge.mtu).build();
         self.set(sized, name).await?;
         let plugged = LinkUnspec::new_with_index(index).controller(bridge.index).up().build();
@@ -144,12 +146,12 @@ impl Links {
     async fn set(&self, message: LinkMessage, name: &str) -> Result<()> {
         let done = self.handle.link().set(message).execute().await;
         done.map_err(|error| {
-            Error::unavailable(format!("tap {name} cannot be plugged in: {}", says(&error)))
+            Error::unavailable(format!("tap {name} cannot be attached: {}", describe(&error)))
         })
     }
 
     /// Finds the tap of a port, if NovaCron created it.
-    async fn own(&self, port: &Port<'_>) -> Result<Option<Link>> {
+    async fn find_own_tap(&self, port: &Port<'_>) -> Result<Option<Link>> {
         let found = self.find(&port.link_name()).await?;
         Ok(found.filter(|link| link.alias == port.alias()))
     }
@@ -168,9 +170,10 @@ impl Links {
         match found.try_next().await {
             Ok(message) => Ok(message.as_ref().map(read)),
             Err(error) if code(&error) == Some(-libc::ENODEV) => Ok(None),
-            Err(error) => {
-                Err(Error::unavailable(format!("cannot query link \"{name}\": {}", says(&error))))
-            }
+            Err(error) => Err(Error::unavailable(format!(
+                "cannot query link \"{name}\": {}",
+                describe(&error)
+            ))),
         }
     }
 }
@@ -208,7 +211,7 @@ fn read(message: &LinkMessage) -> Link {
     link
 }
 
-fn not_made(name: &str, error: &io::Error) -> Error {
+fn create_error(name: &str, error: &io::Error) -> Error {
     let failed = Error::unavailable(format!("cannot create tap {name}: {error}"));
     match error.raw_os_error() {
         Some(libc::EBUSY) => failed.hint(format!(
@@ -225,7 +228,7 @@ fn code(error: &rtnetlink::Error) -> Option<i32> {
 }
 
 /// Formats an error, using the errno text if the kernel rejected the request.
-fn says(error: &rtnetlink::Error) -> String {
+fn describe(error: &rtnetlink::Error) -> String {
     match code(error) {
         Some(code) => io::Error::from_raw_os_error(-code).to_string(),
         None => error.to_string(),

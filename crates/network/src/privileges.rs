@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use novacron_driver::BRIDGES_NEED;
+use novacron_driver::BRIDGES_NEED_ROOT;
 
 /// `CAP_NET_ADMIN` of `linux/capability.h`.
 const NET_ADMIN: u32 = 12;
@@ -11,7 +11,7 @@ const NET_ADMIN: u32 = 12;
 pub fn missing_privilege() -> Option<&'static str> {
     let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
     if !has_net_admin(&status) {
-        return Some(BRIDGES_NEED);
+        return Some(BRIDGES_NEED_ROOT);
     }
     super::tap::open().err().map(|_| "bridge networks need /dev/net/tun, which cannot be opened")
 }
@@ -27,7 +27,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_bit_decides() {
+    fn net_admin_is_read_from_effective_capabilities() {
         assert!(has_net_admin("Name:\tx\nCapEff:\t000001ffffffffff\n"));
         assert!(has_net_admin("CapEff:\t0000000000001000\n"));
         assert!(!has_net_admin("CapPrm:\t000001ffffffffff\nCapEff:\t0000000000000fff\n"));

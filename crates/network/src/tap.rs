@@ -7,7 +7,7 @@ use rustix::fs::{Mode, OFlags};
 
 const DEVICE: &str = "/dev/net/tun";
 
-/// A tap that is plugged in. The link is gone once its descriptor has been closed everywhere.
+/// A tap attached to a bridge. The link is removed once its descriptor has been closed everywhere.
 #[derive(Debug)]
 pub struct Tap {
     pub fd: OwnedFd,

@@ -13,7 +13,7 @@ use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use sha2::{Digest, Sha256};
 
-use crate::broken;
+use crate::certificate_error;
 use crate::files::{self, Access};
 
 /// The tolerated clock skew in a cluster: new certificates are backdated by this much.
@@ -38,11 +38,11 @@ pub struct Authority {
 impl Authority {
     /// Loads the CA from `ca.pem` and `ca.key` in a directory, or creates it on the first call.
     pub fn load_or_create(directory: &Path) -> Result<Self> {
-        if let Some(there) = Self::load(directory)? {
-            return Ok(there);
+        if let Some(existing) = Self::load(directory)? {
+            return Ok(existing);
         }
-        let key = KeyPair::generate().map_err(broken)?;
-        let pem = ca_params().self_signed(&key).map_err(broken)?.pem();
+        let key = KeyPair::generate().map_err(certificate_error)?;
+        let pem = ca_params().self_signed(&key).map_err(certificate_error)?.pem();
         Self::store(directory, &pem, &key.serialize_pem())?;
         Self::new(pem, key)
     }
@@ -74,7 +74,8 @@ impl Authority {
     }
 
     fn new(pem: String, key: KeyPair) -> Result<Self> {
-        let certificate = CertificateDer::from_pem_slice(pem.as_bytes()).map_err(broken)?;
+        let certificate =
+            CertificateDer::from_pem_slice(pem.as_bytes()).map_err(certificate_error)?;
         Ok(Self { pem, certificate, key })
     }
 
@@ -96,27 +97,28 @@ impl Authority {
         fingerprint(&self.certificate)
     }
 
-    /// Issues a certificate for the holder of a key, valid from now for `lasts`.
+    /// Issues a certificate for the holder of a key, valid from now for `validity`.
     pub fn issue(
         &self,
         holder: &impl PublicKeyData,
         names: Vec<String>,
         purpose: Purpose,
-        lasts: Duration,
+        validity: Duration,
     ) -> Result<CertificateDer<'static>> {
-        let mut params = CertificateParams::new(names).map_err(broken)?;
+        let mut params = CertificateParams::new(names).map_err(certificate_error)?;
         params.distinguished_name.push(DnType::CommonName, "NovaCron");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth];
         if purpose == Purpose::Member {
             params.extended_key_usages.push(ExtendedKeyUsagePurpose::ClientAuth);
         }
         params.use_authority_key_identifier_extension = true;
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_err(broken)?;
+        let now =
+            SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).map_err(certificate_error)?;
         let epoch = date_time_ymd(1970, 1, 1);
         params.not_before = epoch + now.saturating_sub(SKEW);
-        params.not_after = epoch + now + lasts;
+        params.not_after = epoch + now + validity;
         let issuer = Issuer::new(ca_params(), &self.key);
-        let signed = params.signed_by(holder, &issuer).map_err(broken)?;
+        let signed = params.signed_by(holder, &issuer).map_err(certificate_error)?;
         Ok(signed.der().clone())
     }
 }

@@ -14,7 +14,7 @@ use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SignatureScheme};
 use sha2::{Digest, Sha256};
 
-use crate::broken;
+use crate::certificate_error;
 use crate::files::{self, Access};
 
 const SUFFIX: &str = ".novacron.internal";
@@ -36,7 +36,7 @@ pub fn member_of(certificate: &CertificateDer<'_>) -> Option<u64> {
 
 /// Whether the certificate belongs to a member that may act for the cluster, which a worker may
 /// not. The certificate must have been verified.
-pub fn speaks_for_cluster(certificate: &CertificateDer<'_>) -> bool {
+pub fn is_replica_certificate(certificate: &CertificateDer<'_>) -> bool {
     let Ok(certificate) = webpki::EndEntityCert::try_from(certificate) else { return false };
     certificate.valid_dns_names().any(|name| name == ANY_MEMBER)
 }
@@ -54,7 +54,7 @@ impl MemberKey {
             let pem = fs::read_to_string(path).map_err(|error| failed(&error))?;
             return Ok(Self(KeyPair::from_pem(&pem).map_err(|error| failed(&error))?));
         }
-        let key = KeyPair::generate().map_err(broken)?;
+        let key = KeyPair::generate().map_err(certificate_error)?;
         if let Some(directory) = path.parent() {
             fs::create_dir_all(directory).map_err(|error| failed(&error))?;
         }
@@ -105,7 +105,7 @@ impl PublicKeyData for PublicKey {
 /// A member's TLS identity as both client and server. The certificate can be replaced at run time.
 pub struct Identity {
     ca: CertificateDer<'static>,
-    shown: Arc<CertResolver>,
+    resolver: Arc<CertResolver>,
 }
 
 #[derive(Debug)]
@@ -117,14 +117,14 @@ impl Identity {
         key: &MemberKey,
         certificate: CertificateDer<'static>,
     ) -> Result<Self> {
-        let shown = certified(&ca, key, certificate)?;
-        Ok(Self { ca, shown: Arc::new(CertResolver(RwLock::new(shown))) })
+        let certified_key = certified(&ca, key, certificate)?;
+        Ok(Self { ca, resolver: Arc::new(CertResolver(RwLock::new(certified_key))) })
     }
 
     /// Presents a new certificate from now on.
     pub fn renew(&self, key: &MemberKey, certificate: CertificateDer<'static>) -> Result<()> {
-        let shown = certified(&self.ca, key, certificate)?;
-        *self.shown.0.write().unwrap_or_else(PoisonError::into_inner) = shown;
+        let certified_key = certified(&self.ca, key, certificate)?;
+        *self.resolver.0.write().unwrap_or_else(PoisonError::into_inner) = certified_key;
         Ok(())
     }
 
@@ -135,12 +135,12 @@ impl Identity {
             Arc::new(self.roots()?),
             Arc::new(aws_lc_rs::default_provider()),
         );
-        let verifier = verifier.allow_unauthenticated().build().map_err(broken)?;
+        let verifier = verifier.allow_unauthenticated().build().map_err(certificate_error)?;
         let mut config = ServerConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(broken)?
+            .map_err(certificate_error)?
             .with_client_cert_verifier(verifier)
-            .with_cert_resolver(self.shown.clone());
+            .with_cert_resolver(self.resolver.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
@@ -149,16 +149,16 @@ impl Identity {
     pub fn client(&self) -> Result<ClientConfig> {
         let mut config = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into())
             .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(broken)?
+            .map_err(certificate_error)?
             .with_root_certificates(self.roots()?)
-            .with_client_cert_resolver(self.shown.clone());
+            .with_client_cert_resolver(self.resolver.clone());
         config.alpn_protocols = vec![b"h2".to_vec()];
         Ok(config)
     }
 
     fn roots(&self) -> Result<RootCertStore> {
         let mut roots = RootCertStore::empty();
-        roots.add(self.ca.clone()).map_err(broken)?;
+        roots.add(self.ca.clone()).map_err(certificate_error)?;
         Ok(roots)
     }
 }
@@ -170,28 +170,28 @@ fn certified(
     key: &MemberKey,
     certificate: CertificateDer<'static>,
 ) -> Result<Arc<CertifiedKey>> {
-    let private = PrivateKeyDer::try_from(key.0.serialize_der()).map_err(broken)?;
-    let signing = aws_lc_rs::sign::any_supported_type(&private).map_err(broken)?;
+    let private = PrivateKeyDer::try_from(key.0.serialize_der()).map_err(certificate_error)?;
+    let signing = aws_lc_rs::sign::any_supported_type(&private).map_err(certificate_error)?;
     let certified = CertifiedKey::new(vec![certificate, ca.clone()], signing);
-    certified.keys_match().map_err(broken)?;
+    certified.keys_match().map_err(certificate_error)?;
     Ok(Arc::new(certified))
 }
 
 impl CertResolver {
-    fn now(&self) -> Arc<CertifiedKey> {
+    fn current(&self) -> Arc<CertifiedKey> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
 impl ResolvesServerCert for CertResolver {
     fn resolve(&self, _hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
-        Some(self.now())
+        Some(self.current())
     }
 }
 
 impl ResolvesClientCert for CertResolver {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        Some(self.now())
+        Some(self.current())
     }
 
     fn has_certs(&self) -> bool {
@@ -223,19 +223,19 @@ mod tests {
     fn named(ca: &Authority, names: Vec<String>) -> Identity {
         let directory = tempfile::tempdir().unwrap();
         let key = MemberKey::load_or_create(&directory.path().join("member.key")).unwrap();
-        let lasts = Duration::from_hours(1);
-        let signed = ca.issue(&key.public(), names, Purpose::Member, lasts).unwrap();
+        let validity = Duration::from_hours(1);
+        let signed = ca.issue(&key.public(), names, Purpose::Member, validity).unwrap();
         Identity::new(ca.certificate().clone(), &key, signed).unwrap()
     }
 
     /// Connects a client to a server; returns the member that the server identified, or the error.
-    async fn meet(
+    async fn handshake(
         server: ServerConfig,
         client: ClientConfig,
         name: &str,
     ) -> std::io::Result<Option<u64>> {
         let (near, far) = tokio::io::duplex(1 << 16);
-        let answering = tokio::spawn(async move {
+        let accepting = tokio::spawn(async move {
             let mut stream = TlsAcceptor::from(Arc::new(server)).accept(far).await?;
             stream.write_all(b"!").await?;
             stream.flush().await?;
@@ -246,55 +246,56 @@ mod tests {
         let name = ServerName::try_from(name.to_owned()).unwrap();
         let mut stream = TlsConnector::from(Arc::new(client)).connect(name, near).await?;
         stream.read_exact(&mut [0]).await?;
-        answering.await?
+        accepting.await?
     }
 
     #[tokio::test]
-    async fn members_of_one_cluster_know_each_other() {
+    async fn members_authenticate_each_other() {
         let (_directory, ca) = authority();
         let (one, two) = (identity(&ca, 1), identity(&ca, 2));
-        let met = meet(one.server().unwrap(), two.client().unwrap(), &member_name(1)).await;
-        assert_eq!(met.unwrap(), Some(2));
+        let result = handshake(one.server().unwrap(), two.client().unwrap(), &member_name(1)).await;
+        assert_eq!(result.unwrap(), Some(2));
     }
 
     #[tokio::test]
-    async fn nobody_passes_for_another_member_or_comes_from_another_cluster() {
-        let ((_one, ca), (_other, elsewhere)) = (authority(), authority());
-        let (one, two, stranger) = (identity(&ca, 1), identity(&ca, 2), identity(&elsewhere, 2));
-        let wrong = meet(one.server().unwrap(), two.client().unwrap(), &member_name(3)).await;
-        assert!(wrong.is_err(), "member 1 answers as member 3");
-        let strange =
-            meet(one.server().unwrap(), stranger.client().unwrap(), &member_name(1)).await;
-        assert!(strange.is_err(), "a server of another CA is believed");
-        let strange =
-            meet(stranger.server().unwrap(), two.client().unwrap(), &member_name(2)).await;
-        assert!(strange.is_err(), "a client of another CA is believed");
+    async fn wrong_member_name_or_ca_is_rejected() {
+        let ((_one, ca), (_other, other_ca)) = (authority(), authority());
+        let (one, two, foreign) = (identity(&ca, 1), identity(&ca, 2), identity(&other_ca, 2));
+        let wrong = handshake(one.server().unwrap(), two.client().unwrap(), &member_name(3)).await;
+        assert!(wrong.is_err(), "member 1 was accepted as member 3");
+        let result =
+            handshake(one.server().unwrap(), foreign.client().unwrap(), &member_name(1)).await;
+        assert!(result.is_err(), "a server of another CA was accepted");
+        let result =
+            handshake(foreign.server().unwrap(), two.client().unwrap(), &member_name(2)).await;
+        assert!(result.is_err(), "a client of another CA was accepted");
     }
 
     #[tokio::test]
-    async fn who_knows_the_fingerprint_alone_meets_that_cluster_alone() {
-        let ((_one, ca), (_other, elsewhere)) = (authority(), authority());
+    async fn pinned_client_accepts_only_matching_ca() {
+        let ((_one, ca), (_other, other_ca)) = (authority(), authority());
         let one = identity(&ca, 1);
         let right = pinned(&ca.fingerprint()).unwrap();
-        assert_eq!(meet(one.server().unwrap(), right, ANY_MEMBER).await.unwrap(), None);
-        let wrong = pinned(&elsewhere.fingerprint()).unwrap();
-        assert!(meet(one.server().unwrap(), wrong, ANY_MEMBER).await.is_err());
+        assert_eq!(handshake(one.server().unwrap(), right, ANY_MEMBER).await.unwrap(), None);
+        let wrong = pinned(&other_ca.fingerprint()).unwrap();
+        assert!(handshake(one.server().unwrap(), wrong, ANY_MEMBER).await.is_err());
     }
 
     #[tokio::test]
-    async fn a_worker_does_not_pass_for_the_cluster() {
+    async fn worker_certificate_is_not_accepted_as_replica() {
         let (_directory, ca) = authority();
         let (voter, worker) = (identity(&ca, 1), named(&ca, vec![member_name(2)]));
-        let speaks = |who: &Identity| speaks_for_cluster(&who.shown.now().cert[0]);
-        assert!(speaks(&voter) && !speaks(&worker));
+        let is_replica = |who: &Identity| is_replica_certificate(&who.resolver.current().cert[0]);
+        assert!(is_replica(&voter) && !is_replica(&worker));
         let joining = pinned(&ca.fingerprint()).unwrap();
-        assert!(meet(worker.server().unwrap(), joining, ANY_MEMBER).await.is_err());
-        let met = meet(worker.server().unwrap(), voter.client().unwrap(), &member_name(2)).await;
-        assert_eq!(met.unwrap(), Some(1));
+        assert!(handshake(worker.server().unwrap(), joining, ANY_MEMBER).await.is_err());
+        let result =
+            handshake(worker.server().unwrap(), voter.client().unwrap(), &member_name(2)).await;
+        assert_eq!(result.unwrap(), Some(1));
     }
 
     #[tokio::test]
-    async fn a_renewed_certificate_is_shown_at_once_and_one_for_another_key_never() {
+    async fn renewal_applies_immediately_and_requires_matching_key() {
         let (_directory, ca) = authority();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("member.key");
@@ -306,14 +307,15 @@ mod tests {
         let seen = Identity::new(ca.certificate().clone(), &key, issue(1, &key)).unwrap();
         seen.renew(&MemberKey::load_or_create(&path).unwrap(), issue(9, &key)).unwrap();
         let two = identity(&ca, 2);
-        let met = meet(seen.server().unwrap(), two.client().unwrap(), &member_name(9)).await;
-        assert_eq!(met.unwrap(), Some(2));
+        let result =
+            handshake(seen.server().unwrap(), two.client().unwrap(), &member_name(9)).await;
+        assert_eq!(result.unwrap(), Some(2));
         let other = MemberKey::load_or_create(&directory.path().join("other.key")).unwrap();
         assert!(seen.renew(&key, issue(1, &other)).is_err());
     }
 
     #[test]
-    fn the_ca_of_a_directory_stays_the_same() {
+    fn stored_ca_is_reloaded_unchanged() {
         let (directory, ca) = authority();
         let again = Authority::load_or_create(directory.path()).unwrap();
         assert_eq!(again.fingerprint(), ca.fingerprint());

@@ -16,12 +16,12 @@ mod pinned;
 
 pub use authority::{Authority, Purpose, fingerprint};
 pub use identity::{
-    ANY_MEMBER, Identity, MemberKey, PublicKey, member_name, member_of, speaks_for_cluster,
+    ANY_MEMBER, Identity, MemberKey, PublicKey, is_replica_certificate, member_name, member_of,
 };
 pub use pinned::pinned;
 
 use novacron_model::Error;
 
-fn broken(error: impl std::fmt::Display) -> Error {
+fn certificate_error(error: impl std::fmt::Display) -> Error {
     Error::internal(format!("certificates: {error}"))
 }

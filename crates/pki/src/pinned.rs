@@ -12,7 +12,7 @@ use rustls::{
 };
 
 use crate::authority::fingerprint;
-use crate::broken;
+use crate::certificate_error;
 
 /// Connects to servers whose chain ends in the CA with this fingerprint (hex, with or without
 /// colons).
@@ -21,7 +21,7 @@ pub fn pinned(fingerprint: &str) -> Result<ClientConfig> {
     let verifier = Pinned { fingerprint: plain(fingerprint), provider: provider.clone() };
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(broken)?
+        .map_err(certificate_error)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(verifier))
         .with_no_client_auth();

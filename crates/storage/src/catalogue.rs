@@ -9,7 +9,7 @@ use novacron_model::storage::catalogue::{CatalogueEntry, image_name, is_entry};
 use novacron_model::{Error, Result};
 use serde::Deserialize;
 
-use crate::image::{Checksum, Published, Unreached, fetch_text};
+use crate::image::{Checksum, Published, TextFetchError, fetch_text};
 
 const BUILT_IN: &str = include_str!("catalogue.toml");
 const TEXT_MAX: u64 = 4 << 20;
@@ -31,21 +31,21 @@ struct Listing {
 }
 
 impl Catalogue {
-    /// Interprets `place` as a mirror URL or a file path.
-    pub fn at(place: &str) -> Self {
-        if place.starts_with("http://") || place.starts_with("https://") {
-            return Self::Url(place.to_owned());
+    /// Interprets `location` as a mirror URL or a file path.
+    pub fn at(location: &str) -> Self {
+        if location.starts_with("http://") || location.starts_with("https://") {
+            return Self::Url(location.to_owned());
         }
-        Self::File(PathBuf::from(place))
+        Self::File(PathBuf::from(location))
     }
 
     pub async fn entries(&self) -> Result<Vec<CatalogueEntry>> {
         self.read().await.map_err(|error| match error {
-            Unreached::Unreached(host) => {
+            TextFetchError::Unreachable(host) => {
                 Error::unavailable(format!("the catalogue at {host} cannot be reached"))
                     .hint("check [images] catalogue in the settings")
             }
-            Unreached::Other(error) => error,
+            TextFetchError::Other(error) => error,
         })
     }
 
@@ -74,7 +74,7 @@ impl Catalogue {
         Ok(Published { name: entry.name, url: entry.url, sum })
     }
 
-    async fn read(&self) -> Result<Vec<CatalogueEntry>, Unreached> {
+    async fn read(&self) -> Result<Vec<CatalogueEntry>, TextFetchError> {
         let text = match self {
             Self::BuiltIn => BUILT_IN.to_owned(),
             Self::File(path) => std::fs::read_to_string(path).map_err(|error| {
@@ -95,13 +95,13 @@ pub fn cannot_reach(name: &str) -> Error {
     ))
 }
 
-fn unreached(name: &str, error: Unreached) -> Error {
+fn unreached(name: &str, error: TextFetchError) -> Error {
     match error {
-        Unreached::Unreached(host) => {
+        TextFetchError::Unreachable(host) => {
             tracing::warn!(host, "a source of the catalogue cannot be reached");
             cannot_reach(name)
         }
-        Unreached::Other(error) => error,
+        TextFetchError::Other(error) => error,
     }
 }
 
@@ -179,20 +179,20 @@ mod tests {
             ))
         };
         assert_eq!(entry(&format!(r#", "sha256": "{sum}""#)).unwrap().len(), 1);
-        for (rest, words) in [
+        for (rest, expected) in [
             ("", "needs either"),
             (r#", "sha256": "12""#, "needs either"),
             (r#", "sums": "file:///x""#, "not http"),
             (r#", "run": "x""#, "unknown field"),
         ] {
             let error = entry(rest).unwrap_err();
-            assert!(error.message.contains(words), "{error}");
+            assert!(error.message.contains(expected), "{error}");
         }
         assert!(parse("format = 2\nimage = []").unwrap_err().message.contains("format 2"));
     }
 
     #[test]
-    fn checksums_are_found_in_what_publishers_write() {
+    fn gnu_and_bsd_checksum_files_are_parsed() {
         let (short, long) = ("ab".repeat(32), "CD".repeat(64));
         let gnu = format!("{short}  other.img\n{short} *x.img\n");
         assert_eq!(published_sum(&gnu, "https://h/a/x.img"), Some(Checksum::Sha256(short.clone())));

@@ -7,8 +7,8 @@
 //! | `vendor-data` | the password, if one is set |
 //! | `network-config` | the user's text; without it cloud-init uses DHCP |
 //!
-//! cloud-init merges user data over vendor data, so the user's settings take precedence whatever the
-//! format of the user data.
+//! cloud-init merges user data over vendor data, so the user's settings take precedence whatever
+//! the format of the user data.
 //!
 //! The instance id is the VM's uid. cloud-init therefore runs its first-boot steps only once, and a
 //! change of the settings does not rerun scripts or regenerate host keys.
@@ -137,8 +137,8 @@ fn check_hostname(name: &str) -> Result<()> {
 
 fn check_key(key: &str) -> Result<()> {
     let key = key.trim();
-    let words = key.split_ascii_whitespace().count();
-    if words >= 2 && !key.contains(char::is_control) && !key.starts_with('#') {
+    let fields = key.split_ascii_whitespace().count();
+    if fields >= 2 && !key.contains(char::is_control) && !key.starts_with('#') {
         return Ok(());
     }
     let shown = key.escape_default().take(40).collect::<String>();

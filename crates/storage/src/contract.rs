@@ -18,7 +18,7 @@ use super::{BackingImage, ExportRequest, Pool, VolumeRequest};
 
 pub use copies::*;
 
-/// A place in which pools of one kind can be opened.
+/// A location in which a pool under test can be opened.
 #[async_trait]
 pub trait Fixture: Send + Sync {
     /// Opens the pool as a restarted daemon would. The previous instance is closed by then.
@@ -31,22 +31,22 @@ macro_rules! pool_contract {
     ($fixture:expr) => {
         $crate::pool_contract! {
             @each $fixture;
-            a_volume_made_twice_is_made_once
+            ensure_volume_is_idempotent
             a_volume_grows_and_never_shrinks
             a_volume_outlives_the_daemon
-            a_lost_volume_is_told_and_not_made_anew
-            deleting_twice_equals_deleting_once
+            missing_volume_is_reported_and_not_recreated
+            delete_is_idempotent
             impossible_sizes_are_refused_and_leave_nothing
-            an_image_appears_whole_and_read_only
+            image_is_published_atomically_and_read_only
             publishing_twice_keeps_the_first
-            a_volume_has_its_images_size_unless_told
-            a_raw_volume_needs_its_image_no_more
+            volume_size_defaults_to_image_size
+            raw_volume_is_independent_of_its_image
             a_copy_is_independent_of_its_original
-            a_volume_copied_twice_is_copied_once
+            ensure_copy_is_idempotent
             a_copy_may_be_larger_and_is_never_smaller
-            a_copy_of_what_is_lost_is_refused_and_leaves_nothing
-            an_export_stands_alone
-            usage_is_told
+            copy_of_missing_volume_fails_cleanly
+            export_is_standalone
+            usage_is_reported
         }
     };
     (@each $fixture:expr; $($property:ident)*) => {
@@ -59,7 +59,7 @@ macro_rules! pool_contract {
     };
 }
 
-pub async fn a_volume_made_twice_is_made_once(fixture: &dyn Fixture) {
+pub async fn ensure_volume_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let wanted = empty(format);
@@ -75,7 +75,10 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let wanted = empty(format);
-        assert!(pool.grow_volume(wanted.uid, format, Bytes::mib(8)).await.is_err(), "it never was");
+        assert!(
+            pool.grow_volume(wanted.uid, format, Bytes::mib(8)).await.is_err(),
+            "the volume does not exist"
+        );
         let path = ensure(&*pool, &wanted).await;
         if format == Raw {
             overwrite(&path, b"precious");
@@ -88,7 +91,7 @@ pub async fn a_volume_grows_and_never_shrinks(fixture: &dyn Fixture) {
         if format == Raw {
             let mut head = [0; 8];
             let mut file = fs::File::open(&path).expect("a readable file");
-            std::io::Read::read_exact(&mut file, &mut head).expect("its beginning");
+            std::io::Read::read_exact(&mut file, &mut head).expect("the first bytes");
             assert_eq!(&head, b"precious");
         }
         let refused = pool.grow_volume(wanted.uid, format, Bytes(1 << 60)).await;
@@ -106,31 +109,31 @@ pub async fn a_volume_outlives_the_daemon(fixture: &dyn Fixture) {
     assert_eq!(pool.volume(wanted.uid, Qcow2).await, Ok(path));
 }
 
-pub async fn a_lost_volume_is_told_and_not_made_anew(fixture: &dyn Fixture) {
+pub async fn missing_volume_is_reported_and_not_recreated(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let error = pool.volume(Uuid::now_v7(), Qcow2).await.expect_err("it never was");
+    let error = pool.volume(Uuid::now_v7(), Qcow2).await.expect_err("the volume does not exist");
     assert_eq!(error.code, Code::Unavailable);
     let wanted = empty(Raw);
     ensure(&*pool, &wanted).await;
     assert!(pool.volume(wanted.uid, Qcow2).await.is_err(), "it has another format");
 }
 
-pub async fn deleting_twice_equals_deleting_once(fixture: &dyn Fixture) {
+pub async fn delete_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
-    let (kept, gone) = (empty(Qcow2), empty(Qcow2));
+    let (kept, deleted) = (empty(Qcow2), empty(Qcow2));
     ensure(&*pool, &kept).await;
-    ensure(&*pool, &gone).await;
-    let (kept_image, gone_image) = (image(&*pool).await.0, image(&*pool).await.0);
+    ensure(&*pool, &deleted).await;
+    let (kept_image, deleted_image) = (image(&*pool).await.0, image(&*pool).await.0);
     for _ in 0..2 {
-        assert_eq!(pool.delete_volume(gone.uid).await, Ok(()));
-        assert_eq!(pool.delete_image(gone_image).await, Ok(()));
+        assert_eq!(pool.delete_volume(deleted.uid).await, Ok(()));
+        assert_eq!(pool.delete_image(deleted_image).await, Ok(()));
     }
-    assert!(pool.volume(gone.uid, Qcow2).await.is_err());
-    assert_eq!(pool.image(gone_image).await, Ok(None));
+    assert!(pool.volume(deleted.uid, Qcow2).await.is_err());
+    assert_eq!(pool.image(deleted_image).await, Ok(None));
     assert!(pool.volume(kept.uid, Qcow2).await.is_ok());
     assert!(pool.image(kept_image).await.is_ok_and(|found| found.is_some()));
     // the name is free again
-    ensure(&*pool, &gone).await;
+    ensure(&*pool, &deleted).await;
 }
 
 pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixture) {
@@ -152,7 +155,7 @@ pub async fn impossible_sizes_are_refused_and_leave_nothing(fixture: &dyn Fixtur
     }
 }
 
-pub async fn an_image_appears_whole_and_read_only(fixture: &dyn Fixture) {
+pub async fn image_is_published_atomically_and_read_only(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let id = Uuid::now_v7();
     let work = stage(&*pool, id, b"half");
@@ -179,7 +182,7 @@ pub async fn publishing_twice_keeps_the_first(fixture: &dyn Fixture) {
     }
 }
 
-pub async fn a_volume_has_its_images_size_unless_told(fixture: &dyn Fixture) {
+pub async fn volume_size_defaults_to_image_size(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (_, base) = image(&*pool).await;
     for (size, expected) in [(Bytes(0), IMAGE_SIZE), (Bytes(IMAGE_SIZE.0 + 1), Bytes(5 << 9))] {
@@ -191,7 +194,7 @@ pub async fn a_volume_has_its_images_size_unless_told(fixture: &dyn Fixture) {
     }
 }
 
-pub async fn a_raw_volume_needs_its_image_no_more(fixture: &dyn Fixture) {
+pub async fn raw_volume_is_independent_of_its_image(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (id, base) = image(&*pool).await;
     let wanted =
@@ -201,7 +204,7 @@ pub async fn a_raw_volume_needs_its_image_no_more(fixture: &dyn Fixture) {
     assert!(read(&path).starts_with(b"image"));
 }
 
-pub async fn an_export_stands_alone(fixture: &dyn Fixture) {
+pub async fn export_is_standalone(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (_, base) = image(&*pool).await;
     for format in [Qcow2, Raw] {
@@ -222,7 +225,7 @@ pub async fn an_export_stands_alone(fixture: &dyn Fixture) {
     }
 }
 
-pub async fn usage_is_told(fixture: &dyn Fixture) {
+pub async fn usage_is_reported(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let usage = pool.usage().await.expect("a readable pool");
     assert!(usage.total > Bytes(0) && usage.free <= usage.total, "{usage:?}");
@@ -271,5 +274,5 @@ fn read(path: &PathBuf) -> Vec<u8> {
 fn overwrite(path: &PathBuf, content: &[u8]) {
     use std::os::unix::fs::FileExt;
     let file = fs::OpenOptions::new().write(true).open(path).expect("a writable file");
-    file.write_all_at(content, 0).expect("room on the disk");
+    file.write_all_at(content, 0).expect("free disk space");
 }

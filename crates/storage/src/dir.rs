@@ -34,8 +34,8 @@ use self::files::{link_once, make_read_only, remove_any, remove_large, sync_dir,
 use self::marker::SharedPoolMember;
 use super::qemu_img::{Format, Layers};
 use super::{
-    Adopt, BackingImage, Claim, CopySource, ExportRequest, Exported, Percent, Pool, QemuImg,
-    Shipped, Usage, VolumeRequest, io_error, qcow2,
+    BackingImage, Claim, CopySource, ExportRequest, Exported, FileStream, Percent, Pool, QemuImg,
+    ReceiveMode, Usage, VolumeRequest, io_error, qcow2,
 };
 use crate::image::transfer;
 
@@ -80,11 +80,11 @@ impl DirPool {
     ) -> Result<Self> {
         let path = path.into();
         blocking(move || {
-            let marker = marker::enter(&path, node.as_deref())?;
+            let marker = marker::open_local(&path, node.as_deref())?;
             let incoming = path.join("incoming");
             // No other process has the pool open, so nothing in `incoming` is in use.
-            if marker::alone(&marker) {
-                sweep(&incoming)?;
+            if marker::is_sole_user(&marker) {
+                remove_leftovers(&incoming)?;
             }
             marker.lock_shared().map_err(io_error::at(&path, "lock"))?;
             let (share, marker) = (None, Some(marker));
@@ -113,7 +113,7 @@ impl DirPool {
         blocking(move || {
             marker::verify_mount(&path, &share)?;
             let incoming = share.incoming(&path);
-            sweep(&incoming)?;
+            remove_leftovers(&incoming)?;
             let share = Some(share);
             Ok(Self { inner: Arc::new(Inner { path, incoming, qemu_img, share, _marker: None }) })
         })
@@ -150,7 +150,7 @@ impl DirPool {
         blocking(move || {
             let mut options = OpenOptions::new();
             let file = options.write(true).create(true).truncate(false).mode(0o600).open(&path);
-            let file = file.map_err(io_error::at(&path, "make"))?;
+            let file = file.map_err(io_error::at(&path, "create"))?;
             let written = match format {
                 _ if copied => Ok(()),
                 DiskFormat::Raw => file.set_len(size.0),
@@ -225,9 +225,9 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
-        let making = self.begin(wanted.uid)?;
-        self.make_volume(wanted, &making.file()).await?;
-        making.finish(path).await
+        let work_dir = self.begin(wanted.uid)?;
+        self.make_volume(wanted, &work_dir.file()).await?;
+        work_dir.finish(path).await
     }
 
     async fn ensure_copy(
@@ -240,9 +240,9 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
-        let making = self.begin(wanted.uid)?;
-        self.copy_volume(wanted, original, &making.file(), progress).await?;
-        making.finish(path).await
+        let work_dir = self.begin(wanted.uid)?;
+        self.copy_volume(wanted, original, &work_dir.file(), progress).await?;
+        work_dir.finish(path).await
     }
 
     async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
@@ -250,8 +250,8 @@ impl Pool for DirPool {
         if path.exists() {
             return Ok(path);
         }
-        Err(Error::unavailable(format!("the volume's file {} is gone", path.display()))
-            .hint("is the pool's disk mounted? Otherwise the file was removed by hand"))
+        Err(Error::unavailable(format!("the volume's file {} is missing", path.display()))
+            .hint("check that the pool's disk is mounted and that the file was not removed"))
     }
 
     async fn grow_volume(&self, uid: Uuid, format: DiskFormat, size: Bytes) -> Result<Bytes> {
@@ -279,15 +279,15 @@ impl Pool for DirPool {
         let top = BackingImage { path, format: wanted.format };
         let size = disk_size(&top).await?;
         let name = format!("export-{}", Uuid::now_v7());
-        let making = WorkDir::new(self.inner.incoming.join(name))?;
-        let file = making.0.join("disk");
+        let work_dir = WorkDir::new(self.inner.incoming.join(name))?;
+        let file = work_dir.0.join("disk");
         let from =
             Layers { top: &top, backing: wanted.backing.as_ref(), snapshot: wanted.snapshot };
         self.inner.qemu_img.flatten(from, (&file, wanted.into.into()), size).await?;
         blocking(move || {
             let open = File::open(&file).map_err(io_error::at(&file, "read"))?;
             let size = open.metadata().map_err(io_error::at(&file, "read"))?.len();
-            drop(making);
+            drop(work_dir);
             Ok(Exported { file: open, size: Bytes(size) })
         })
         .await
@@ -302,17 +302,17 @@ impl Pool for DirPool {
         .await
     }
 
-    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped> {
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<FileStream> {
         Ok(transfer::send_file(self.volume(uid, format).await?, WorkDir::FILE))
     }
 
     async fn receive_volume(
         &self,
         wanted: &VolumeRequest,
-        file: Shipped,
-        keep: Adopt,
+        file: FileStream,
+        keep: ReceiveMode,
     ) -> Result<PathBuf> {
-        self.adopt(wanted, file, keep).await
+        self.receive_file(wanted, file, keep).await
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
@@ -323,7 +323,7 @@ impl Pool for DirPool {
 
     async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         let pool = self.inner.path.clone();
-        if blocking(move || migration_owner::is_by(&pool, uid, migration)).await? {
+        if blocking(move || migration_owner::created_by(&pool, uid, migration)).await? {
             return self.delete_volume(uid).await;
         }
         Ok(())
@@ -366,16 +366,16 @@ impl Pool for DirPool {
 
     async fn delete_image(&self, image: Uuid) -> Result<()> {
         let (path, staging) = (self.image_path(image), self.staging(image));
-        let doomed = self.inner.incoming.join(format!("deleted-{image}"));
+        let trash = self.inner.incoming.join(format!("deleted-{image}"));
         let dir = self.inner.path.join("images");
         blocking(move || {
             // Rename first, so that a crash leaves no partial image in `images`.
-            remove_any(&doomed)?;
+            remove_any(&trash)?;
             if path.exists() {
-                fs::rename(&path, &doomed).map_err(io_error::at(&path, "remove"))?;
+                fs::rename(&path, &trash).map_err(io_error::at(&path, "remove"))?;
                 sync_dir(&dir)?;
             }
-            remove_any(&doomed)?;
+            remove_any(&trash)?;
             remove_any(&staging)
         })
         .await
@@ -397,7 +397,7 @@ impl WorkDir {
     fn new(path: PathBuf) -> Result<Self> {
         remove_any(&path)?;
         let made = fs::DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(io_error::at(&path, "make"))?;
+        made.map_err(io_error::at(&path, "create"))?;
         Ok(Self(path))
     }
 
@@ -427,7 +427,7 @@ impl Drop for WorkDir {
 
 /// Removes crash leftovers. Keeps the sources of fully received images, but not their work
 /// directories, and keeps uploads that can be resumed.
-fn sweep(incoming: &Path) -> Result<()> {
+fn remove_leftovers(incoming: &Path) -> Result<()> {
     for entry in fs::read_dir(incoming).map_err(io_error::at(incoming, "read"))? {
         let path = entry.map_err(io_error::at(incoming, "read"))?.path();
         if path.join(ARRIVED).exists() && path.join(crate::image::SOURCE).exists() {
@@ -492,7 +492,7 @@ fn relative(dir: &Path, path: &Path) -> Result<String> {
 }
 
 fn rename(from: &Path, to: &Path) -> Result<()> {
-    fs::rename(from, to).map_err(io_error::at(to, "make"))?;
+    fs::rename(from, to).map_err(io_error::at(to, "create"))?;
     sync_dir(to.parent().unwrap_or(to))
 }
 

@@ -52,11 +52,11 @@ use self::upload::UploadError;
 use crate::{Pool, QemuImg, io_error};
 
 pub use self::bundle::machine_in;
-pub(crate) use self::fetch::{Unreached, text as fetch_text};
+pub(crate) use self::fetch::{TextFetchError, text as fetch_text};
 pub use self::receive::ReceivedSource;
 pub use self::record::ImageFiles;
 pub(crate) use self::upload::is_stale;
-pub use self::upload::{KEPT, Part};
+pub use self::upload::{Part, UPLOAD_RETENTION};
 
 /// The subdirectory of the staging directory in which the image's files are built.
 pub(crate) const WORK: &str = "work";
@@ -154,14 +154,14 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<ReceivedSource> {
         let _busy = self.busy.lock_image(image)?;
-        if let Some(arrival) = self.arrived(image)? {
-            return Ok(arrival);
+        if let Some(received) = self.received_source(image)? {
+            return Ok(received);
         }
         let staging = Staging::fresh(self.pool.staging(image))?;
-        let arrival =
+        let received =
             receive::receive(&staging.path, source, sha256, self.limits.size, progress).await?;
         staging.keep();
-        Ok(arrival)
+        Ok(received)
     }
 
     /// Receives one part of a resumable upload. Received data is kept if the connection breaks, and
@@ -175,19 +175,19 @@ impl Importer {
         progress: Progress<'_>,
     ) -> Result<Uploaded> {
         // Check before and after locking: a slow import of this upload may run in the meantime.
-        if let Some(whole) = self.whole(image).await? {
-            return Ok(whole);
+        if let Some(completed) = self.completed(image).await? {
+            return Ok(completed);
         }
         let busy = Arc::new(self.busy.lock_image_soon(image).await?);
-        if let Some(whole) = self.whole(image).await? {
-            return Ok(whole);
+        if let Some(completed) = self.completed(image).await? {
+            return Ok(completed);
         }
         let staging = self.pool.staging(image);
         if part.offset == 0 {
             Staging::fresh(staging.clone())?.keep();
         }
         let sink = self.open_part(image, &staging, &part, &busy);
-        let mut sink = sink.inspect_err(|_| self.forget_beginning(image, &part, &staging))?;
+        let mut sink = sink.inspect_err(|_| self.discard_if_first_part(image, &part, &staging))?;
         let taken = upload::take(&mut part, &mut sink, progress).await;
         let offset = match taken {
             Ok(()) if sink.size == part.total => {
@@ -210,9 +210,9 @@ impl Importer {
     }
 
     /// Returns the status of an upload if it is already complete.
-    async fn whole(&self, image: Uuid) -> Result<Option<Uploaded>> {
-        if let Some(arrival) = self.arrived(image)?.filter(ReceivedSource::is_durable) {
-            return Ok(Some(Uploaded { offset: arrival.size, complete: true }));
+    async fn completed(&self, image: Uuid) -> Result<Option<Uploaded>> {
+        if let Some(received) = self.received_source(image)?.filter(ReceivedSource::is_durable) {
+            return Ok(Some(Uploaded { offset: received.size, complete: true }));
         }
         let files = ImageFiles::open(&*self.pool, image).await?;
         Ok(files.map(|files| Uploaded { offset: files.size, complete: true }))
@@ -236,8 +236,8 @@ impl Importer {
 
     /// Returns the progress of an upload.
     pub fn uploaded(&self, image: Uuid) -> Result<Uploaded> {
-        match self.arrived(image)?.filter(ReceivedSource::is_durable) {
-            Some(arrival) => Ok(Uploaded { offset: arrival.size, complete: true }),
+        match self.received_source(image)?.filter(ReceivedSource::is_durable) {
+            Some(received) => Ok(Uploaded { offset: received.size, complete: true }),
             None => upload::uploaded(&self.pool.staging(image)),
         }
     }
@@ -246,7 +246,7 @@ impl Importer {
     pub fn drop_stale(&self, image: Uuid) -> Result<()> {
         let staging = self.pool.staging(image);
         let Ok(_busy) = self.busy.lock_image(image) else { return Ok(()) };
-        if self.arrived(image)?.is_none() && staging.exists() && is_stale(&staging) {
+        if self.received_source(image)?.is_none() && staging.exists() && is_stale(&staging) {
             tracing::info!(%image, "removing an abandoned upload");
             self.forget(image, &staging);
         }
@@ -266,7 +266,7 @@ impl Importer {
         }
     }
 
-    fn forget_beginning(&self, image: Uuid, part: &Part, staging: &Path) {
+    fn discard_if_first_part(&self, image: Uuid, part: &Part, staging: &Path) {
         if part.offset == 0 {
             self.forget(image, staging);
         }
@@ -274,8 +274,8 @@ impl Importer {
 
     /// Returns the fully received source of an unpublished image, including one from before a
     /// crash.
-    pub fn arrived(&self, image: Uuid) -> Result<Option<ReceivedSource>> {
-        receive::arrived(&self.pool.staging(image))
+    pub fn received_source(&self, image: Uuid) -> Result<Option<ReceivedSource>> {
+        receive::received_source(&self.pool.staging(image))
     }
 
     /// Builds the image from its received source. An error leaves nothing behind; if the future is
@@ -286,10 +286,10 @@ impl Importer {
             return Ok(files);
         }
         let staging = self.pool.staging(image);
-        let Some(arrival) = receive::arrived(&staging)? else {
+        let Some(received) = receive::received_source(&staging)? else {
             return Err(Error::conflict("the image's content has not been received yet"));
         };
-        if let Err(error) = self.make(image, &staging, &arrival, progress).await {
+        if let Err(error) = self.make(image, &staging, &received, progress).await {
             self.pool.delete_image(image).await?;
             return Err(error);
         }
@@ -297,8 +297,8 @@ impl Importer {
         ImageFiles::open(&*self.pool, image).await?.ok_or_else(lost)
     }
 
-    /// Streams the files of a ready image, for [`Importer::adopt`] on another node.
-    pub async fn ship(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
+    /// Streams the files of a ready image, for [`Importer::receive_image`] on another node.
+    pub async fn send_image(&self, image: Uuid) -> Result<BoxStream<'static, Result<Chunk>>> {
         let lost = || Error::unavailable(format!("the files of image {image} are missing"));
         self.pool.image(image).await?.map(transfer::send).ok_or_else(lost)
     }
@@ -306,7 +306,7 @@ impl Importer {
     /// Receives the files of an image that another node imported. Cancellation or an error leaves
     /// nothing behind. `sha256` is the source's checksum, if known; `stored` is the disk space of
     /// the files.
-    pub async fn adopt(
+    pub async fn receive_image(
         &self,
         image: Uuid,
         (sha256, stored): (Option<&str>, Bytes),
@@ -322,7 +322,7 @@ impl Importer {
         transfer::take(&work.path, stored, files, progress).await?;
         step(progress, steps::CHECK);
         let taken = ImageFiles::read(&work.path)?;
-        if let Some(wanted) = sha256.filter(|_| taken.as_it_came) {
+        if let Some(wanted) = sha256.filter(|_| taken.unconverted) {
             let found = sum_of(&taken).await?;
             if found != wanted {
                 let message = format!("the received files have SHA-256 {found}, not {wanted}");
@@ -369,7 +369,7 @@ impl Staging {
             std::fs::remove_dir_all(&path).map_err(io_error::at(&path, "remove"))?;
         }
         let made = std::fs::DirBuilder::new().mode(0o700).create(&path);
-        made.map_err(io_error::at(&path, "make"))?;
+        made.map_err(io_error::at(&path, "create"))?;
         Ok(Self { path, keep: false })
     }
 

@@ -5,24 +5,26 @@ use std::path::Path;
 
 use novacron_model::{Code, Error};
 
-/// `doing` completes "cannot …": `write`, `read`.
-pub fn at(path: &Path, doing: &'static str) -> impl FnOnce(IoError) -> Error {
+/// Returns a closure for `map_err` that calls [`from_io`].
+pub fn at(path: &Path, operation: &'static str) -> impl FnOnce(IoError) -> Error {
     let path = path.to_owned();
-    move |error| from_io(&path, doing, &error)
+    move |error| from_io(&path, operation, &error)
 }
 
-pub fn from_io(path: &Path, doing: &str, error: &IoError) -> Error {
+/// Converts an I/O error on `path`. `operation` is a verb, such as `read` or `write`.
+pub fn from_io(path: &Path, operation: &str, error: &IoError) -> Error {
     let shown = path.display();
     match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => full(path),
         ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem => {
-            Error::unavailable(format!("cannot {doing} {shown}: {error}"))
+            Error::unavailable(format!("cannot {operation} {shown}: {error}"))
                 .hint("the user that runs novacron needs to own the pool's directory")
         }
-        _ => Error::internal(format!("cannot {doing} {shown}: {error}")),
+        _ => Error::internal(format!("cannot {operation} {shown}: {error}")),
     }
 }
 
+/// The error for a pool whose disk is full.
 pub fn full(path: &Path) -> Error {
     let message = format!("the disk of the pool is full (at {})", path.display());
     Error::new(Code::StorageFull, message).hint("remove volumes or images, or enlarge the disk")
@@ -34,6 +36,6 @@ pub fn unreadable(error: &IoError) -> Error {
 }
 
 /// Whether a program's output reports a full disk.
-pub fn is_no_space(words: &str) -> bool {
-    words.contains("No space left on device") || words.contains("Disk quota exceeded")
+pub fn is_no_space(output: &str) -> bool {
+    output.contains("No space left on device") || output.contains("Disk quota exceeded")
 }

@@ -1,4 +1,5 @@
-//! Storage pools, in which a node stores volumes and images.
+//! Storage on one node: pools of volumes and images ([`dir`]), image import ([`image`],
+//! [`catalogue`]), cloud-init media ([`cloud_init`]) and disk formats ([`qcow2`], [`qemu_img`]).
 //!
 //! A [`Pool`] has few methods, each an idempotent `ensure` or delete of an object named by its uid.
 //! An optional capability is an optional object, never a method that fails. [`crate::image`]
@@ -60,11 +61,11 @@ pub struct Claim {
 }
 
 /// A file streamed from one host to another.
-pub type Shipped = BoxStream<'static, Result<bytes::Bytes>>;
+pub type FileStream = BoxStream<'static, Result<bytes::Bytes>>;
 
 /// Which content to keep of a volume file received from another host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Adopt {
+pub enum ReceiveMode {
     All,
     /// Keep only the snapshots, because a guest wrote to the file while it was read. The current
     /// state is reset to that of an unwritten volume.
@@ -81,6 +82,7 @@ pub struct BackingImage {
     pub format: DiskFormat,
 }
 
+/// The capacity and free space of a pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Usage {
     /// The size of the file system that holds the pool.
@@ -89,6 +91,7 @@ pub struct Usage {
     pub free: Bytes,
 }
 
+/// A storage pool, which holds volumes and images.
 #[async_trait]
 pub trait Pool: Send + Sync + 'static {
     /// The pool's directory, for display.
@@ -134,7 +137,7 @@ pub trait Pool: Send + Sync + 'static {
 
     /// Streams a volume's whole file, including snapshots, to another host. No snapshot may be
     /// created or deleted meanwhile.
-    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<Shipped>;
+    async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<FileStream>;
 
     /// Creates a volume with the same base from another host's [`Pool::send_volume`] stream, and
     /// returns its path. Replaces an existing volume. Cancellation before that point changes
@@ -142,8 +145,8 @@ pub trait Pool: Send + Sync + 'static {
     async fn receive_volume(
         &self,
         wanted: &VolumeRequest,
-        file: Shipped,
-        keep: Adopt,
+        file: FileStream,
+        keep: ReceiveMode,
     ) -> Result<PathBuf>;
 
     /// Prepares for a volume that a migration will copy from another host. Fails if the volume has

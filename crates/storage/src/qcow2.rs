@@ -1,6 +1,7 @@
 //! The qcow2 format, as defined in QEMU's `docs/interop/qcow2.txt`: parsing an untrusted header
-//! ([`Header`]), creating empty disks ([`create`], twenty times as fast as running `qemu-img`),
-//! measuring a snapshot ([`snapshot_size`]), and discarding everything but snapshots ([`discard_active`]).
+//! ([`Header`]), creating empty disks ([`create()`], twenty times as fast as running `qemu-img`),
+//! measuring a snapshot ([`snapshot_size()`]), and discarding everything but snapshots
+//! ([`discard_active()`]).
 //!
 //! This module never touches data clusters; QEMU and qemu-img do.
 
@@ -10,9 +11,9 @@ mod header;
 mod snapshot_size;
 
 pub use create::{SIZE_MAX, create};
-pub use discard_active::blank;
+pub use discard_active::discard_active;
 pub use header::{Extension, Header, MAGIC, check_names};
-pub use snapshot_size::held;
+pub use snapshot_size::snapshot_size;
 
 /// Type of a header extension.
 mod extension {

@@ -131,9 +131,9 @@ impl QemuImg {
 
     /// First line of `--version`, such as `qemu-img version 10.0.2 (…)`.
     pub async fn version(&self) -> Result<String> {
-        let ended = self.run(&[OsStr::new("--version")], Limits::small(), &mut |_| ()).await?;
-        let line = ended.stdout.lines().next().unwrap_or_default().to_owned();
-        ended.succeeded(&line).map(|()| line)
+        let result = self.run(&[OsStr::new("--version")], Limits::small(), &mut |_| ()).await?;
+        let line = result.stdout.lines().next().unwrap_or_default().to_owned();
+        result.succeeded(&line).map(|()| line)
     }
 
     /// Verifies the tables of a qcow2 disk.
@@ -142,14 +142,14 @@ impl QemuImg {
         let limits = Limits { output: 0, time: time_for(size) };
         let args = ["check", "-q", "-f", "qcow2"].map(OsStr::new);
         let args = [args.as_slice(), &[path.as_os_str()]].concat();
-        let ended = self.run(&args, limits, &mut |_| ()).await?;
+        let result = self.run(&args, limits, &mut |_| ()).await?;
         // exit codes as in qemu-img's manual
-        match ended.status.code() {
+        match result.status.code() {
             Some(0) => Ok(Check::Clean),
             Some(3) => Ok(Check::Leaks),
             Some(2) => Err(Error::invalid("spec.source", "the image's tables are damaged")
                 .hint("run `qemu-img check` on the original for details")),
-            _ => Err(ended.failure("check")),
+            _ => Err(result.failure("check")),
         }
     }
 
@@ -164,16 +164,16 @@ impl QemuImg {
         let limits = Limits { output: max_file_size(size), time: time_for(size.0) };
         let args = ["convert", "-p", "-f", from.1.as_str(), "-O", to.1.as_str()].map(OsStr::new);
         let args = [args.as_slice(), &[from.0.as_os_str(), to.0.as_os_str()]].concat();
-        let ended = self.run(&args, limits, progress).await?;
-        if io_error::is_no_space(&ended.stderr) {
+        let result = self.run(&args, limits, progress).await?;
+        if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(to.0));
         }
-        if !ended.status.success() && from.1.is_unchecked() {
-            let message = format!("the image's disk cannot be read: {}", ended.words());
+        if !result.status.success() && from.1.is_unchecked() {
+            let message = format!("the image's disk cannot be read: {}", result.error_line());
             return Err(Error::invalid("spec.source", message)
-                .hint("the file is damaged or cut short; compare it with the original"));
+                .hint("the file is damaged or truncated; compare it with the original"));
         }
-        ended.succeeded("convert")
+        result.succeeded("convert")
     }
 
     /// Copies a disk's own clusters into an empty disk with the same format and backing image,
@@ -183,11 +183,11 @@ impl QemuImg {
         let limits = Limits { output: max_file_size(copy.size), time: time_for(copy.size.0) };
         let args = copy.arguments();
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
-        let ended = self.run(&args, limits, progress).await?;
-        if io_error::is_no_space(&ended.stderr) {
+        let result = self.run(&args, limits, progress).await?;
+        if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(copy.to));
         }
-        ended.succeeded("convert")
+        result.succeeded("convert")
     }
 
     /// Grows a qcow2 disk that is not in use, without syncing. The new tables are written first and
@@ -201,11 +201,11 @@ impl QemuImg {
         let bytes = size.0.to_string();
         let args = ["resize", "-q", "-f", "qcow2"].map(OsStr::new);
         let args = [args.as_slice(), &[path.as_os_str(), OsStr::new(&bytes)]].concat();
-        let ended = self.run(&args, limits, &mut |_| ()).await?;
-        if io_error::is_no_space(&ended.stderr) {
+        let result = self.run(&args, limits, &mut |_| ()).await?;
+        if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(path));
         }
-        ended.succeeded("resize")
+        result.succeeded("resize")
     }
 
     /// Changes the backing file name of a qcow2 disk that is not in use, without syncing. The new
@@ -236,22 +236,24 @@ impl QemuImg {
         args: &[&OsStr],
         limits: Limits,
         progress: &mut (dyn FnMut(u64) + Send),
-    ) -> Result<Ended> {
+    ) -> Result<ProcessOutput> {
         let mut command = Command::new(&self.program);
         command.args(args).env("LC_ALL", "C").kill_on_drop(true);
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         die_with(&mut command, getpid());
         let mut child = command.spawn().map_err(|error| self.absent(&error))?;
-        limits.put_on(&child)?;
+        limits.apply_to(&child)?;
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
-        let mut deaf = |_| ();
+        let mut ignore_progress = |_| ();
         let all = async {
-            let (stdout, stderr) =
-                tokio::join!(listen(stdout, progress), listen(stderr, &mut deaf));
-            child.wait().await.map(|status| Ended { status, stdout, stderr })
+            let (stdout, stderr) = tokio::join!(
+                read_output(stdout, progress),
+                read_output(stderr, &mut ignore_progress)
+            );
+            child.wait().await.map(|status| ProcessOutput { status, stdout, stderr })
         };
         match timeout(limits.time, all).await {
-            Ok(Ok(ended)) => Ok(ended),
+            Ok(Ok(result)) => Ok(result),
             Ok(Err(error)) => Err(Error::internal(format!("cannot wait for qemu-img: {error}"))),
             Err(_) => Err(Error::new(
                 Code::Timeout,
@@ -271,14 +273,15 @@ impl QemuImg {
 /// the next daemon cleans up, or hold a disk that the next daemon needs. The kernel ties the signal
 /// to the spawning thread, which is a runtime worker that lives as long as the process.
 pub fn die_with(command: &mut Command, parent: Pid) {
-    let ask = move || {
+    let request_signal = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
         // The parent may have exited before the signal was requested.
         if getppid() == Some(parent) { Ok(()) } else { Err(Errno::SRCH.into()) }
     };
-    // SAFETY: between fork and exec `ask` does two system calls, and neither allocates nor locks.
+    // SAFETY: between fork and exec `request_signal` does two system calls, and neither allocates
+    // nor locks.
     unsafe {
-        command.pre_exec(ask);
+        command.pre_exec(request_signal);
     }
 }
 
@@ -291,29 +294,30 @@ fn time_for(bytes: u64) -> Duration {
     TIMEOUT + Duration::from_secs(bytes / RATE_MIN)
 }
 
-struct Ended {
+struct ProcessOutput {
     status: ExitStatus,
     stdout: String,
     stderr: String,
 }
 
-impl Ended {
-    fn succeeded(&self, doing: &str) -> Result<()> {
-        if self.status.success() { Ok(()) } else { Err(self.failure(doing)) }
+impl ProcessOutput {
+    fn succeeded(&self, operation: &str) -> Result<()> {
+        if self.status.success() { Ok(()) } else { Err(self.failure(operation)) }
     }
 
     /// The first non-empty line of stderr, without the program name.
-    fn words(&self) -> &str {
-        let words = self.stderr.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
-        words.strip_prefix("qemu-img: ").unwrap_or(words)
+    fn error_line(&self) -> &str {
+        let error_line =
+            self.stderr.lines().find(|line| !line.trim().is_empty()).unwrap_or_default();
+        error_line.strip_prefix("qemu-img: ").unwrap_or(error_line)
     }
 
-    fn failure(&self, doing: &str) -> Error {
-        let words = self.words();
-        if words.is_empty() {
-            return Error::internal(format!("qemu-img {doing} ended with {}", self.status));
+    fn failure(&self, operation: &str) -> Error {
+        let error_line = self.error_line();
+        if error_line.is_empty() {
+            return Error::internal(format!("qemu-img {operation} ended with {}", self.status));
         }
-        Error::internal(format!("qemu-img {doing} failed: {words}"))
+        Error::internal(format!("qemu-img {operation} failed: {error_line}"))
     }
 }
 
@@ -329,7 +333,7 @@ impl Limits {
     }
 
     /// Applies the limits. The child runs briefly without them, before it has opened anything.
-    fn put_on(&self, child: &Child) -> Result<()> {
+    fn apply_to(&self, child: &Child) -> Result<()> {
         let pid = child.id().and_then(|id| Pid::from_raw(id.cast_signed()));
         let Some(pid) = pid else { return Ok(()) };
         let limits = [
@@ -353,7 +357,7 @@ impl Limits {
 }
 
 /// Reads a stream to its end, keeps the start, and reports qemu-img's progress (`(12.34/100%)`).
-async fn listen(
+async fn read_output(
     from: Option<impl AsyncRead + Unpin>,
     progress: &mut (dyn FnMut(u64) + Send),
 ) -> String {

@@ -24,22 +24,20 @@ use super::{
     Serial, Snapshots, Stop,
 };
 
-pub use affinity::{a_guests_memory_has_its_cells, a_guests_threads_have_their_cpus};
+pub use affinity::{guest_boots_with_each_numa_policy, vcpu_threads_are_pinned};
 pub use bridges::{
-    a_missing_bridge_is_named, a_nic_follows_its_bridge, an_adopted_guest_keeps_its_nics,
+    an_adopted_guest_keeps_its_nics, missing_bridge_error_names_the_bridge,
+    nic_reattaches_to_recreated_bridge,
 };
 pub use devices::{
-    a_disk_comes_to_a_live_guest, a_disk_that_does_not_fit_leaves_the_guest_as_it_was,
-    forwards_begin_and_end_under_a_live_guest, media_change_in_a_live_drive,
+    cdrom_medium_changes_online, disk_is_hotplugged, port_forwards_change_online,
+    rejected_hotplug_leaves_guest_unchanged,
 };
 pub use migration::{
-    a_disk_comes_along_with_its_guest, a_guest_goes_on_where_its_memory_went,
-    a_guest_has_the_cpu_that_was_named_or_is_not_started, a_guest_that_comes_back_can_go_again,
+    guest_migrates_again_after_rollback, guest_starts_only_with_supported_cpu_model,
+    migrated_guest_resumes_on_target, storage_migration_copies_disk,
 };
-pub use post_copy::{
-    a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_stream,
-    a_source_never_goes_on_after_a_post_copy,
-};
+pub use post_copy::{post_copy_recovers_from_broken_stream, source_never_resumes_after_post_copy};
 
 /// The timeout for each wait; long enough for slow machines.
 const TIMEOUT: Duration = Duration::from_mins(5);
@@ -59,14 +57,14 @@ pub trait Fixture: Send + Sync {
     fn kill(&self, handle: &Handle);
 
     /// Creates or removes a bridge on the host. Called before the first driver is created.
-    async fn bridge(&self, name: &str, there: bool);
+    async fn set_bridge(&self, name: &str, exists: bool);
 
     /// Another host with access to the same disks.
-    fn elsewhere(&self) -> Box<dyn Fixture>;
+    fn other_host(&self) -> Box<dyn Fixture>;
 
     /// Returns an empty disk on this host that otherwise matches `drive`. Calling it again empties
     /// and returns the same disk.
-    fn empty(&self, drive: &Drive) -> Drive;
+    fn empty_disk(&self, drive: &Drive) -> Drive;
 }
 
 /// Generates a test for every property. The expression creates a fixture.
@@ -75,42 +73,42 @@ macro_rules! hypervisor_contract {
     ($fixture:expr) => {
         $crate::hypervisor_contract! {
             @each $fixture;
-            capabilities_agree_with_the_powers
-            ensure_twice_equals_once
-            a_new_driver_adopts_what_runs
+            capability_names_match_accessors
+            ensure_is_idempotent
+            new_driver_adopts_running_guest
             a_guest_is_found_without_its_handle
             another_epoch_is_refused
-            a_guest_starts_paused_when_asked
+            guest_can_start_paused
             pause_and_resume_are_idempotent
             a_reset_boots_again_in_the_same_process
             the_power_button_shuts_the_guest_down
             destroy_leaves_no_process
-            a_killed_process_is_seen_and_told
-            every_client_of_the_serial_line_sees_it
+            killed_process_is_detected_and_reported
+            serial_output_reaches_every_client
             the_serial_history_outlives_the_guest
-            the_screen_greets
-            a_live_guest_is_not_forgotten
-            an_absent_guest_has_no_powers
+            vnc_sends_rfb_handshake
+            forget_rejects_live_guest
+            operations_on_absent_guest_fail
             snapshots_are_idempotent_by_tag
             raw_disks_hold_no_snapshots
-            a_disk_grows_under_a_live_guest
-            a_freeze_ends_however_it_is_left
+            disk_resizes_online
+            guest_is_always_thawed_after_freeze
             counters_rise_while_a_guest_runs
-            a_missing_bridge_is_named
-            a_nic_follows_its_bridge
+            missing_bridge_error_names_the_bridge
+            nic_reattaches_to_recreated_bridge
             an_adopted_guest_keeps_its_nics
-            a_guests_threads_have_their_cpus
-            a_guests_memory_has_its_cells
-            a_disk_comes_to_a_live_guest
-            a_disk_that_does_not_fit_leaves_the_guest_as_it_was
-            media_change_in_a_live_drive
-            forwards_begin_and_end_under_a_live_guest
-            a_guest_has_the_cpu_that_was_named_or_is_not_started
-            a_guest_goes_on_where_its_memory_went
-            a_guest_that_comes_back_can_go_again
-            a_disk_comes_along_with_its_guest
-            a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_stream
-            a_source_never_goes_on_after_a_post_copy
+            vcpu_threads_are_pinned
+            guest_boots_with_each_numa_policy
+            disk_is_hotplugged
+            rejected_hotplug_leaves_guest_unchanged
+            cdrom_medium_changes_online
+            port_forwards_change_online
+            guest_starts_only_with_supported_cpu_model
+            migrated_guest_resumes_on_target
+            guest_migrates_again_after_rollback
+            storage_migration_copies_disk
+            post_copy_recovers_from_broken_stream
+            source_never_resumes_after_post_copy
         }
     };
     (@each $fixture:expr; $($property:ident)*) => {
@@ -123,7 +121,7 @@ macro_rules! hypervisor_contract {
     };
 }
 
-pub async fn capabilities_agree_with_the_powers(fixture: &dyn Fixture) {
+pub async fn capability_names_match_accessors(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let offered = [
         ("control", driver.control().is_some()),
@@ -141,14 +139,14 @@ pub async fn capabilities_agree_with_the_powers(fixture: &dyn Fixture) {
         ("affinity", driver.affinity().is_some()),
     ];
     let capabilities = driver.capabilities();
-    for (power, present) in offered {
-        assert_eq!(capabilities.powers.contains(&power), present, "{power}");
+    for (name, present) in offered {
+        assert_eq!(capabilities.optional.contains(&name), present, "{name}");
     }
-    assert_eq!(capabilities.powers.len(), offered.iter().filter(|(_, present)| *present).count());
+    assert_eq!(capabilities.optional.len(), offered.iter().filter(|(_, present)| *present).count());
     assert!(!capabilities.version.is_empty() && capabilities.max_cpus > 0, "{capabilities:?}");
 }
 
-pub async fn ensure_twice_equals_once(fixture: &dyn Fixture) {
+pub async fn ensure_is_idempotent(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let first = start(&*driver, &machine).await;
@@ -156,24 +154,24 @@ pub async fn ensure_twice_equals_once(fixture: &dyn Fixture) {
     let observed = observe(&*driver, &first).await;
     assert_eq!(observed.phase, Phase::Running);
     assert!(observed.started.is_some());
-    end(&*driver, &first).await;
+    cleanup(&*driver, &first).await;
 }
 
-pub async fn a_new_driver_adopts_what_runs(fixture: &dyn Fixture) {
+pub async fn new_driver_adopts_running_guest(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     drop(driver);
     let driver = fixture.driver().await;
     // The handle has been stored and read again, as the agent does.
-    let stored = serde_json::to_string(&handle).expect("a handle is plain data");
-    let handle: Handle = serde_json::from_str(&stored).expect("a handle reads itself");
+    let stored = serde_json::to_string(&handle).expect("a handle serializes");
+    let handle: Handle = serde_json::from_str(&stored).expect("a handle deserializes");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
     assert_eq!(start(&*driver, &machine).await, handle);
     let mut events = driver.events();
     control(&*driver).pause(&handle).await.expect("an adopted guest can be paused");
-    event(&mut events, machine.uid, "STOP").await;
-    end(&*driver, &handle).await;
+    wait_for_event(&mut events, machine.uid, "STOP").await;
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn a_guest_is_found_without_its_handle(fixture: &dyn Fixture) {
@@ -185,7 +183,7 @@ pub async fn a_guest_is_found_without_its_handle(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     assert_eq!(driver.find(machine.uid).await, Ok(Some(handle.clone())));
     assert!(driver.guests().await.expect("guests are listed").contains(&handle));
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
     assert_eq!(driver.find(machine.uid).await, Ok(None));
 }
 
@@ -200,18 +198,18 @@ pub async fn another_epoch_is_refused(fixture: &dyn Fixture) {
         assert_eq!(error.code, Code::Conflict, "{error}");
     }
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }
 
-pub async fn a_guest_starts_paused_when_asked(fixture: &dyn Fixture) {
+pub async fn guest_can_start_paused(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = Machine { paused: true, ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
     control(&*driver).resume(&handle).await.expect("a paused guest can be resumed");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
-    history_with(&*driver, machine.uid, "guest is up", 1).await;
-    end(&*driver, &handle).await;
+    wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn pause_and_resume_are_idempotent(fixture: &dyn Fixture) {
@@ -224,7 +222,7 @@ pub async fn pause_and_resume_are_idempotent(fixture: &dyn Fixture) {
         control.pause(&handle).await.expect("pause");
         assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
     }
-    event(&mut events, machine.uid, "STOP").await;
+    wait_for_event(&mut events, machine.uid, "STOP").await;
     // `ensure` after a daemon restart must not resume a guest that a user paused.
     assert_eq!(start(&*driver, &machine).await, handle);
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Paused);
@@ -232,24 +230,24 @@ pub async fn pause_and_resume_are_idempotent(fixture: &dyn Fixture) {
         control.resume(&handle).await.expect("resume");
         assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
     }
-    event(&mut events, machine.uid, "RESUME").await;
-    end(&*driver, &handle).await;
+    wait_for_event(&mut events, machine.uid, "RESUME").await;
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn a_reset_boots_again_in_the_same_process(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
-    history_with(&*driver, machine.uid, "guest is up", 1).await;
+    wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     control(&*driver).reset(&handle).await.expect("reset");
-    history_with(&*driver, machine.uid, "guest is up", 2).await;
+    wait_for_serial(&*driver, machine.uid, "guest is up", 2).await;
     assert_eq!(driver.find(machine.uid).await, Ok(Some(handle.clone())));
     driver.stop(&handle, Stop::PowerButton).await.expect("power button");
-    phase(&*driver, &handle, Phase::ShutDown).await;
+    wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
     control(&*driver).reset(&handle).await.expect("a guest that is off can be reset");
-    history_with(&*driver, machine.uid, "guest is up", 3).await;
+    wait_for_serial(&*driver, machine.uid, "guest is up", 3).await;
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn the_power_button_shuts_the_guest_down(fixture: &dyn Fixture) {
@@ -257,15 +255,16 @@ pub async fn the_power_button_shuts_the_guest_down(fixture: &dyn Fixture) {
     let machine = fixture.machine();
     let mut events = driver.events();
     let handle = start(&*driver, &machine).await;
-    history_with(&*driver, machine.uid, "guest is up", 1).await;
+    wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     driver.stop(&handle, Stop::PowerButton).await.expect("power button");
-    event(&mut events, machine.uid, "SHUTDOWN").await;
-    let observed = phase(&*driver, &handle, Phase::ShutDown).await;
+    wait_for_event(&mut events, machine.uid, "SHUTDOWN").await;
+    let observed = wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
     assert!(observed.reason.is_some());
     // Not a user's pause: it cannot be resumed.
-    let refused = control(&*driver).resume(&handle).await.expect_err("resumed what is off");
+    let refused =
+        control(&*driver).resume(&handle).await.expect_err("resumed a guest that is shut down");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn destroy_leaves_no_process(fixture: &dyn Fixture) {
@@ -275,57 +274,57 @@ pub async fn destroy_leaves_no_process(fixture: &dyn Fixture) {
     let handle = start(&*driver, &machine).await;
     driver.destroy(&handle).await.expect("destroy");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Absent);
-    event(&mut events, machine.uid, "EXITED").await;
-    driver.destroy(&handle).await.expect("destroyed twice equals once");
+    wait_for_event(&mut events, machine.uid, "EXITED").await;
+    driver.destroy(&handle).await.expect("destroy is idempotent");
     let again = start(&*driver, &machine).await;
     assert_ne!(again, handle);
     // An old handle never touches a new process.
-    driver.destroy(&handle).await.expect("the old one is gone");
+    driver.destroy(&handle).await.expect("a stale handle is ignored");
     assert_eq!(observe(&*driver, &again).await.phase, Phase::Running);
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Absent);
-    end(&*driver, &again).await;
+    cleanup(&*driver, &again).await;
 }
 
-pub async fn a_killed_process_is_seen_and_told(fixture: &dyn Fixture) {
+pub async fn killed_process_is_detected_and_reported(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let mut events = driver.events();
     let handle = start(&*driver, &machine).await;
     fixture.kill(&handle);
-    event(&mut events, machine.uid, "EXITED").await;
+    wait_for_event(&mut events, machine.uid, "EXITED").await;
     let observed = observe(&*driver, &handle).await;
     assert_eq!(observed.phase, Phase::Absent);
     assert!(observed.reason.is_some_and(|reason| reason.contains("killed")));
     let again = start(&*driver, &machine).await;
     assert_ne!(again, handle);
-    end(&*driver, &again).await;
+    cleanup(&*driver, &again).await;
 }
 
-pub async fn every_client_of_the_serial_line_sees_it(fixture: &dyn Fixture) {
+pub async fn serial_output_reaches_every_client(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
-    history_with(&*driver, machine.uid, "guest is up", 1).await;
+    wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     let mut first = open(serial(&*driver), &handle).await;
     let mut second = open(serial(&*driver), &handle).await;
-    first.write_all(b"abc").await.expect("the line is open");
+    first.write_all(b"abc").await.expect("the console is open");
     read_until(&mut first, "abc").await;
     read_until(&mut second, "abc").await;
     drop(first);
-    second.write_all(b"xyz").await.expect("the line stays open");
+    second.write_all(b"xyz").await.expect("the console stays open");
     read_until(&mut second, "xyz").await;
     drop(second);
     let mut third = open(serial(&*driver), &handle).await;
-    third.write_all(b"123").await.expect("the line opens again");
+    third.write_all(b"123").await.expect("the console reopens");
     read_until(&mut third, "123").await;
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn the_serial_history_outlives_the_guest(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
-    let history = history_with(&*driver, machine.uid, "guest is up", 1).await;
+    let history = wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     driver.destroy(&handle).await.expect("destroy");
     drop(driver);
     let driver = fixture.driver().await;
@@ -338,30 +337,30 @@ pub async fn the_serial_history_outlives_the_guest(fixture: &dyn Fixture) {
     assert_eq!(serial.tail(machine.uid, 100).await, Ok(Vec::new()));
 }
 
-pub async fn the_screen_greets(fixture: &dyn Fixture) {
+pub async fn vnc_sends_rfb_handshake(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let handle = start(&*driver, &fixture.machine()).await;
-    let screen = driver.screen().expect("power screen");
+    let screen = driver.screen().expect("the screen capability");
     // Two at once, as two browser tabs.
     for _ in 0..2 {
         let mut stream = screen.open(&handle).await.expect("the screen opens");
         read_until(&mut stream, "RFB 003.008\n").await;
     }
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }
 
-pub async fn a_live_guest_is_not_forgotten(fixture: &dyn Fixture) {
+pub async fn forget_rejects_live_guest(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
     let refused = driver.forget(machine.uid).await.expect_err("forgot a live guest");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
-    end(&*driver, &handle).await;
-    driver.forget(machine.uid).await.expect("forgotten twice equals once");
+    cleanup(&*driver, &handle).await;
+    driver.forget(machine.uid).await.expect("forget is idempotent");
 }
 
-pub async fn an_absent_guest_has_no_powers(fixture: &dyn Fixture) {
+pub async fn operations_on_absent_guest_fail(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let handle = Handle {
         driver: driver.capabilities().driver.to_owned(),
@@ -372,12 +371,12 @@ pub async fn an_absent_guest_has_no_powers(fixture: &dyn Fixture) {
         boot_id: "another".to_owned(),
     };
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Absent);
-    driver.destroy(&handle).await.expect("what is gone needs no destroying");
+    driver.destroy(&handle).await.expect("destroying an absent guest succeeds");
     let refusals = [
         control(&*driver).pause(&handle).await.err(),
         driver.stop(&handle, Stop::PowerButton).await.err(),
         serial(&*driver).open(&handle).await.err(),
-        driver.screen().expect("power screen").open(&handle).await.err(),
+        driver.screen().expect("the screen capability").open(&handle).await.err(),
     ];
     for refusal in refusals {
         assert_eq!(refusal.map(|error| error.code), Some(Code::Conflict));
@@ -394,25 +393,28 @@ pub async fn snapshots_are_idempotent_by_tag(fixture: &dyn Fixture) {
     for _ in 0..2 {
         snapshots.take(Some(&handle), disks, live).await.expect("a live snapshot");
     }
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
     for _ in 0..2 {
         snapshots.take(None, disks, stopped).await.expect("a snapshot of a stopped VM");
         snapshots.restore(disks, live).await.expect("restore");
     }
-    let size = snapshots.size(disks, stopped).await.expect("what it holds");
-    assert!(snapshots.size(disks, live).await.expect("what it holds") <= size, "it is older");
+    let size = snapshots.size(disks, stopped).await.expect("the snapshot size");
+    assert!(
+        snapshots.size(disks, live).await.expect("the snapshot size") <= size,
+        "the older snapshot is not larger"
+    );
     for _ in 0..2 {
         snapshots.delete(None, disks, stopped).await.expect("delete");
     }
-    let gone = snapshots.restore(disks, stopped).await.expect_err("restored what is gone");
-    assert_eq!(gone.code, Code::NotFound, "{gone}");
-    let gone = snapshots.size(disks, stopped).await.expect_err("measured what is gone");
-    assert_eq!(gone.code, Code::NotFound, "{gone}");
+    let missing = snapshots.restore(disks, stopped).await.expect_err("restored a deleted snapshot");
+    assert_eq!(missing.code, Code::NotFound, "{missing}");
+    let missing = snapshots.size(disks, stopped).await.expect_err("measured a deleted snapshot");
+    assert_eq!(missing.code, Code::NotFound, "{missing}");
     let handle = start(&*driver, &machine).await;
     for _ in 0..2 {
         snapshots.delete(Some(&handle), disks, live).await.expect("a live delete");
     }
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
     assert!(snapshots.restore(disks, live).await.is_err());
 }
 
@@ -426,7 +428,7 @@ pub async fn raw_disks_hold_no_snapshots(fixture: &dyn Fixture) {
     assert!(refused.message.contains("raw") && refused.hint.is_some(), "{refused:?}");
 }
 
-pub async fn a_disk_grows_under_a_live_guest(fixture: &dyn Fixture) {
+pub async fn disk_resizes_online(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let path = &machine.drives[0].path;
@@ -434,33 +436,36 @@ pub async fn a_disk_grows_under_a_live_guest(fixture: &dyn Fixture) {
     // A snapshot taken at the old size does not prevent the resize.
     let tag = Uuid::now_v7();
     snapshots(&*driver).take(Some(&handle), &machine.drives, tag).await.expect("a snapshot");
-    let growth = driver.online_resize().expect("power growth");
+    let resize = driver.online_resize().expect("the online resize capability");
     for _ in 0..2 {
-        assert_eq!(growth.grow(&handle, path, Bytes::gib(3)).await, Ok(Some(Bytes::gib(3))));
+        assert_eq!(resize.grow(&handle, path, Bytes::gib(3)).await, Ok(Some(Bytes::gib(3))));
     }
     // The disk never shrinks, and a restarted daemon sees the new size.
     drop(driver);
     let driver = fixture.driver().await;
-    let growth = driver.online_resize().expect("power growth");
-    assert_eq!(growth.grow(&handle, path, Bytes::gib(1)).await, Ok(Some(Bytes::gib(3))));
-    let stranger = growth.grow(&handle, Path::new("/no/drive"), Bytes::gib(3)).await;
-    assert_eq!(stranger, Ok(None), "it is no drive of this guest");
-    end(&*driver, &handle).await;
-    let gone =
-        driver.online_resize().expect("power growth").grow(&handle, path, Bytes::gib(4)).await;
-    assert_eq!(gone.expect_err("no guest").code, Code::Conflict);
+    let resize = driver.online_resize().expect("the online resize capability");
+    assert_eq!(resize.grow(&handle, path, Bytes::gib(1)).await, Ok(Some(Bytes::gib(3))));
+    let unknown_drive = resize.grow(&handle, Path::new("/no/drive"), Bytes::gib(3)).await;
+    assert_eq!(unknown_drive, Ok(None), "the guest has no such drive");
+    cleanup(&*driver, &handle).await;
+    let missing = driver
+        .online_resize()
+        .expect("the online resize capability")
+        .grow(&handle, path, Bytes::gib(4))
+        .await;
+    assert_eq!(missing.expect_err("no guest").code, Code::Conflict);
     snapshots(&*driver).restore(&machine.drives, tag).await.expect("restored at its old size");
 }
 
 /// If the guest has no agent that can freeze, the freeze fails but the snapshot succeeds.
-pub async fn a_freeze_ends_however_it_is_left(fixture: &dyn Fixture) {
+pub async fn guest_is_always_thawed_after_freeze(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
-    let freeze = driver.freeze().expect("power freeze");
+    let freeze = driver.freeze().expect("the freeze capability");
     match freeze.freeze(&handle).await {
         Ok(frozen) => {
-            frozen.thaw().await.expect("it held still");
+            frozen.thaw().await.expect("the guest stayed frozen");
             drop(freeze.freeze(&handle).await.expect("frozen again"));
             // Simulate a daemon that dies during a freeze: the next daemon must thaw the guest.
             std::mem::forget(freeze.freeze(&handle).await);
@@ -474,37 +479,42 @@ pub async fn a_freeze_ends_however_it_is_left(fixture: &dyn Fixture) {
     let (taken, _) = super::while_frozen(&*driver, &handle, take).await;
     taken.expect("a snapshot, frozen or not");
     control(&*driver).pause(&handle).await.expect("pause");
-    let freeze = driver.freeze().expect("power freeze");
+    let freeze = driver.freeze().expect("the freeze capability");
     let refused = freeze.freeze(&handle).await.err().expect("froze a paused guest");
     assert!(refused.message.contains("paused"), "{refused}");
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn counters_rise_while_a_guest_runs(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let machine = fixture.machine();
     let handle = start(&*driver, &machine).await;
-    let figures = figures(&*driver);
+    let metrics = metrics(&*driver);
     let first = eventually("CPU time", || async {
-        let totals = figures.totals(&handle).await.expect("totals").expect("it runs");
+        let totals = metrics.totals(&handle).await.expect("totals").expect("the guest is running");
         totals.cpu.is_some_and(|cpu| !cpu.is_zero()).then_some(totals)
     })
     .await;
     assert!(first.memory.is_some_and(|memory| memory.0 > 0), "{first:?}");
-    let second = eventually("more CPU time, and disks that are counted", || async {
-        let totals = figures.totals(&handle).await.expect("totals").expect("it runs");
+    let second = eventually("more CPU time, and disk counters", || async {
+        let totals = metrics.totals(&handle).await.expect("totals").expect("the guest is running");
         (totals.cpu > first.cpu && totals.disk.is_some()).then_some(totals)
     })
     .await;
     // The counters continue across a daemon restart.
     drop(driver);
     let driver = fixture.driver().await;
-    let after = self::figures(&*driver).totals(&handle).await.expect("totals").expect("it runs");
+    let after = self::metrics(&*driver)
+        .totals(&handle)
+        .await
+        .expect("totals")
+        .expect("the guest is running");
     assert!(after.cpu >= second.cpu, "{after:?} after {second:?}");
-    end(&*driver, &handle).await;
-    assert_eq!(self::figures(&*driver).totals(&handle).await, Ok(None));
+    cleanup(&*driver, &handle).await;
+    assert_eq!(self::metrics(&*driver).totals(&handle).await, Ok(None));
 }
 
+/// Starts a guest and checks its handle.
 pub async fn start(driver: &dyn Hypervisor, machine: &Machine) -> Handle {
     let handle = driver.ensure(machine).await.expect("the machine starts");
     assert_eq!((handle.uid, handle.epoch), (machine.uid, machine.epoch));
@@ -512,12 +522,13 @@ pub async fn start(driver: &dyn Hypervisor, machine: &Machine) -> Handle {
     handle
 }
 
+/// Observes a guest; panics on an error.
 pub async fn observe(driver: &dyn Hypervisor, handle: &Handle) -> Observed {
     driver.observe(handle).await.expect("the guest can be observed")
 }
 
 /// Waits for a phase. Observing a guest fails while it is exiting, so this retries.
-pub async fn phase(driver: &dyn Hypervisor, handle: &Handle, wanted: Phase) -> Observed {
+pub async fn wait_for_phase(driver: &dyn Hypervisor, handle: &Handle, wanted: Phase) -> Observed {
     eventually(&format!("phase {wanted:?}"), || async {
         match driver.observe(handle).await {
             Err(error) if error.code == Code::Unavailable => None,
@@ -529,8 +540,13 @@ pub async fn phase(driver: &dyn Hypervisor, handle: &Handle, wanted: Phase) -> O
 }
 
 /// Waits until `text` appears `times` times in the serial log.
-pub async fn history_with(driver: &dyn Hypervisor, uid: Uuid, text: &str, times: usize) -> String {
-    eventually(&format!("{text:?} on the serial line"), || async {
+pub async fn wait_for_serial(
+    driver: &dyn Hypervisor,
+    uid: Uuid,
+    text: &str,
+    times: usize,
+) -> String {
+    eventually(&format!("{text:?} on the serial console"), || async {
         let tail = serial(driver).tail(uid, u64::MAX).await.expect("tail");
         let history = String::from_utf8_lossy(&tail).into_owned();
         Some(history).filter(|history| history.matches(text).count() >= times)
@@ -549,11 +565,13 @@ pub async fn read_until(stream: &mut Box<dyn Duplex>, text: &str) {
             seen.extend_from_slice(&buffer[..read]);
         }
     };
-    tokio::time::timeout(TIMEOUT, read).await.unwrap_or_else(|_| panic!("{text:?} never came"));
+    tokio::time::timeout(TIMEOUT, read)
+        .await
+        .unwrap_or_else(|_| panic!("timed out waiting for {text:?}"));
 }
 
 /// Waits for an event of this guest.
-pub async fn event(events: &mut BoxStream<'static, GuestEvent>, uid: Uuid, name: &str) {
+pub async fn wait_for_event(events: &mut BoxStream<'static, GuestEvent>, uid: Uuid, name: &str) {
     let wait = async {
         while let Some(event) = events.next().await {
             if event.uid == uid && event.name == name {
@@ -565,15 +583,15 @@ pub async fn event(events: &mut BoxStream<'static, GuestEvent>, uid: Uuid, name:
     tokio::time::timeout(TIMEOUT, wait).await.unwrap_or_else(|_| panic!("no event {name}"));
 }
 
-/// Polls until `ask` returns a value.
+/// Polls until `probe` returns a value.
 pub async fn eventually<T, F: Future<Output = Option<T>>>(
     what: &str,
-    mut ask: impl FnMut() -> F,
+    mut probe: impl FnMut() -> F,
 ) -> T {
     let wait = async {
         loop {
-            if let Some(answer) = ask().await {
-                return answer;
+            if let Some(value) = probe().await {
+                return value;
             }
             tokio::time::sleep(POLL).await;
         }
@@ -582,27 +600,27 @@ pub async fn eventually<T, F: Future<Output = Option<T>>>(
 }
 
 /// Destroys the guest and removes its files.
-pub async fn end(driver: &dyn Hypervisor, handle: &Handle) {
+pub async fn cleanup(driver: &dyn Hypervisor, handle: &Handle) {
     driver.destroy(handle).await.expect("destroy");
     driver.forget(handle.uid).await.expect("forget");
 }
 
 async fn open(serial: &dyn Serial, handle: &Handle) -> Box<dyn Duplex> {
-    serial.open(handle).await.expect("the serial line opens")
+    serial.open(handle).await.expect("the serial console opens")
 }
 
 fn control(driver: &dyn Hypervisor) -> &dyn Control {
-    driver.control().expect("power control")
+    driver.control().expect("the control capability")
 }
 
 fn serial(driver: &dyn Hypervisor) -> &dyn Serial {
-    driver.serial().expect("power serial")
+    driver.serial().expect("the serial capability")
 }
 
-fn figures(driver: &dyn Hypervisor) -> &dyn Metrics {
-    driver.metrics().expect("power figures")
+fn metrics(driver: &dyn Hypervisor) -> &dyn Metrics {
+    driver.metrics().expect("the metrics capability")
 }
 
 fn snapshots(driver: &dyn Hypervisor) -> &dyn Snapshots {
-    driver.snapshots().expect("power snapshots")
+    driver.snapshots().expect("the snapshots capability")
 }

@@ -21,6 +21,7 @@ pub const FREEZE_TIMEOUT: Duration = Duration::from_secs(8);
 /// The maximum time a guest stays frozen.
 pub const HOLD_MAX: Duration = Duration::from_secs(8);
 
+/// The `freeze` capability.
 #[async_trait]
 pub trait Freeze: Send + Sync {
     /// Freezes all file systems of the guest; returns within a few seconds. An error explains the
@@ -56,32 +57,38 @@ pub async fn while_frozen<T>(
     }
 }
 
+/// The error for a freeze of a paused guest.
 pub fn paused() -> Error {
     Error::conflict("the guest is paused: its agent cannot flush its file systems")
 }
 
+/// The error for a freeze of a guest without a responding guest agent.
 pub fn no_agent() -> Error {
-    Error::unavailable("no guest agent answers").hint("install qemu-guest-agent in the guest")
+    Error::unavailable("no guest agent is responding").hint("install qemu-guest-agent in the guest")
 }
 
-pub fn too_slow() -> Error {
+/// The error for a guest that did not freeze within [`FREEZE_TIMEOUT`].
+pub fn freeze_timed_out() -> Error {
     Error::unavailable(format!(
         "the guest did not freeze its file systems within {} s",
         FREEZE_TIMEOUT.as_secs()
     ))
 }
 
-pub fn held_too_long() -> Error {
+/// The error for a freeze that ended because it exceeded [`HOLD_MAX`].
+pub fn hold_timed_out() -> Error {
     Error::unavailable(format!(
         "the operation exceeded the {} s limit for keeping a guest frozen",
         HOLD_MAX.as_secs()
     ))
 }
 
+/// The error for a guest that thawed before the caller asked it to.
 pub fn thawed_early() -> Error {
     Error::unavailable("the guest thawed its file systems too early")
 }
 
-pub fn silent() -> Error {
-    Error::unavailable("the guest agent stopped answering while its file systems were frozen")
+/// The error for a guest agent that stopped responding during a freeze.
+pub fn agent_stopped_responding() -> Error {
+    Error::unavailable("the guest agent stopped responding while its file systems were frozen")
 }

@@ -18,8 +18,8 @@ use super::{Duplex, Handle};
 #[async_trait]
 pub trait Migration: Send + Sync {
     /// Measures the guest's dirty rate in bytes per second. Samples for up to a second, and returns
-    /// early if the rate is at most `little`.
-    async fn changes(&self, handle: &Handle, little: Bytes) -> Result<Bytes>;
+    /// early if the rate is at most `threshold`.
+    async fn measure_dirty_rate(&self, handle: &Handle, threshold: Bytes) -> Result<Bytes>;
 
     /// Mirrors the disk backed by `path` to the target: first the existing data, then the guest's
     /// writes. The target exports an empty disk with the same backing image. `id` identifies the
@@ -31,9 +31,9 @@ pub trait Migration: Send + Sync {
     async fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>>;
 
     /// Starts an outgoing migration. The guest runs until little memory remains, then pauses. Once
-    /// the target has everything, the guest is [sent](super::Phase::Sent) and mirrored disks are
-    /// identical on both sides. If a stream breaks earlier, the guest is left unchanged.
-    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams>;
+    /// the target has everything, the guest is [migrated](super::Phase::Migrated) and mirrored
+    /// disks are identical on both sides. If a stream breaks earlier, the guest is left unchanged.
+    async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams>;
 
     /// Makes a process started as a [migration target](super::Machine::incoming) listen. The
     /// process stays paused once it is able to run, and exits if its streams break before then.
@@ -43,10 +43,10 @@ pub trait Migration: Send + Sync {
     /// Opens a connection to the listening target process for the source's next stream.
     async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
 
-    /// Switches to post-copy: pauses the source guest [permanently](super::Phase::Serving), so that
-    /// the target can run without the remaining memory. Does nothing if the transfer is no longer
-    /// active.
-    async fn split(&self, handle: &Handle) -> Result<()>;
+    /// Switches to post-copy: pauses the source guest [permanently](super::Phase::PostCopySource),
+    /// so that the target can run without the remaining memory. Does nothing if the transfer is no
+    /// longer active.
+    async fn start_post_copy(&self, handle: &Handle) -> Result<()>;
 
     /// Opens new streams to replace the broken streams of a post-copy migration.
     async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams>;
@@ -60,8 +60,8 @@ pub trait Migration: Send + Sync {
 /// blocks on each missing page.
 #[async_trait]
 pub trait PostCopy: Send + Sync {
-    /// Makes the target listen for [`Migration::resume_post_copy`]. Fails until the process has detected
-    /// that its stream broke.
+    /// Makes the target listen for [`Migration::resume_post_copy`]. Fails until the process has
+    /// detected that its stream broke.
     async fn recover_post_copy(&self, handle: &Handle) -> Result<()>;
 }
 
@@ -72,9 +72,9 @@ pub type Streams = BoxStream<'static, Box<dyn Duplex>>;
 /// A disk mirror to the target host.
 pub struct Mirror {
     /// The connection that the caller must relay to the target from now on.
-    pub line: Box<dyn Duplex>,
+    pub stream: Box<dyn Duplex>,
     /// Resolves when the handshake with the target succeeds or fails.
-    pub begun: BoxFuture<'static, Result<()>>,
+    pub started: BoxFuture<'static, Result<()>>,
 }
 
 /// Parameters of an outgoing migration.
@@ -83,11 +83,11 @@ pub struct MigrationParams {
     /// Identifies this migration attempt.
     pub id: Uuid,
     /// The target downtime for transferring the last of the memory.
-    pub pause: Duration,
-    /// The maximum downtime, used if the guest is too busy to meet `pause`.
-    pub longest_pause: Duration,
+    pub downtime: Duration,
+    /// The maximum downtime, used if the guest is too busy to meet `downtime`.
+    pub max_downtime: Duration,
     /// Throttle the guest if it dirties memory faster than it can be sent (auto-converge).
-    pub slow_down: bool,
+    pub auto_converge: bool,
     /// Must be the same on source and target.
     pub method: MigrationMethod,
     /// The bandwidth limit in bytes per second; does not apply to pages the guest is blocked on.
@@ -107,11 +107,12 @@ pub struct MigrationProgress {
     pub mirrors: usize,
 }
 
+/// The stage of an outgoing migration.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransferState {
-    /// The memory transfer has not started. `alike` is true once all disk mirrors are in sync.
+    /// The memory transfer has not started. `in_sync` is true once all disk mirrors are in sync.
     Disks {
-        alike: bool,
+        in_sync: bool,
     },
     Active,
     /// The target fetches the remaining memory, unless the stream is `broken`.
@@ -124,7 +125,8 @@ pub enum TransferState {
     Failed(String),
 }
 
-pub fn halted_for_good(handle: &Handle) -> Error {
+/// The error for an attempt to roll back after post-copy has started.
+pub fn post_copy_source_cannot_resume(handle: &Handle) -> Error {
     Error::conflict(format!(
         "guest {} is the source of a post-copy migration and cannot resume on this node",
         handle.uid

@@ -19,8 +19,8 @@ use novacron_driver::{Affinity, CpuAffinity, Handle};
 
 #[async_trait]
 impl Affinity for QemuHypervisor {
-    async fn set_affinity(&self, handle: &Handle, seats: &CpuAffinity) -> Result<()> {
-        self.guest(handle)?.set_affinity(seats).await
+    async fn set_affinity(&self, handle: &Handle, affinity: &CpuAffinity) -> Result<()> {
+        self.guest(handle)?.set_affinity(affinity).await
     }
 
     async fn vcpu_affinity(&self, handle: &Handle) -> Result<Vec<CpuSet>> {
@@ -31,31 +31,31 @@ impl Affinity for QemuHypervisor {
 }
 
 impl Guest {
-    pub(super) async fn set_affinity(&self, seats: &CpuAffinity) -> Result<()> {
-        let own = self.cpu_threads().await?;
+    pub(super) async fn set_affinity(&self, affinity: &CpuAffinity) -> Result<()> {
+        let vcpu_threads = self.cpu_threads().await?;
         // Threads that the main thread creates from now on inherit its affinity.
-        move_to(self.process.pid, &seats.rest)?;
+        pin_thread(self.process.pid, &affinity.emulator)?;
         for thread in threads(self.process.pid) {
-            let seat = own.get(&thread).and_then(|number| seats.cpus.get(*number));
-            move_to(thread, seat.unwrap_or(&seats.rest))?;
+            let cpus = vcpu_threads.get(&thread).and_then(|number| affinity.vcpus.get(*number));
+            pin_thread(thread, cpus.unwrap_or(&affinity.emulator))?;
         }
         Ok(())
     }
 
     /// Maps the thread id of each vCPU to its index.
     async fn cpu_threads(&self) -> Result<BTreeMap<u32, usize>> {
-        let answer = self.call("query-cpus-fast", Value::Null).await?;
+        let response = self.call("query-cpus-fast", Value::Null).await?;
         let thread = |cpu: &Value| {
             let thread = u32::try_from(cpu["thread-id"].as_u64()?).ok()?;
             Some((thread, usize::try_from(cpu["cpu-index"].as_u64()?).ok()?))
         };
-        Ok(answer.as_array().into_iter().flatten().filter_map(thread).collect())
+        Ok(response.as_array().into_iter().flatten().filter_map(thread).collect())
     }
 }
 
 /// The union of the host CPUs of all vCPUs.
-pub(super) fn of_all(seats: &CpuAffinity) -> Mask {
-    mask(&seats.cpus.iter().fold(CpuSet::new(), |all, cpus| all.or(cpus)))
+pub(super) fn union_mask(affinity: &CpuAffinity) -> Mask {
+    mask(&affinity.vcpus.iter().fold(CpuSet::new(), |all, cpus| all.or(cpus)))
 }
 
 fn mask(cpus: &CpuSet) -> Mask {
@@ -71,7 +71,7 @@ fn threads(pid: u32) -> Vec<u32> {
     listed.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).collect()
 }
 
-fn move_to(thread: u32, cpus: &CpuSet) -> Result<()> {
+fn pin_thread(thread: u32, cpus: &CpuSet) -> Result<()> {
     match sched_setaffinity(pid(thread), &mask(cpus)) {
         // The thread has just exited.
         Ok(()) | Err(Errno::SRCH) => Ok(()),

@@ -16,7 +16,7 @@ use super::QemuHypervisor;
 use super::guest::Guest;
 use super::qga::{Qga, QgaError};
 use super::run_dir::AGENT;
-use novacron_driver::{Agent, Exec, ExecOutput, Handle, agent_silent, no_such_file};
+use novacron_driver::{Agent, Exec, ExecOutput, Handle, agent_unresponsive, no_such_file};
 
 /// File bytes per message. The agent parses JSON slowly, byte by byte.
 const CHUNK: usize = 192 << 10;
@@ -28,7 +28,7 @@ impl Agent for QemuHypervisor {
     async fn info(&self, handle: &Handle) -> Result<GuestAgent> {
         let guest = self.guest(handle)?;
         let info = guest.agent_info().await?;
-        guest.note_agent(&info);
+        guest.cache_agent_info(&info);
         Ok(info)
     }
 
@@ -105,10 +105,10 @@ impl Guest {
     }
 
     async fn start_program(&self, exec: &Exec) -> Result<u64> {
-        let Some((program, words)) = exec.argv.split_first() else {
+        let Some((program, args)) = exec.argv.split_first() else {
             return Err(Error::invalid("argv", "there is no program to run"));
         };
-        let mut arguments = json!({"path": program, "arg": words, "capture-output": true});
+        let mut arguments = json!({"path": program, "arg": args, "capture-output": true});
         if !exec.env.is_empty() {
             arguments["env"] = json!(exec.env);
         }
@@ -116,7 +116,7 @@ impl Guest {
             arguments["input-data"] = json!(BASE64.encode(&exec.stdin));
         }
         match self.agent("guest-exec", arguments).await {
-            Ok(started) => started["pid"].as_u64().ok_or_else(agent_silent),
+            Ok(started) => started["pid"].as_u64().ok_or_else(agent_unresponsive),
             Err(QgaError::Refused(text)) => {
                 Err(Error::invalid("argv", format!("the guest cannot run \"{program}\": {text}")))
             }
@@ -142,8 +142,8 @@ impl Guest {
             return Err(Error::invalid("path", format!("\"{}\" is not absolute", path.display())));
         };
         match self.agent("guest-file-open", json!({"path": text, "mode": mode})).await {
-            Ok(file) => file.as_u64().ok_or_else(agent_silent),
-            Err(QgaError::Refused(text)) if mode == "r" && means_absent(&text) => {
+            Ok(file) => file.as_u64().ok_or_else(agent_unresponsive),
+            Err(QgaError::Refused(text)) if mode == "r" && is_not_found(&text) => {
                 Err(no_such_file(path))
             }
             Err(QgaError::Refused(text)) => Err(Error::invalid(
@@ -176,7 +176,7 @@ impl Guest {
                 let done = done.map_err(|error| agent_failed(&error))?;
                 let count = done["count"].as_u64().and_then(|count| usize::try_from(count).ok());
                 let count = count.filter(|count| (1..=todo.len()).contains(count));
-                todo = &todo[count.ok_or_else(agent_silent)?..];
+                todo = &todo[count.ok_or_else(agent_unresponsive)?..];
             }
             total += read as u64;
         }
@@ -204,7 +204,7 @@ impl Guest {
     async fn agent(&self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         let mut slot = self.qga.lock().await;
         let result = self.synced(&mut slot).await?.call(command, arguments).await;
-        if matches!(result, Err(QgaError::Silent)) {
+        if matches!(result, Err(QgaError::NoResponse)) {
             *slot = None;
         }
         result
@@ -218,7 +218,7 @@ impl Guest {
     ) -> Result<&'a mut Qga, QgaError> {
         if !self.agent_present() {
             *slot = None;
-            return Err(QgaError::Silent);
+            return Err(QgaError::NoResponse);
         }
         let reused = match slot.as_mut() {
             Some(qga) => qga.sync().await.is_ok(),
@@ -226,18 +226,18 @@ impl Guest {
         };
         if !reused {
             *slot = None;
-            let stream = self.run.connect(AGENT).await.map_err(|_| QgaError::Silent)?;
+            let stream = self.run.connect(AGENT).await.map_err(|_| QgaError::NoResponse)?;
             let mut qga = Qga::new(stream);
             qga.sync().await?;
             *slot = Some(qga);
         }
-        slot.as_mut().ok_or(QgaError::Silent)
+        slot.as_mut().ok_or(QgaError::NoResponse)
     }
 }
 
 fn agent_failed(error: &QgaError) -> Error {
     match error {
-        QgaError::Silent => agent_silent(),
+        QgaError::NoResponse => agent_unresponsive(),
         QgaError::Unknown(_) => Error::unsupported(format!("{error}"))
             .hint("allow it in the configuration of qemu-guest-agent in the guest"),
         QgaError::Refused(text) => Error::unavailable(format!("the guest agent failed: {text}")),
@@ -277,10 +277,10 @@ fn addresses(interfaces: &Value) -> Vec<String> {
 }
 
 /// Whether a Linux or Windows error message means that the file does not exist.
-fn means_absent(refusal: &str) -> bool {
+fn is_not_found(refusal: &str) -> bool {
     ["No such file", "cannot find the file", "cannot find the path"]
         .iter()
-        .any(|words| refusal.contains(words))
+        .any(|phrase| refusal.contains(phrase))
 }
 
 #[cfg(test)]
@@ -288,7 +288,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_killed_program_has_128_and_its_signal() {
+    fn killed_program_exits_with_128_plus_signal() {
         let status =
             json!({"exited": true, "signal": 9, "out-data": "aGk=", "out-truncated": true});
         let output = output(&status);
@@ -297,8 +297,8 @@ mod tests {
     }
 
     #[test]
-    fn only_addresses_that_lead_somewhere_are_told() {
-        let told = json!([
+    fn loopback_and_link_local_addresses_are_skipped() {
+        let interfaces = json!([
             {"name": "lo", "ip-addresses": [{"ip-address": "127.0.0.1"}, {"ip-address": "::1"}]},
             {"name": "eth0", "ip-addresses": [
                 {"ip-address": "10.0.2.15"}, {"ip-address": "fe80::1"}, {"ip-address": "fec0::2"},
@@ -306,7 +306,7 @@ mod tests {
             ]},
             {"name": "down"}
         ]);
-        assert_eq!(addresses(&told), ["10.0.2.15", "fec0::2"]);
+        assert_eq!(addresses(&interfaces), ["10.0.2.15", "fec0::2"]);
         assert!(addresses(&json!(7)).is_empty());
     }
 }

@@ -8,7 +8,7 @@ use novacron_model::{Error, Result};
 use uuid::Uuid;
 
 use super::{QemuHypervisor, Shared};
-use novacron_driver::{BRIDGES_NEED, Bridges, Handle, Machine, NicLink, NicPort};
+use novacron_driver::{BRIDGES_NEED_ROOT, Bridges, Handle, Machine, NicLink, NicPort};
 use novacron_network::{Links, Port, Tap};
 
 #[async_trait]
@@ -17,20 +17,20 @@ impl Bridges for QemuHypervisor {
         self.shared.links()?.check(bridge).await
     }
 
-    async fn plugs(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<NicLink>> {
+    async fn nic_links(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<NicLink>> {
         let links = self.shared.links()?;
-        let mut plugs = vec![NicLink::In; nics.len()];
+        let mut nic_links = vec![NicLink::Attached; nics.len()];
         for port in ports(handle.uid, nics) {
-            plugs[port.index] = links.plugged(&port).await?;
+            nic_links[port.index] = links.link_state(&port).await?;
         }
-        Ok(plugs)
+        Ok(nic_links)
     }
 
-    async fn plug(&self, handle: &Handle, nics: &[NicPort]) -> Result<()> {
+    async fn attach_nics(&self, handle: &Handle, nics: &[NicPort]) -> Result<()> {
         self.guest(handle)?;
         let links = self.shared.links()?;
         for port in ports(handle.uid, nics) {
-            links.plug(&port).await?;
+            links.attach(&port).await?;
         }
         Ok(())
     }
@@ -46,7 +46,8 @@ impl Bridges for QemuHypervisor {
 impl Shared {
     fn links(&self) -> Result<&Links> {
         self.links.as_ref().ok_or_else(|| {
-            Error::unsupported(BRIDGES_NEED).hint("run the server as root, or use a user network")
+            Error::unsupported(BRIDGES_NEED_ROOT)
+                .hint("run the server as root, or use a user network")
         })
     }
 

@@ -40,12 +40,12 @@ impl Cgroups {
 
     /// Moves a guest's process into its own cgroup in each hierarchy, unless it is already there.
     /// Failures are ignored: the guest then stays in the daemon's cgroup. A move can take ten
-    /// milliseconds or more, so callers should not wait for it. `lives` is checked just before the
-    /// move, to guard against pid reuse.
-    pub fn admit(&self, uid: Uuid, pid: u32, lives: impl Fn() -> bool) {
+    /// milliseconds or more, so callers should not wait for it. `is_alive` is checked just before
+    /// the move, to guard against pid reuse.
+    pub fn add_process(&self, uid: Uuid, pid: u32, is_alive: impl Fn() -> bool) {
         for parent in &self.parents {
             let group = parent.join(uid.to_string());
-            if !lives() || holds(&group, pid) {
+            if !is_alive() || has_process(&group, pid) {
                 continue;
             }
             let moved = make(&group)
@@ -69,7 +69,7 @@ impl Cgroups {
     }
 }
 
-fn holds(group: &Path, pid: u32) -> bool {
+fn has_process(group: &Path, pid: u32) -> bool {
     let members = fs::read_to_string(group.join("cgroup.procs")).unwrap_or_default();
     members.lines().any(|member| member == pid.to_string())
 }

@@ -63,54 +63,54 @@ pub(super) struct LaunchContext<'a> {
     pub taps: &'a BTreeMap<usize, Tap>,
 }
 
-pub(super) fn arguments(machine: &Machine, place: &LaunchContext<'_>) -> Result<Vec<OsString>> {
-    let mut line = Args::default();
-    line.identity(machine, place)?;
-    line.memory(&machine.cells);
-    line.channels(place)?;
-    line.firmware(machine, place.firmware.as_ref(), place.tpm)?;
-    line.boot(&machine.boot, place.accelerator);
+pub(super) fn arguments(machine: &Machine, context: &LaunchContext<'_>) -> Result<Vec<OsString>> {
+    let mut args = Args::default();
+    args.identity(machine, context)?;
+    args.memory(&machine.cells);
+    args.channels(context)?;
+    args.firmware(machine, context.firmware.as_ref(), context.tpm)?;
+    args.boot(&machine.boot, context.accelerator);
     for (index, drive) in machine.drives.iter().enumerate() {
-        line.drive(index, drive)?;
+        args.drive(index, drive)?;
     }
     for cdrom in &machine.cdroms {
-        line.cdrom(cdrom)?;
+        args.cdrom(cdrom)?;
     }
     if let Some(cidata) = &machine.cidata {
-        line.cidata(cidata, machine.drives.len())?;
+        args.cidata(cidata, machine.drives.len())?;
     }
     for (index, nic) in machine.nics.iter().enumerate() {
-        line.nic(index, nic, place.taps.get(&index))?;
+        args.nic(index, nic, context.taps.get(&index))?;
     }
-    line.fixed_devices();
+    args.fixed_devices();
     if machine.paused || machine.incoming {
-        line.word("-S");
+        args.arg("-S");
     }
     if machine.incoming {
-        line.option("-incoming", "defer");
+        args.option("-incoming", "defer");
         for (option, value) in super::oob_monitor::OPTIONS {
-            line.option(option, value);
+            args.option(option, value);
         }
     }
-    Ok(line.words)
+    Ok(args.items)
 }
 
 #[derive(Default)]
 struct Args {
-    words: Vec<OsString>,
+    items: Vec<OsString>,
     has_scsi: bool,
     /// The number of SATA ports assigned so far.
     sata: usize,
 }
 
 impl Args {
-    fn word(&mut self, word: impl Into<OsString>) {
-        self.words.push(word.into());
+    fn arg(&mut self, arg: impl Into<OsString>) {
+        self.items.push(arg.into());
     }
 
     fn option(&mut self, option: &str, value: impl Into<OsString>) {
-        self.word(option);
-        self.word(value);
+        self.arg(option);
+        self.arg(value);
     }
 
     #[expect(clippy::needless_pass_by_value, reason = "callers write the JSON in place")]
@@ -118,16 +118,16 @@ impl Args {
         self.option(option, value.to_string());
     }
 
-    fn identity(&mut self, machine: &Machine, place: &LaunchContext<'_>) -> Result<()> {
-        let name = doubled(&printable(&machine.name));
+    fn identity(&mut self, machine: &Machine, context: &LaunchContext<'_>) -> Result<()> {
+        let name = escape_commas(&printable(&machine.name));
         self.option("-name", format!("guest={name},process=vm-{name}"));
         self.option("-uuid", machine.uid.to_string());
-        self.word("-nodefaults");
-        self.word("-no-user-config");
+        self.arg("-nodefaults");
+        self.arg("-no-user-config");
         // Keep the process alive after shutdown; otherwise the reason would be lost with it.
-        self.word("-no-shutdown");
+        self.arg("-no-shutdown");
         self.option("-action", "panic=pause");
-        if let Some(user) = place.user {
+        if let Some(user) = context.user {
             // QEMU drops privileges with the same system calls that raise them, so they must stay
             // allowed. After the drop they fail anyway.
             self.option("-sandbox", SANDBOX);
@@ -135,9 +135,9 @@ impl Args {
         } else {
             self.option("-sandbox", format!("{SANDBOX},elevateprivileges=deny"));
         }
-        self.option("-pidfile", text(place.pid_file)?);
-        let cpu = cpu::argument(machine.cpu.as_ref(), place.accelerator);
-        let (accelerator, cpu) = match (place.accelerator, machine.preset) {
+        self.option("-pidfile", text(context.pid_file)?);
+        let cpu = cpu::argument(machine.cpu.as_ref(), context.accelerator);
+        let (accelerator, cpu) = match (context.accelerator, machine.preset) {
             (Accelerator::Kvm, Preset::Linux) => ("kvm".to_owned(), cpu),
             (Accelerator::Kvm, Preset::Windows) => ("kvm".to_owned(), format!("{cpu},{HYPER_V}")),
             (Accelerator::Tcg, _) => {
@@ -177,15 +177,15 @@ impl Args {
         }
     }
 
-    fn channels(&mut self, place: &LaunchContext<'_>) -> Result<()> {
+    fn channels(&mut self, context: &LaunchContext<'_>) -> Result<()> {
         let socket = |id: &str, fd: i32| format!("socket,id={id},fd={fd},server=on,wait=off");
-        self.option("-chardev", socket("qmp", place.qmp));
+        self.option("-chardev", socket("qmp", context.qmp));
         self.option("-mon", "chardev=qmp,mode=control");
-        let log = doubled(text(place.serial_log)?);
-        let serial = socket("serial0", place.serial);
+        let log = escape_commas(text(context.serial_log)?);
+        let serial = socket("serial0", context.serial);
         self.option("-chardev", format!("{serial},logfile={log},logappend=on"));
         self.option("-serial", "chardev:serial0");
-        self.option("-chardev", socket("agent0", place.agent));
+        self.option("-chardev", socket("agent0", context.agent));
         self.json("-device", json!({"driver": "virtio-serial-pci", "id": "channels"}));
         // Only a port with an id emits an event when a guest program opens it.
         self.json(
@@ -320,7 +320,7 @@ fn text(path: &Path) -> Result<&str> {
 }
 
 /// In a `key=value,…` list a doubled comma stands for a comma.
-fn doubled(text: &str) -> String {
+fn escape_commas(text: &str) -> String {
     text.replace(',', ",,")
 }
 

@@ -21,7 +21,7 @@ impl Control for QemuHypervisor {
         match guest.phase().await? {
             Phase::Running => guest.call("stop", Value::Null).await.map(drop),
             Phase::Paused => Ok(()),
-            phase => Err(guest.halted("cannot be paused", phase)),
+            phase => Err(guest.wrong_phase("cannot be paused", phase)),
         }
     }
 
@@ -33,7 +33,7 @@ impl Control for QemuHypervisor {
                 guest.stop_nbd_server().await?;
                 guest.call("cont", Value::Null).await.map(drop)
             }
-            phase => Err(guest.halted("cannot be resumed", phase)),
+            phase => Err(guest.wrong_phase("cannot be resumed", phase)),
         }
     }
 
@@ -67,12 +67,12 @@ impl Guest {
         })
     }
 
-    fn halted(&self, what: &str, phase: Phase) -> Error {
+    fn wrong_phase(&self, what: &str, phase: Phase) -> Error {
         let why = match phase {
             Phase::PausedOnIoError => "a volume could not be written",
             Phase::ShutDown => "it has powered itself off",
-            Phase::Arriving => "its incoming migration has not finished",
-            Phase::Sent | Phase::Serving => "it was migrated to another node",
+            Phase::Incoming => "its incoming migration has not finished",
+            Phase::Migrated | Phase::PostCopySource => "it was migrated to another node",
             _ => "it has crashed",
         };
         Error::conflict(format!("guest {} {what}: {why}", self.handle.uid))

@@ -19,13 +19,13 @@ use novacron_host::hardware::Accelerator;
 
 /// The timeout for a query that normally takes under 100 ms.
 const TIMEOUT: Duration = Duration::from_secs(20);
-/// The vendor whose CPUs use the [`INTEL_TELLS`] flags to report which mitigations they do not
+/// The vendor whose CPUs use the [`INTEL_MITIGATION_FLAGS`] to report which mitigations they do not
 /// need.
 const INTEL: &str = "GenuineIntel";
 
 /// Features exposed to guests if available, in addition to those of the x86-64 levels. Excludes
 /// nested virtualization and features that depend on host settings.
-const GIVEN: [&str; 62] = [
+const OPTIONAL_FEATURES: [&str; 62] = [
     "3dnowprefetch",
     "abm",
     "adx",
@@ -89,7 +89,7 @@ const GIVEN: [&str; 62] = [
     "xsavec",
     "xsaveopt",
 ];
-const INTEL_TELLS: [&str; 7] = [
+const INTEL_MITIGATION_FLAGS: [&str; 7] = [
     "arch-capabilities",
     "ibrs-all",
     "mds-no",
@@ -101,40 +101,42 @@ const INTEL_TELLS: [&str; 7] = [
 
 /// Asks a QEMU with no machine for its largest CPU feature set, excluding the features in
 /// `without`.
-pub(super) async fn offer(
+pub(super) async fn query_features(
     binary: &Path,
     accelerator: Accelerator,
     without: &[String],
 ) -> Result<Cpu, String> {
-    let asked = async {
-        let (ours, theirs) = UnixStream::pair().map_err(|error| error.to_string())?;
-        ours.set_nonblocking(true).map_err(|error| error.to_string())?;
-        let theirs = OwnedFd::from(theirs);
+    let query = async {
+        let (local, remote) = UnixStream::pair().map_err(|error| error.to_string())?;
+        local.set_nonblocking(true).map_err(|error| error.to_string())?;
+        let remote = OwnedFd::from(remote);
         let _qemu = Command::new(binary)
             .args(["-machine", "none", "-accel", accelerator.as_str(), "-nodefaults"])
             .args(["-no-user-config", "-display", "none", "-S", "-qmp", "stdio"])
-            .stdin(Stdio::from(theirs.try_clone().map_err(|error| error.to_string())?))
-            .stdout(Stdio::from(theirs))
+            .stdin(Stdio::from(remote.try_clone().map_err(|error| error.to_string())?))
+            .stdout(Stdio::from(remote))
             .stderr(Stdio::null())
             .kill_on_drop(true)
             .spawn()
             .map_err(|error| error.to_string())?;
-        let ours = tokio::net::UnixStream::from_std(ours).map_err(|error| error.to_string())?;
-        let (qmp, _) = Qmp::connect(ours).await.map_err(|error| error.to_string())?;
+        let local = tokio::net::UnixStream::from_std(local).map_err(|error| error.to_string())?;
+        let (qmp, _) = Qmp::connect(local).await.map_err(|error| error.to_string())?;
         let off: serde_json::Map<String, Value> =
             without.iter().map(|feature| (feature.clone(), false.into())).collect();
-        let most = json!({"type": "full", "model": {"name": "max", "props": off}});
-        let told = qmp.call("query-cpu-model-expansion", most).await;
-        told.map(|told| read(&told["model"]["props"])).map_err(|error| error.to_string())
+        let request = json!({"type": "full", "model": {"name": "max", "props": off}});
+        let response = qmp.call("query-cpu-model-expansion", request).await;
+        response
+            .map(|response| parse_features(&response["model"]["props"]))
+            .map_err(|error| error.to_string())
     };
-    let late = |_| format!("QEMU did not answer within {} s", TIMEOUT.as_secs());
-    tokio::time::timeout(TIMEOUT, asked).await.map_err(late)?
+    let timed_out = |_| format!("QEMU did not respond within {} s", TIMEOUT.as_secs());
+    tokio::time::timeout(TIMEOUT, query).await.map_err(timed_out)?
 }
 
-fn read(properties: &Value) -> Cpu {
+fn parse_features(properties: &Value) -> Cpu {
     let vendor = properties["vendor"].as_str().unwrap_or_default();
-    let tells: &[&str] = if vendor == INTEL { &INTEL_TELLS } else { &[] };
-    let known = GIVEN.iter().chain(tells).copied();
+    let mitigation_flags: &[&str] = if vendor == INTEL { &INTEL_MITIGATION_FLAGS } else { &[] };
+    let known = OPTIONAL_FEATURES.iter().chain(mitigation_flags).copied();
     Cpu::new(vendor, known.filter(|feature| properties[feature] == true))
 }
 
@@ -145,11 +147,11 @@ pub(super) fn argument(cpu: Option<&Cpu>, accelerator: Accelerator) -> String {
         (None, Accelerator::Tcg) => "max".to_owned(),
         (Some(cpu), _) => {
             // With `enforce`, QEMU refuses to start if any feature is unavailable.
-            let mut words = format!("qemu64,svm=off,enforce=on,vendor={}", cpu.vendor);
+            let mut value = format!("qemu64,svm=off,enforce=on,vendor={}", cpu.vendor);
             for feature in cpu.all() {
-                words.extend([",", feature, "=on"]);
+                value.extend([",", feature, "=on"]);
             }
-            words
+            value
         }
     }
 }
@@ -159,10 +161,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cpu_is_said_feature_by_feature() {
-        let told = json!({"vendor": "AuthenticAMD", "ssse3": true, "sse4.1": true, "svm": true,
+    fn cpu_argument_lists_each_feature() {
+        let response = json!({"vendor": "AuthenticAMD", "ssse3": true, "sse4.1": true, "svm": true,
             "sse4.2": true, "popcnt": true, "aes": true, "avx": false, "rdctl-no": true});
-        let cpu = read(&told);
+        let cpu = parse_features(&response);
         assert_eq!(cpu.to_string(), "x86-64-v2 aes");
         assert_eq!(
             argument(Some(&cpu), Accelerator::Kvm),

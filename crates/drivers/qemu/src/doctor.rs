@@ -1,7 +1,7 @@
 //! Checks whether this host can run guests, and suggests a fix for each problem.
 //!
-//! This module probes programs, ports and files; `judge` evaluates the results and is pure. Neither
-//! prints or changes anything.
+//! This module probes programs, ports and files; `checks` evaluates the results and is pure.
+//! Neither prints or changes anything.
 
 mod checks;
 
@@ -53,7 +53,7 @@ pub enum Verdict {
     Fail,
 }
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const VERSION_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Runs all checks and returns the findings in display order.
 pub async fn examine(config: &Config) -> Vec<Finding> {
@@ -69,7 +69,7 @@ pub async fn examine(config: &Config) -> Vec<Finding> {
     ];
     findings.extend(config.listen.iter().map(|address| checks::port(*address, bind(*address))));
     findings.push(data_dir(&config.data_dir));
-    findings.push(checks::rights(root));
+    findings.push(checks::privileges(root));
     findings.push(checks::bridges(network::privileges::missing_privilege()));
     findings.push(checks::sandbox(Path::new("/proc/sys/kernel/seccomp").exists()));
     findings.push(checks::cgroups(
@@ -85,7 +85,7 @@ pub async fn examine(config: &Config) -> Vec<Finding> {
 async fn version(program: &Path) -> Option<String> {
     let mut command = Command::new(program);
     command.arg(OsStr::new("--version")).stdin(Stdio::null()).kill_on_drop(true);
-    let output = tokio::time::timeout(ANSWER_TIMEOUT, command.output()).await.ok()?.ok()?;
+    let output = tokio::time::timeout(VERSION_TIMEOUT, command.output()).await.ok()?.ok()?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     output.status.success().then(|| text.lines().next().unwrap_or_default().to_owned())
 }
@@ -96,8 +96,9 @@ fn bind(address: SocketAddr) -> Result<(), ErrorKind> {
 
 /// Checks `path`, or its nearest ancestor that exists.
 fn data_dir(path: &Path) -> Finding {
-    let there = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
-    let writable = rustix::fs::access(there, rustix::fs::Access::WRITE_OK).is_ok();
-    let free = rustix::fs::statvfs(there).map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize));
+    let existing = path.ancestors().find(|path| path.exists()).unwrap_or(Path::new("/"));
+    let writable = rustix::fs::access(existing, rustix::fs::Access::WRITE_OK).is_ok();
+    let free =
+        rustix::fs::statvfs(existing).map(|stat| stat.f_bavail.saturating_mul(stat.f_frsize));
     checks::data_dir(path, writable, Bytes(free.unwrap_or(0)))
 }

@@ -17,7 +17,7 @@ use super::guest::Guest;
 use super::run_dir::io_failed;
 
 /// Whether QEMU's `name` refers to `path`, either directly (opened at startup) or by its fdset.
-pub(super) fn is_called(path: &Path, name: &Value) -> bool {
+pub(super) fn refers_to(path: &Path, name: &Value) -> bool {
     name.as_str().is_some_and(|name| Path::new(name) == path || name == alias(path))
 }
 
@@ -35,38 +35,38 @@ impl Guest {
     /// Adds a block node. The paths of its file and backing image are replaced by passed
     /// descriptors.
     pub(super) async fn add_block(&self, mut block: Value) -> Result<()> {
-        let mut given = Vec::new();
+        let mut fdset_ids = Vec::new();
         let added = async {
             for part in ["/file", "/backing/file"] {
                 let Some(file) = block.pointer_mut(part) else { continue };
                 let path = PathBuf::from(file["filename"].as_str().unwrap_or_default());
-                self.give_file(&path, file["read-only"] != true).await?;
-                given.push(set(&path));
+                self.pass_file(&path, file["read-only"] != true).await?;
+                fdset_ids.push(set(&path));
                 file["filename"] = alias(&path).into();
             }
             self.call("blockdev-add", block).await.map(drop)
         };
         let added = added.await;
         // The node has its own descriptors; these would keep the files open after it is deleted.
-        for set in given {
+        for set in fdset_ids {
             self.call("remove-fd", json!({"fdset-id": set})).await?;
         }
         added
     }
 
     /// Removes an fdset left behind by a daemon that died during [`Self::add_block`].
-    pub(super) async fn take_file(&self, path: &Path) -> Result<()> {
+    pub(super) async fn remove_fdset(&self, path: &Path) -> Result<()> {
         match self.call("remove-fd", json!({"fdset-id": set(path)})).await {
             Err(error) if error.message.contains("not found") => Ok(()),
             done => done.map(drop),
         }
     }
 
-    async fn give_file(&self, path: &Path, writes: bool) -> Result<()> {
+    async fn pass_file(&self, path: &Path, writes: bool) -> Result<()> {
         let file = tokio::fs::File::options().read(true).write(writes).open(path).await;
         let file: File = file.map_err(|error| io_failed("open", path, &error))?.into_std().await;
         let qmp = self.qmp().await?;
-        let given = qmp.call_with_fd("add-fd", json!({"fdset-id": set(path)}), file.as_fd()).await;
-        given.map(drop).map_err(|error| self.qmp_error(&error))
+        let added = qmp.call_with_fd("add-fd", json!({"fdset-id": set(path)}), file.as_fd()).await;
+        added.map(drop).map_err(|error| self.qmp_error(&error))
     }
 }

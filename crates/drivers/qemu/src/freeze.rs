@@ -23,7 +23,8 @@ use super::guest::Guest;
 use super::qga::{Qga, QgaError};
 use super::run_dir::Marker;
 use novacron_driver::freeze::{
-    FREEZE_TIMEOUT, HOLD_MAX, held_too_long, no_agent, paused, silent, thawed_early, too_slow,
+    FREEZE_TIMEOUT, HOLD_MAX, agent_stopped_responding, freeze_timed_out, hold_timed_out, no_agent,
+    paused, thawed_early,
 };
 use novacron_driver::{Freeze, Frozen, Handle};
 
@@ -39,11 +40,13 @@ impl Freeze for QemuHypervisor {
     async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>> {
         let guest = self.guest(handle)?;
         guest.check_agent().await?;
-        let (tell, told) = oneshot::channel();
+        let (reply_tx, reply_rx) = oneshot::channel();
         let (release, released) = oneshot::channel();
-        let keeper = keep(guest, tell, released);
-        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(keeper));
-        told.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))?;
+        let task = hold_frozen(guest, reply_tx, released);
+        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(task));
+        reply_rx
+            .await
+            .unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))?;
         Ok(Box::new(Hold { release }))
     }
 }
@@ -58,21 +61,21 @@ struct Hold {
 #[async_trait]
 impl Frozen for Hold {
     async fn thaw(self: Box<Self>) -> Result<()> {
-        let (tell, told) = oneshot::channel();
-        if self.release.send(tell).is_err() {
-            return Err(held_too_long());
+        let (reply_tx, reply_rx) = oneshot::channel();
+        if self.release.send(reply_tx).is_err() {
+            return Err(hold_timed_out());
         }
-        match timeout(THAW_TIMEOUT, told).await {
-            Ok(told) => told.unwrap_or_else(|_| Err(silent())),
-            Err(_) => Err(silent()),
+        match timeout(THAW_TIMEOUT, reply_rx).await {
+            Ok(reply) => reply.unwrap_or_else(|_| Err(agent_stopped_responding())),
+            Err(_) => Err(agent_stopped_responding()),
         }
     }
 }
 
 /// Keeps the guest frozen until the caller releases it or goes away.
-async fn keep(
+async fn hold_frozen(
     guest: Arc<Guest>,
-    tell: oneshot::Sender<Result<()>>,
+    reply_tx: oneshot::Sender<Result<()>>,
     released: oneshot::Receiver<Release>,
 ) {
     let until = Instant::now() + FREEZE_TIMEOUT;
@@ -84,21 +87,21 @@ async fn keep(
         Ok(slot) => slot,
         Err(error) => {
             // The agent has not been asked to freeze yet. Here and below, the caller may be gone.
-            let _ = tell.send(Err(error));
+            let _ = reply_tx.send(Err(error));
             return;
         }
     };
-    let frozen = guest.ask_to_freeze(&mut slot, until).await;
+    let frozen = guest.request_freeze(&mut slot, until).await;
     let held = frozen.is_ok();
-    let heard = tell.send(frozen).is_ok();
-    let release = if held && heard { timeout(HOLD_MAX, released).await.ok() } else { None };
+    let delivered = reply_tx.send(frozen).is_ok();
+    let release = if held && delivered { timeout(HOLD_MAX, released).await.ok() } else { None };
     let thawed = guest.thaw_once(&mut slot).await;
     drop(slot);
     if let Some(Ok(release)) = release {
         let _ = release.send(match thawed {
             Ok(0) => Err(thawed_early()),
             Ok(_) => Ok(()),
-            Err(_) => Err(silent()),
+            Err(_) => Err(agent_stopped_responding()),
         });
     }
     match thawed {
@@ -115,7 +118,7 @@ impl Guest {
         }
         if !self.agent_present() {
             let qmp = self.qmp().await?;
-            self.look_for_agent(&qmp).await;
+            self.detect_agent(&qmp).await;
         }
         if self.agent_present() { Ok(()) } else { Err(no_agent()) }
     }
@@ -126,17 +129,17 @@ impl Guest {
         self.run.mark(Marker::Frozen)
     }
 
-    async fn ask_to_freeze(&self, slot: &mut Slot<'_>, until: Instant) -> Result<()> {
+    async fn request_freeze(&self, slot: &mut Slot<'_>, until: Instant) -> Result<()> {
         let Some(qga) = slot.as_mut() else { return Err(no_agent()) };
         match timeout_at(until, qga.call("guest-fsfreeze-freeze", Value::Null)).await {
             Ok(Ok(count)) if count.as_u64() == Some(0) => {
                 Err(Error::unsupported("the guest has no file systems that can be frozen"))
             }
             Ok(Ok(_)) => Ok(()),
-            Ok(Err(QgaError::Silent)) | Err(_) => {
+            Ok(Err(QgaError::NoResponse)) | Err(_) => {
                 // Drop the connection, so that a late response is not matched to the next command.
                 **slot = None;
-                Err(too_slow())
+                Err(freeze_timed_out())
             }
             Ok(Err(QgaError::Unknown(_))) => {
                 Err(Error::unsupported("the guest agent cannot freeze file systems"))
@@ -151,13 +154,13 @@ impl Guest {
     async fn thaw_once(&self, slot: &mut Slot<'_>) -> Result<u64, QgaError> {
         let qga = self.synced(slot).await?;
         let thawed = timeout(FREEZE_TIMEOUT, qga.call("guest-fsfreeze-thaw", Value::Null)).await;
-        match thawed.unwrap_or(Err(QgaError::Silent)) {
+        match thawed.unwrap_or(Err(QgaError::NoResponse)) {
             Ok(count) => Ok(count.as_u64().unwrap_or(0)),
             // An agent that does not know the command has frozen nothing.
             Err(QgaError::Unknown(_)) => Ok(0),
-            Err(QgaError::Silent) => {
+            Err(QgaError::NoResponse) => {
                 **slot = None;
-                Err(QgaError::Silent)
+                Err(QgaError::NoResponse)
             }
             Err(refused) => Err(refused),
         }
@@ -169,7 +172,7 @@ impl Guest {
         let mut pause = PAUSE_FIRST;
         loop {
             tokio::select! {
-                () = self.gone.cancelled() => return,
+                () = self.exited.cancelled() => return,
                 () = sleep(pause) => {}
             }
             let mut slot = self.qga.lock().await;

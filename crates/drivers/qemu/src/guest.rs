@@ -27,9 +27,9 @@ use novacron_host::process::Process;
 
 /// How long a call waits for the QMP connection. QEMU serves it before the guest's first
 /// instruction; the long timeout is for overloaded hosts.
-const LINK_TIMEOUT: Duration = Duration::from_secs(30);
-const REDIAL_FIRST: Duration = Duration::from_millis(50);
-const REDIAL_MAX: Duration = Duration::from_secs(5);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+const RECONNECT_FIRST: Duration = Duration::from_millis(50);
+const RECONNECT_MAX: Duration = Duration::from_secs(5);
 /// A counter that makes the names of passed descriptors unique.
 static NEXT_SOCKET: AtomicU64 = AtomicU64::new(0);
 /// How long guest agent information is cached.
@@ -39,16 +39,16 @@ pub(super) struct Guest {
     pub handle: Handle,
     pub run: RunDir,
     pub serial_log: Log,
-    pub line: SerialHub,
+    pub serial: SerialHub,
     pub process: Process,
     pub qga: tokio::sync::Mutex<Option<Qga>>,
     /// Cancelled once the process has exited and has been removed from the registry.
-    pub gone: CancellationToken,
+    pub exited: CancellationToken,
     pub events: broadcast::Sender<GuestEvent>,
     pub link: watch::Sender<Option<Arc<Qmp>>>,
     pub agent: Mutex<AgentCache>,
     /// Held while QEMU is queried for its counters.
-    pub counting: Arc<tokio::sync::Mutex<()>>,
+    pub stats_query: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// The cached state of the guest agent.
@@ -56,31 +56,31 @@ pub(super) struct Guest {
 pub(super) struct AgentCache {
     /// A program in the guest has the agent's port open.
     pub present: bool,
-    pub told: Option<GuestAgent>,
-    pub asked: Option<Instant>,
+    pub info: Option<GuestAgent>,
+    pub queried_at: Option<Instant>,
 }
 
 impl Guest {
     /// Spawns a task that keeps the QMP connection open until `stop` or until the guest exits.
-    pub fn keep_linked(self: &Arc<Self>, stop: CancellationToken) {
+    pub fn keep_connected(self: &Arc<Self>, stop: CancellationToken) {
         let guest = Arc::clone(self);
         tokio::spawn(async move {
             tokio::select! {
                 () = stop.cancelled() => {}
-                () = guest.gone.cancelled() => {}
-                () = guest.link_forever() => {}
+                () = guest.exited.cancelled() => {}
+                () = guest.reconnect_loop() => {}
             }
             guest.link.send_replace(None);
         });
     }
 
-    async fn link_forever(self: &Arc<Self>) {
-        let mut pause = REDIAL_FIRST;
+    async fn reconnect_loop(self: &Arc<Self>) {
+        let mut pause = RECONNECT_FIRST;
         loop {
-            match self.dial().await {
+            match self.connect_qmp().await {
                 Ok((qmp, events)) => {
-                    pause = REDIAL_FIRST;
-                    self.follow(qmp, events).await;
+                    pause = RECONNECT_FIRST;
+                    self.forward_events(qmp, events).await;
                     self.link.send_replace(None);
                 }
                 Err(error) => {
@@ -88,37 +88,37 @@ impl Guest {
                 }
             }
             tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(REDIAL_MAX);
+            pause = (pause * 2).min(RECONNECT_MAX);
         }
     }
 
-    async fn dial(&self) -> Result<(Qmp, broadcast::Receiver<Event>)> {
+    async fn connect_qmp(&self) -> Result<(Qmp, broadcast::Receiver<Event>)> {
         let stream = self.run.connect(QMP).await;
         let stream = stream.map_err(|error| {
             Error::unavailable(format!("cannot connect to QEMU's control channel: {error}"))
         })?;
         let (qmp, events) = Qmp::connect(stream).await.map_err(|error| self.qmp_error(&error))?;
-        let answer = qmp.call("query-uuid", Value::Null).await;
-        let answer = answer.map_err(|error| self.qmp_error(&error))?;
-        if answer["UUID"] != self.handle.uid.to_string() {
+        let response = qmp.call("query-uuid", Value::Null).await;
+        let response = response.map_err(|error| self.qmp_error(&error))?;
+        if response["UUID"] != self.handle.uid.to_string() {
             return Err(Error::internal(format!(
                 "process {} identifies as guest {}, not {}",
-                self.handle.pid, answer["UUID"], self.handle.uid
+                self.handle.pid, response["UUID"], self.handle.uid
             )));
         }
         Ok((qmp, events))
     }
 
     /// Forwards events until the connection breaks.
-    async fn follow(self: &Arc<Self>, qmp: Qmp, mut events: broadcast::Receiver<Event>) {
+    async fn forward_events(self: &Arc<Self>, qmp: Qmp, mut events: broadcast::Receiver<Event>) {
         let qmp = Arc::new(qmp);
         self.link.send_replace(Some(Arc::clone(&qmp)));
         // Events may have been missed while disconnected.
-        self.look_for_agent(&qmp).await;
+        self.detect_agent(&qmp).await;
         loop {
             tokio::select! {
                 event = events.recv() => match event {
-                    Ok(event) => self.pass_on(&event),
+                    Ok(event) => self.handle_event(&event),
                     Err(broadcast::error::RecvError::Lagged(_)) => self.emit("LAGGED"),
                     Err(broadcast::error::RecvError::Closed) => return,
                 },
@@ -127,10 +127,10 @@ impl Guest {
         }
     }
 
-    fn pass_on(self: &Arc<Self>, event: &Event) {
+    fn handle_event(self: &Arc<Self>, event: &Event) {
         if event.name == "VSERPORT_CHANGE" && event.data["id"] == "agent" {
             self.agent_port(event.data["open"] == true);
-        } else if status::is_telling(&event.name) {
+        } else if status::affects_state(&event.name) {
             self.emit(&event.name);
         }
     }
@@ -147,24 +147,24 @@ impl Guest {
     }
 
     pub async fn qmp(&self) -> Result<Arc<Qmp>> {
-        self.qmp_within(LINK_TIMEOUT).await
+        self.qmp_within(CONNECT_TIMEOUT).await
     }
 
-    pub async fn qmp_within(&self, patience: Duration) -> Result<Arc<Qmp>> {
+    pub async fn qmp_within(&self, time_limit: Duration) -> Result<Arc<Qmp>> {
         let mut link = self.link.subscribe();
         let linked = async {
             let qmp = link.wait_for(Option::is_some).await.ok().and_then(|qmp| qmp.clone());
             qmp.ok_or_else(|| not_running(self.handle.uid))
         };
         tokio::select! {
-            () = self.gone.cancelled() => Err(not_running(self.handle.uid)),
-            linked = tokio::time::timeout(patience, linked) => linked.unwrap_or_else(|_| {
+            () = self.exited.cancelled() => Err(not_running(self.handle.uid)),
+            linked = tokio::time::timeout(time_limit, linked) => linked.unwrap_or_else(|_| {
                 Err(Error::new(
                     Code::Timeout,
                     format!(
                         "QEMU of guest {} did not open its control channel within {} s",
                         self.handle.uid,
-                        patience.as_secs()
+                        time_limit.as_secs()
                     ),
                 ))
             }),
@@ -183,11 +183,11 @@ impl Guest {
 
     /// Passes one end of a new socket pair to QEMU. Returns the other end and the passed end's
     /// name.
-    pub async fn give_socket(&self, what: &str) -> Result<(UnixStream, String)> {
+    pub async fn pass_socket_pair(&self, what: &str) -> Result<(UnixStream, String)> {
         let no_pair = |error| Error::internal(format!("no socket pair for a {what}: {error}"));
-        let (ours, theirs) = UnixStream::pair().map_err(no_pair)?;
-        let theirs = theirs.into_std().map_err(no_pair)?;
-        Ok((ours, self.pass_socket(what, theirs.as_fd()).await?))
+        let (local, remote) = UnixStream::pair().map_err(no_pair)?;
+        let remote = remote.into_std().map_err(no_pair)?;
+        Ok((local, self.pass_socket(what, remote.as_fd()).await?))
     }
 
     /// Passes a socket to QEMU and returns its name there.
@@ -211,35 +211,36 @@ impl Guest {
 
     /// The run state as QEMU names it.
     pub async fn run_state(&self) -> Result<String> {
-        let answer = self.call("query-status", Value::Null).await?;
-        Ok(answer["status"].as_str().unwrap_or("unknown").to_owned())
+        let response = self.call("query-status", Value::Null).await?;
+        Ok(response["status"].as_str().unwrap_or("unknown").to_owned())
     }
 
     /// Maps a QEMU run state to this guest's phase and an optional explanation.
     pub fn phase_of(&self, run_state: &str) -> (Phase, Option<&'static str>) {
-        let serves = run_state != "running" && self.run.is_marked(Marker::Serving);
-        if serves { (Phase::Serving, None) } else { status::phase(run_state) }
+        let is_post_copy_source =
+            run_state != "running" && self.run.is_marked(Marker::PostCopySource);
+        if is_post_copy_source { (Phase::PostCopySource, None) } else { status::phase(run_state) }
     }
 
     pub async fn observe(self: &Arc<Self>) -> Result<Observed> {
         if self.run.is_marked(Marker::Partial) {
             self.observe_partial().await
         } else {
-            self.ask().await
+            self.query_state().await
         }
     }
 
     /// Queries the state of a guest whose memory is fully present.
-    pub async fn ask(self: &Arc<Self>) -> Result<Observed> {
+    pub async fn query_state(self: &Arc<Self>) -> Result<Observed> {
         let run_state = self.run_state();
         let (run_state, transfer) = match self.run.sending() {
             // The order matters: if the transfer finished before the guest was seen running, the
             // migration was rolled back.
             Some(sending) => {
                 let mirrors = self.mirrors().await?;
-                let told = self.call("query-migrate", Value::Null).await?;
+                let migration_info = self.call("query-migrate", Value::Null).await?;
                 let run_state = run_state.await?;
-                let transfer = migration::transfer(sending, &told, &run_state, &mirrors);
+                let transfer = migration::transfer(sending, &migration_info, &run_state, &mirrors);
                 (run_state, Some(transfer))
             }
             None => (run_state.await?, None),
@@ -254,18 +255,18 @@ impl Guest {
     }
 
     fn agent_cache(self: &Arc<Self>) -> Option<GuestAgent> {
-        let mut news = self.lock_agent();
-        if !news.present {
+        let mut cache = self.lock_agent();
+        if !cache.present {
             return None;
         }
-        if news.asked.is_none_or(|asked| asked.elapsed() > AGENT_FRESH) {
-            news.asked = Some(Instant::now());
-            self.ask_agent();
+        if cache.queried_at.is_none_or(|queried_at| queried_at.elapsed() > AGENT_FRESH) {
+            cache.queried_at = Some(Instant::now());
+            self.refresh_agent_info();
         }
-        news.told.clone()
+        cache.info.clone()
     }
 
-    pub(super) async fn look_for_agent(self: &Arc<Self>, qmp: &Qmp) {
+    pub(super) async fn detect_agent(self: &Arc<Self>, qmp: &Qmp) {
         let devices = qmp.call("query-chardev", Value::Null).await.unwrap_or(json!([]));
         let devices = devices.as_array().map_or(&[][..], Vec::as_slice);
         let open = |device: &Value| device["label"] == "agent0" && device["frontend-open"] == true;
@@ -276,28 +277,28 @@ impl Guest {
 
     /// A program in the guest opened or closed the agent's port.
     fn agent_port(self: &Arc<Self>, open: bool) {
-        let mut news = self.lock_agent();
-        *news = AgentCache { present: open, told: None, asked: open.then(Instant::now) };
-        drop(news);
+        let mut cache = self.lock_agent();
+        *cache = AgentCache { present: open, info: None, queried_at: open.then(Instant::now) };
+        drop(cache);
         if open {
-            self.ask_agent();
+            self.refresh_agent_info();
         } else {
             self.emit("AGENT");
         }
     }
 
-    fn ask_agent(self: &Arc<Self>) {
+    fn refresh_agent_info(self: &Arc<Self>) {
         let guest = Arc::clone(self);
         tokio::spawn(async move {
-            let told = tokio::select! {
-                () = guest.gone.cancelled() => return,
-                told = guest.agent_info() => told,
+            let info = tokio::select! {
+                () = guest.exited.cancelled() => return,
+                info = guest.agent_info() => info,
             };
-            let mut news = guest.lock_agent();
-            let told = told.ok().filter(|_| news.present);
-            let changed = news.told != told;
-            news.told = told;
-            drop(news);
+            let mut cache = guest.lock_agent();
+            let info = info.ok().filter(|_| cache.present);
+            let changed = cache.info != info;
+            cache.info = info;
+            drop(cache);
             if changed {
                 guest.emit("AGENT");
             }
@@ -305,10 +306,10 @@ impl Guest {
     }
 
     /// Caches agent information that another caller fetched, so that observers see nothing older.
-    pub fn note_agent(&self, info: &GuestAgent) {
-        let mut news = self.lock_agent();
-        if news.present {
-            news.told = Some(info.clone());
+    pub fn cache_agent_info(&self, info: &GuestAgent) {
+        let mut cache = self.lock_agent();
+        if cache.present {
+            cache.info = Some(info.clone());
         }
     }
 

@@ -22,7 +22,7 @@ use novacron_driver::{
 };
 
 /// How long a guest may take to release a disk or a CD-ROM medium.
-const LET_GO: Duration = Duration::from_secs(5);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[async_trait]
@@ -47,10 +47,10 @@ impl Hotplug for QemuHypervisor {
         &self,
         handle: &Handle,
         nic: usize,
-        ends: &[Forward],
-        begins: &[Forward],
+        to_remove: &[Forward],
+        to_add: &[Forward],
     ) -> Result<()> {
-        self.guest(handle)?.change_forwards(nic, ends, begins).await
+        self.guest(handle)?.change_forwards(nic, to_remove, to_add).await
     }
 }
 
@@ -69,8 +69,8 @@ impl Guest {
                 format!("disk \"{}\" is on SATA, which does not support hotplug", drive.serial);
             return Err(Error::unsupported(message));
         }
-        if self.device_over(&drive.path).await?.is_none() {
-            self.run.mark(Marker::Rebuilt)?;
+        if self.device_backed_by(&drive.path).await?.is_none() {
+            self.run.mark(Marker::DisksChanged)?;
             let node = self.open(drive).await?;
             if let Err(error) = self.plug_in(&node, drive).await {
                 // Report the first error. A leftover node is found by its path later.
@@ -107,12 +107,12 @@ impl Guest {
     }
 
     async fn detach(&self, path: &Path) -> Result<()> {
-        let asked = Instant::now();
-        if let Some(device) = self.device_over(path).await? {
-            self.run.mark(Marker::Rebuilt)?;
-            self.ask_to_let_go(&device).await?;
-            while self.device_over(path).await?.is_some() {
-                if asked.elapsed() > LET_GO {
+        let started = Instant::now();
+        if let Some(device) = self.device_backed_by(path).await? {
+            self.run.mark(Marker::DisksChanged)?;
+            self.request_unplug(&device).await?;
+            while self.device_backed_by(path).await?.is_some() {
+                if started.elapsed() > RELEASE_TIMEOUT {
                     let message = "the guest did not release the disk";
                     let hint = "unmount it in the guest, or stop the VM";
                     return Err(Error::new(Code::Timeout, message).hint(hint));
@@ -123,16 +123,18 @@ impl Guest {
         while let Some(node) = self.node_at(path).await? {
             match self.call("blockdev-del", json!({"node-name": node})).await {
                 // QEMU finishes removing the device shortly after it stops listing it.
-                Err(error) if error.message.contains("in use") && asked.elapsed() <= LET_GO => {
+                Err(error)
+                    if error.message.contains("in use") && started.elapsed() <= RELEASE_TIMEOUT =>
+                {
                     sleep(POLL_INTERVAL).await;
                 }
                 done => drop(done?),
             }
         }
-        self.take_file(path).await
+        self.remove_fdset(path).await
     }
 
-    async fn ask_to_let_go(&self, device: &str) -> Result<()> {
+    async fn request_unplug(&self, device: &str) -> Result<()> {
         // The file of a virtio disk belongs to a child object of the device.
         let id = device.strip_suffix("/virtio-backend").unwrap_or(device);
         match self.call("device_del", json!({"id": id})).await {
@@ -146,7 +148,7 @@ impl Guest {
     }
 
     async fn limit(&self, path: &Path, limits: IoLimits) -> Result<()> {
-        let Some(device) = self.device_over(path).await? else { return Ok(()) };
+        let Some(device) = self.device_backed_by(path).await? else { return Ok(()) };
         let limits = json!({
             "id": device,
             "bps": limits.bandwidth.map_or(0, |bytes| bytes.0),
@@ -163,8 +165,8 @@ impl Guest {
         let id = command::cdrom_id(&cdrom.name);
         let drive = self.drive_of(&id).await?;
         let wanted = cdrom.medium.as_deref();
-        let lies = &drive["inserted"]["file"];
-        let is_wanted = wanted.map_or(lies.is_null(), |path| fdset::is_called(path, lies));
+        let inserted = &drive["inserted"]["file"];
+        let is_wanted = wanted.map_or(inserted.is_null(), |path| fdset::refers_to(path, inserted));
         if is_wanted && drive["tray_open"] != true {
             return Ok(());
         }
@@ -175,13 +177,14 @@ impl Guest {
             None => None,
         };
         self.call("blockdev-open-tray", json!({"id": id})).await?;
-        let asked = Instant::now();
+        let started = Instant::now();
         while self.drive_of(&id).await?["tray_open"] != true {
-            if asked.elapsed() > LET_GO {
+            if started.elapsed() > RELEASE_TIMEOUT {
                 if let Some(new) = &new {
                     self.close_medium(new).await?;
                 }
-                let message = format!("the guest locks the medium in drive \"{}\"", cdrom.name);
+                let message =
+                    format!("the guest has locked the medium in drive \"{}\"", cdrom.name);
                 return Err(Error::new(Code::Timeout, message).hint("eject it in the guest"));
             }
             sleep(POLL_INTERVAL).await;
@@ -200,10 +203,15 @@ impl Guest {
         self.call("blockdev-close-tray", json!({"id": id})).await.map(drop)
     }
 
-    /// Opens a medium in addition to the inserted one (`lies`), and returns its block node.
-    async fn open_medium(&self, drive: &str, lies: Option<&str>, medium: &Path) -> Result<String> {
+    /// Opens a medium in addition to the inserted one (`inserted`), and returns its block node.
+    async fn open_medium(
+        &self,
+        drive: &str,
+        inserted: Option<&str>,
+        medium: &Path,
+    ) -> Result<String> {
         let [one, other] = command::medium_nodes(drive);
-        let node = if lies == Some(one.as_str()) { other } else { one };
+        let node = if inserted == Some(one.as_str()) { other } else { one };
         // An interrupted attempt may have left this node behind.
         self.close_medium(&node).await?;
         self.add_block(command::medium_block(&node, medium)?).await?;
@@ -221,22 +229,24 @@ impl Guest {
     async fn change_forwards(
         &self,
         nic: usize,
-        ends: &[Forward],
-        begins: &[Forward],
+        to_remove: &[Forward],
+        to_add: &[Forward],
     ) -> Result<()> {
         // Keep existing forwards until the new ones are known to work. A port used by another
         // forward of this guest can be bound only after that forward is removed.
-        let held = |begin: &&Forward| {
-            ends.iter().any(|end| (end.host, end.protocol) == (begin.host, begin.protocol))
+        let is_reused = |added: &&Forward| {
+            to_remove
+                .iter()
+                .any(|removed| (removed.host, removed.protocol) == (added.host, added.protocol))
         };
-        let barred =
-            |begin: &&Forward| PRIVILEGED_PORTS.contains(&begin.host) && self.run.user().is_some();
-        let (barred, begins): (Vec<&Forward>, Vec<_>) = begins.iter().partition(barred);
-        let (taken_over, free): (Vec<&Forward>, Vec<_>) = begins.into_iter().partition(held);
-        self.begin_forwards(nic, &free).await?;
+        let privileged =
+            |added: &&Forward| PRIVILEGED_PORTS.contains(&added.host) && self.run.user().is_some();
+        let (privileged, to_add): (Vec<&Forward>, Vec<_>) = to_add.iter().partition(privileged);
+        let (reused, free): (Vec<&Forward>, Vec<_>) = to_add.into_iter().partition(is_reused);
+        self.add_forwards(nic, &free).await?;
         // Keep the added forwards: after a migration they are the ones the guest had before.
-        for forward in barred {
-            if held(&forward) || !self.has_forward(forward).await? {
+        for forward in privileged {
+            if is_reused(&forward) || !self.has_forward(forward).await? {
                 let message = format!(
                     "port {} is privileged and can be forwarded only when the VM starts",
                     forward.host
@@ -245,46 +255,53 @@ impl Guest {
                     .hint("restart the VM, or forward a port of 1024 or above"));
             }
         }
-        let Err(error) = self.take_over(nic, ends, &taken_over).await else { return Ok(()) };
+        let Err(error) = self.replace_forwards(nic, to_remove, &reused).await else {
+            return Ok(());
+        };
         // Roll back as far as possible, and report the first error.
         for forward in free {
-            let _ = self.end_forward(nic, forward).await;
+            let _ = self.remove_forward(nic, forward).await;
         }
-        for forward in ends {
-            let _ = self.begin_forward(nic, forward).await;
+        for forward in to_remove {
+            let _ = self.add_forward(nic, forward).await;
         }
         Err(error)
     }
 
-    async fn take_over(&self, nic: usize, ends: &[Forward], begins: &[&Forward]) -> Result<()> {
-        for forward in ends {
-            self.end_forward(nic, forward).await?;
+    async fn replace_forwards(
+        &self,
+        nic: usize,
+        to_remove: &[Forward],
+        to_add: &[&Forward],
+    ) -> Result<()> {
+        for forward in to_remove {
+            self.remove_forward(nic, forward).await?;
         }
-        self.begin_forwards(nic, begins).await
+        self.add_forwards(nic, to_add).await
     }
 
     /// Adds all of the forwards, or none.
-    async fn begin_forwards(&self, nic: usize, forwards: &[&Forward]) -> Result<()> {
+    async fn add_forwards(&self, nic: usize, forwards: &[&Forward]) -> Result<()> {
         for (index, forward) in forwards.iter().enumerate() {
             // An interrupted attempt may have added it already.
-            self.end_forward(nic, forward).await?;
-            let Err(error) = self.begin_forward(nic, forward).await else { continue };
-            for begun in &forwards[..index] {
-                self.end_forward(nic, begun).await?;
+            self.remove_forward(nic, forward).await?;
+            let Err(error) = self.add_forward(nic, forward).await else { continue };
+            for added in &forwards[..index] {
+                self.remove_forward(nic, added).await?;
             }
             return Err(error);
         }
         Ok(())
     }
 
-    async fn begin_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
+    async fn add_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
         let rule = command::forward_rule(forward)?;
-        let said = self.hmp(format!("hostfwd_add net{nic} {rule}")).await?;
-        if said.is_empty() {
+        let output = self.hmp(format!("hostfwd_add net{nic} {rule}")).await?;
+        if output.is_empty() {
             return Ok(());
         }
         let message =
-            format!("port {} on {} cannot be used: {said}", forward.host, forward.address);
+            format!("port {} on {} cannot be used: {output}", forward.host, forward.address);
         Err(Error::conflict(message).hint("stop the program that uses it, or forward another port"))
     }
 
@@ -292,13 +309,14 @@ impl Guest {
         let kind = format!("{:?}[HOST_FORWARD]", forward.protocol).to_uppercase();
         let ports = [forward.host, forward.guest].map(|port| port.to_string());
         Ok(self.hmp("info usernet".to_owned()).await?.lines().any(|line| {
-            let words: Vec<&str> = line.split_whitespace().collect();
-            matches!(words[..], [is, _, _, host, _, guest, ..] if is == kind && ports == [host, guest])
+            let fields: Vec<&str> = line.split_whitespace().collect();
+            let [entry_kind, _, _, host, _, guest, ..] = fields[..] else { return false };
+            entry_kind == kind && ports == [host, guest]
         }))
     }
 
     /// Removes a port forward, if it exists.
-    async fn end_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
+    async fn remove_forward(&self, nic: usize, forward: &Forward) -> Result<()> {
         let rule = command::forward_rule(forward)?;
         let from = rule.split_once('-').map_or(&*rule, |(from, _)| from);
         self.hmp(format!("hostfwd_remove net{nic} {from}")).await.map(drop)
@@ -306,12 +324,12 @@ impl Guest {
 
     /// Runs a human monitor (HMP) command. QMP has no commands for port forwards.
     async fn hmp(&self, line: String) -> Result<String> {
-        let answer = self.call("human-monitor-command", json!({"command-line": line})).await?;
-        Ok(answer.as_str().unwrap_or_default().trim().to_owned())
+        let response = self.call("human-monitor-command", json!({"command-line": line})).await?;
+        Ok(response.as_str().unwrap_or_default().trim().to_owned())
     }
 
     /// Returns the QOM path or id of the device backed by `path`.
-    async fn device_over(&self, path: &Path) -> Result<Option<String>> {
+    async fn device_backed_by(&self, path: &Path) -> Result<Option<String>> {
         let Some(node) = self.node_at(path).await? else { return Ok(None) };
         let blocks = self.call("query-block", Value::Null).await?;
         let blocks = blocks.as_array().map_or(&[][..], Vec::as_slice);
@@ -322,7 +340,7 @@ impl Guest {
     /// Returns the name of the block node backed by `path`.
     pub(super) async fn node_at(&self, path: &Path) -> Result<Option<String>> {
         let nodes = self.block_nodes().await?;
-        let node = snapshots::node_over(&nodes, path);
+        let node = snapshots::node_backed_by(&nodes, path);
         Ok(node.and_then(|node| node["node-name"].as_str()).map(str::to_owned))
     }
 

@@ -1,24 +1,24 @@
-//! The `qemu` driver: one QEMU process per guest, which outlives the daemon and is adopted by the
-//! next one.
+//! The QEMU hypervisor driver: one QEMU process per guest, which outlives the daemon and is adopted
+//! by the next one.
 //!
 //! ```text
 //!   QemuHypervisor ── registry ── Guest ── Qmp ── qmp.sock ── QEMU (own session, own cgroup)
-//!        │                          ├──── Line ── serial.sock ──┤
+//!        │                          ├─ SerialHub ─ serial.sock ─┤
 //!        │                          ├──── Qga ─── agent.sock ───┤
 //!        └── <data>/run/<uid>/      └──── pidfd ────────────────┘
 //! ```
 //!
 //! * `run_dir`, `log`: files on disk; `command`, `cpu`, `spawn`, `user`, `cgroup`: starting QEMU.
-//! * `process`, `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it
-//!   exited.
-//! * `keep`, `tpm`: VM state that persists across starts, and the TPM emulator.
-//! * `line`, `screen`, `agent` (`qga`), `snapshots`, `growth`, `hotplug` (`files`), `freeze`,
-//!   `power`, `figures`, `migration` (`mirror`), `post_copy` (`rescue`), `bridges`, `affinity`: the
-//!   optional capabilities.
+//! * `guest`, `qmp`, `status`, `failure`: the state of a live process, and why it exited.
+//! * `vm_state`, `tpm`: VM state that persists across starts, and the TPM emulator.
+//! * `serial`, `vnc`, `agent` (`qga`), `snapshots`, `resize`, `hotplug` (`fdset`), `freeze`,
+//!   `control`, `metrics`, `migration` (`mirror`), `post_copy` (`oob_monitor`), `bridges`,
+//!   `affinity`: the optional capabilities.
+//! * [`doctor`]: checks whether this host can run guests.
 //!
 //! A guest is identified by boot id, pid and start time, and confirmed by `query-uuid` when its QMP
 //! connection opens. All in-memory state can be recovered: a new driver on the same data directory
-//! adopts every guest. The `storage` module manages images and volumes.
+//! adopts every guest. `novacron-storage` manages images and volumes.
 
 mod affinity;
 mod agent;
@@ -70,9 +70,9 @@ use cgroup::Cgroups;
 use guest::Guest;
 use log::Log;
 use novacron_driver::{
-    Affinity, Agent, BRIDGES_NEED, Bridges, Capabilities, Control, Freeze, GuestEvent, Handle,
+    Affinity, Agent, BRIDGES_NEED_ROOT, Bridges, Capabilities, Control, Freeze, GuestEvent, Handle,
     Hotplug, Hypervisor, Machine, Metrics, Migration, Observed, OnlineResize, PostCopy, Screen,
-    Serial, Snapshots, Stop, not_running, still_runs,
+    Serial, Snapshots, Stop, not_running, still_running,
 };
 use novacron_host::hardware::{self, Accelerator};
 use novacron_host::process::Process;
@@ -80,8 +80,9 @@ use novacron_network::{self as network, Links};
 use run_dir::{Marker, RunDir, io_failed};
 use vm_state::VmStateDir;
 
+/// The name of this driver in handles and node reports.
 pub const DRIVER: &str = "qemu";
-const POWERS: [&str; 11] = [
+const CAPABILITIES: [&str; 11] = [
     "control",
     "serial",
     "screen",
@@ -143,6 +144,7 @@ impl QemuConfig {
     }
 }
 
+/// The [`Hypervisor`] that runs each guest as a QEMU process.
 pub struct QemuHypervisor {
     shared: Arc<Shared>,
     capabilities: Capabilities,
@@ -170,9 +172,9 @@ struct Shared {
     stop: CancellationToken,
     guests: Mutex<BTreeMap<Uuid, Arc<Guest>>>,
     /// Exit reasons of the processes that exited while this driver was running.
-    ends: Mutex<BTreeMap<Uuid, String>>,
+    exit_reasons: Mutex<BTreeMap<Uuid, String>>,
     /// Per-guest locks that serialize start and destroy.
-    gates: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
+    guest_locks: Mutex<BTreeMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 impl QemuHypervisor {
@@ -186,16 +188,16 @@ impl QemuHypervisor {
             ));
         }
         let version = start::version(&config.binary).await?;
-        let (evident, evidence) = hardware::accelerator();
+        let (detected, detection_reason) = hardware::accelerator();
         let (accelerator, reason) = match config.accelerator {
-            Some(wanted) if wanted != evident => (wanted, "set in the configuration".to_owned()),
-            _ => (evident, evidence),
+            Some(wanted) if wanted != detected => (wanted, "set in the configuration".to_owned()),
+            _ => (detected, detection_reason),
         };
-        let cpu = cpu::offer(&config.binary, accelerator, &config.cpu_without).await;
+        let cpu = cpu::query_features(&config.binary, accelerator, &config.cpu_without).await;
         let runs = config.data_dir.join("run");
         std::fs::create_dir_all(&runs).map_err(|error| io_failed("create", &runs, &error))?;
         let root = rustix::process::geteuid().is_root();
-        let as_root = user::obstacle(config.own_users, &version).filter(|_| root);
+        let as_root = user::why_unavailable(config.own_users, &version).filter(|_| root);
         let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             accelerator,
@@ -208,12 +210,12 @@ impl QemuHypervisor {
             events: broadcast::channel(1024).0,
             stop: stop.clone(),
             guests: Mutex::default(),
-            ends: Mutex::default(),
-            gates: Mutex::default(),
+            exit_reasons: Mutex::default(),
+            guest_locks: Mutex::default(),
         });
         tokio::spawn(stop.clone().run_until_cancelled_owned(trim_logs(Arc::clone(&shared))));
         let bridges = shared.links.is_some().then_some(BRIDGES);
-        let faults = post_copy::is_allowed() && (!shared.own_users || user::handles_faults());
+        let faults = post_copy::is_allowed() && (!shared.own_users || user::can_use_userfaultfd());
         let post_copy = faults.then_some(POST_COPY);
         let capabilities = Capabilities {
             driver: DRIVER,
@@ -221,7 +223,7 @@ impl QemuHypervisor {
             accelerator: accelerator.as_str().to_owned(),
             reason,
             max_cpus: CPUS_MAX,
-            powers: POWERS.into_iter().chain(bridges).chain(post_copy).collect(),
+            optional: CAPABILITIES.into_iter().chain(bridges).chain(post_copy).collect(),
             lacks: vm_state::missing().chain((!tpm::is_installed()).then_some("tpm")).collect(),
             cpu: cpu.as_ref().ok().cloned(),
         };
@@ -240,7 +242,7 @@ impl QemuHypervisor {
             );
         }
         if self.shared.links.is_none() {
-            remarks.push(format!("{BRIDGES_NEED}: only user networks are available"));
+            remarks.push(format!("{BRIDGES_NEED_ROOT}: only user networks are available"));
         }
         if let Some(why) = &self.cpu_unknown {
             remarks.push(format!(
@@ -278,8 +280,8 @@ impl Hypervisor for QemuHypervisor {
     }
 
     async fn ensure(&self, machine: &Machine) -> Result<Handle> {
-        let gate = self.shared.gate(machine.uid);
-        let _turn = gate.lock().await;
+        let guest_lock = self.shared.guest_lock(machine.uid);
+        let _guard = guest_lock.lock().await;
         if let Some(guest) = self.shared.find(machine.uid)? {
             novacron_driver::same_epoch(&guest.handle, machine)?;
             guest.limit_all(&machine.drives).await?;
@@ -292,11 +294,11 @@ impl Hypervisor for QemuHypervisor {
         if let Some(guest) = self.shared.live(handle)? {
             match guest.observe().await {
                 // The process exited during the query.
-                Err(_) if guest.gone.is_cancelled() => {}
+                Err(_) if guest.exited.is_cancelled() => {}
                 observed => return observed,
             }
         }
-        let reason = self.shared.end_of(handle.uid, handle.boot_id == hardware::boot_id());
+        let reason = self.shared.exit_reason(handle.uid, handle.boot_id == hardware::boot_id());
         Ok(Observed::absent(reason))
     }
 
@@ -321,34 +323,34 @@ impl Hypervisor for QemuHypervisor {
     }
 
     async fn destroy(&self, handle: &Handle) -> Result<()> {
-        let gate = self.shared.gate(handle.uid);
-        let _turn = gate.lock().await;
+        let guest_lock = self.shared.guest_lock(handle.uid);
+        let _guard = guest_lock.lock().await;
         let Some(guest) = self.shared.live(handle)? else { return Ok(()) };
-        guest.end().await?;
+        guest.terminate().await?;
         guest.run.clear()
     }
 
     async fn inherit(&self, from: Uuid, to: Uuid) -> Result<()> {
-        let gate = self.shared.gate(to);
-        let _turn = gate.lock().await;
-        let keep = |uid| VmStateDir::new(&self.shared.config.data_dir, uid);
-        keep(to).inherit(&keep(from))
+        let guest_lock = self.shared.guest_lock(to);
+        let _guard = guest_lock.lock().await;
+        let state_dir = |uid| VmStateDir::new(&self.shared.config.data_dir, uid);
+        state_dir(to).inherit(&state_dir(from))
     }
 
     async fn forget(&self, uid: Uuid) -> Result<()> {
-        let gate = self.shared.gate(uid);
-        let _turn = gate.lock().await;
+        let guest_lock = self.shared.guest_lock(uid);
+        let _guard = guest_lock.lock().await;
         if self.shared.find(uid)?.is_some() {
-            return Err(still_runs(uid));
+            return Err(still_running(uid));
         }
         self.run_dir(uid).remove()?;
-        let keep = VmStateDir::new(&self.shared.config.data_dir, uid);
-        if keep.tpm_path().exists() {
-            tpm::end(&keep.tpm_path()).await?;
+        let state_dir = VmStateDir::new(&self.shared.config.data_dir, uid);
+        if state_dir.tpm_path().exists() {
+            tpm::stop(&state_dir.tpm_path()).await?;
         }
-        keep.remove()?;
-        lock(&self.shared.ends).remove(&uid);
-        lock(&self.shared.gates).remove(&uid);
+        state_dir.remove()?;
+        lock(&self.shared.exit_reasons).remove(&uid);
+        lock(&self.shared.guest_locks).remove(&uid);
         Ok(())
     }
 
@@ -403,7 +405,7 @@ impl Hypervisor for QemuHypervisor {
     }
 
     fn post_copy(&self) -> Option<&dyn PostCopy> {
-        self.capabilities.powers.contains(&POST_COPY).then_some(self)
+        self.capabilities.optional.contains(&POST_COPY).then_some(self)
     }
 
     fn bridges(&self) -> Option<&dyn Bridges> {
@@ -420,8 +422,8 @@ impl Shared {
         Log::new(run.path(), "serial", self.config.serial_history, self.largest_file)
     }
 
-    fn gate(&self, uid: Uuid) -> Arc<tokio::sync::Mutex<()>> {
-        Arc::clone(lock(&self.gates).entry(uid).or_default())
+    fn guest_lock(&self, uid: Uuid) -> Arc<tokio::sync::Mutex<()>> {
+        Arc::clone(lock(&self.guest_locks).entry(uid).or_default())
     }
 
     /// Returns the guest that matches this handle exactly, adopting it if needed.
@@ -439,7 +441,7 @@ impl Shared {
         }
         let process = self.process(handle.uid, handle.pid)?;
         let same = process.filter(|process| process.start_ticks == handle.start_ticks);
-        Ok(same.map(|process| self.take_over(&mut guests, handle.clone(), process)))
+        Ok(same.map(|process| self.adopt_orphan(&mut guests, handle.clone(), process)))
     }
 
     /// Returns the live guest of a VM, even if an earlier daemon started it.
@@ -456,12 +458,12 @@ impl Shared {
         let process = self.process(uid, pid)?.filter(|it| it.mentions(&uid.to_string()));
         Ok(process.map(|process| {
             let handle = handle_of(uid, epoch, &process);
-            self.take_over(&mut guests, handle, process)
+            self.adopt_orphan(&mut guests, handle, process)
         }))
     }
 
     /// Adopts a guest that an earlier daemon started and may not have moved into its cgroup.
-    fn take_over(
+    fn adopt_orphan(
         self: &Arc<Self>,
         guests: &mut BTreeMap<Uuid, Arc<Guest>>,
         handle: Handle,
@@ -469,21 +471,21 @@ impl Shared {
     ) -> Arc<Guest> {
         let guest = self.adopt(guests, handle, process);
         guest.thaw_if_marked(self.stop.clone());
-        self.admit(Arc::clone(&guest));
+        self.move_to_cgroup(Arc::clone(&guest));
         guest
     }
 
     /// Moves the guest into its own cgroup in the background.
-    fn admit(&self, guest: Arc<Guest>) {
+    fn move_to_cgroup(&self, guest: Arc<Guest>) {
         let cgroups = self.cgroups.clone();
         let (uid, pid) = (guest.handle.uid, guest.process.pid);
         let tpm = VmStateDir::new(&self.config.data_dir, uid).tpm_path();
         tokio::task::spawn_blocking(move || {
-            let lives = || !guest.gone.is_cancelled();
-            cgroups.admit(uid, pid, lives);
+            let is_alive = || !guest.exited.is_cancelled();
+            cgroups.add_process(uid, pid, is_alive);
             if tpm.exists() {
                 for pid in tpm::processes(&tpm) {
-                    cgroups.admit(uid, pid, lives);
+                    cgroups.add_process(uid, pid, is_alive);
                 }
             }
         });
@@ -508,25 +510,25 @@ impl Shared {
             handle,
             run,
             process,
-            line: serial::SerialHub::default(),
+            serial: serial::SerialHub::default(),
             qga: tokio::sync::Mutex::default(),
-            gone: CancellationToken::new(),
+            exited: CancellationToken::new(),
             events: self.events.clone(),
             link: tokio::sync::watch::channel(None).0,
             agent: Mutex::default(),
-            counting: Arc::default(),
+            stats_query: Arc::default(),
         });
         guests.insert(uid, Arc::clone(&guest));
-        guest.keep_linked(self.stop.clone());
-        let bury = reap(Arc::clone(self), Arc::clone(&guest));
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(bury));
+        guest.keep_connected(self.stop.clone());
+        let reaper = reap(Arc::clone(self), Arc::clone(&guest));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(reaper));
         guest
     }
 
     /// Returns why a VM's process exited, if known.
-    fn end_of(&self, uid: Uuid, same_boot: bool) -> Option<String> {
-        if let Some(end) = lock(&self.ends).get(&uid) {
-            return Some(end.clone());
+    fn exit_reason(&self, uid: Uuid, same_boot: bool) -> Option<String> {
+        if let Some(reason) = lock(&self.exit_reasons).get(&uid) {
+            return Some(reason.clone());
         }
         if !same_boot {
             return Some("the node was rebooted".to_owned());
@@ -534,7 +536,7 @@ impl Shared {
         // A clean shutdown clears the directory.
         let run = RunDir::new(&self.runs, uid);
         run.read_epoch().ok()??;
-        Some(failure::of_run(None, &qemu_output(&run, self.largest_file, QEMU_LOG_KEEP)))
+        Some(failure::exit_reason(None, &qemu_output(&run, self.largest_file, QEMU_LOG_KEEP)))
     }
 }
 
@@ -543,42 +545,42 @@ async fn reap(shared: Arc<Shared>, guest: Arc<Guest>) {
     let uid = guest.handle.uid;
     let ended = guest.process.ended().await;
     let output = qemu_output(&guest.run, shared.largest_file, 4096);
-    lock(&shared.ends).insert(uid, failure::of_run(ended.as_deref(), &output));
+    lock(&shared.exit_reasons).insert(uid, failure::exit_reason(ended.as_deref(), &output));
     let mut guests = lock(&shared.guests);
     if guests.get(&uid).is_some_and(|known| Arc::ptr_eq(known, &guest)) {
         guests.remove(&uid);
     }
     drop(guests);
     shared.cgroups.remove(uid);
-    guest.gone.cancel();
+    guest.exited.cancel();
     guest.emit("EXITED");
 }
 
 impl Guest {
     /// Asks QEMU to quit, then kills it. Returns once it has exited.
-    async fn end(&self) -> Result<()> {
+    async fn terminate(&self) -> Result<()> {
         let quit = async {
             let qmp = self.qmp_within(QUIT_TIMEOUT).await;
             if let Ok(qmp) = qmp {
                 // The connection may close before the response arrives.
                 let _ = qmp.call("quit", Value::Null).await;
-                self.gone.cancelled().await;
+                self.exited.cancelled().await;
             }
         };
         // Either side of an unfinished post-copy has nothing to flush, and may block forever on the
         // other side.
-        if !self.run.is_marked(Marker::Serving) && !self.run.is_marked(Marker::Partial) {
+        if !self.run.is_marked(Marker::PostCopySource) && !self.run.is_marked(Marker::Partial) {
             let _ = tokio::time::timeout(QUIT_TIMEOUT, quit).await;
         }
-        if self.gone.is_cancelled() {
+        if self.exited.is_cancelled() {
             return Ok(());
         }
         let killed = self.process.kill();
         killed.map_err(|error| {
             Error::internal(format!("process {} cannot be killed: {error}", self.handle.pid))
         })?;
-        let gone = tokio::time::timeout(KILL_TIMEOUT, self.gone.cancelled()).await;
-        gone.map_err(|_| {
+        let exited = tokio::time::timeout(KILL_TIMEOUT, self.exited.cancelled()).await;
+        exited.map_err(|_| {
             Error::new(
                 novacron_model::Code::Timeout,
                 format!("process {} of guest {} does not exit", self.handle.pid, self.handle.uid),

@@ -93,7 +93,7 @@ impl Log {
     }
 
     /// Prepends `before` to the retained log.
-    pub fn precede(&self, before: &[u8]) -> io::Result<()> {
+    pub fn prepend(&self, before: &[u8]) -> io::Result<()> {
         let kept = match fs::read(&self.kept) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             kept => kept.unwrap_or_default(),
@@ -148,8 +148,8 @@ pub(super) fn largest_file(dir: &Path) -> Option<u64> {
 /// Whether a file of the largest size really refuses to grow.
 fn bounds_appends(mut file: &File, largest: u64) -> bool {
     use io::Write;
-    let room = 1;
-    let shortened = largest.checked_sub(room).is_some_and(|size| file.set_len(size).is_ok());
+    let spare_bytes = 1;
+    let shortened = largest.checked_sub(spare_bytes).is_some_and(|size| file.set_len(size).is_ok());
     shortened && matches!(file.write(b"x"), Ok(1)) && !matches!(file.write(b"x"), Ok(1..))
 }
 
@@ -166,15 +166,15 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_ends_at_the_limit_with_no_daemon() {
+    fn log_size_is_bounded_without_daemon() {
         let dir = tempfile::tempdir().unwrap();
         let log = log(dir.path());
-        assert!(log.base > 0, "this file system has no largest file");
+        assert!(log.base > 0, "this file system has no maximum file size");
         let mut file = log.prepare().unwrap();
         let mut written = 0;
         while let Ok(n @ 1..) = file.write(&[b'x'; 1000]) {
             written += n as u64;
-            assert!(written <= MAX_BYTES * KEEP, "the flood goes on");
+            assert!(written <= MAX_BYTES * KEEP, "the log exceeds its limit");
         }
         assert_eq!(written, MAX_BYTES * KEEP);
         let blocks = std::os::unix::fs::MetadataExt::blocks(&file.metadata().unwrap());
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn trimming_keeps_the_newest_and_lets_the_writer_go_on() {
+    fn trim_keeps_newest_output_without_gaps() {
         let dir = tempfile::tempdir().unwrap();
         let log = log(dir.path());
         let mut file = log.prepare().unwrap();
@@ -216,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_largest_file_the_daemon_bounds_it() {
+    fn trim_bounds_log_without_file_size_limit() {
         let dir = tempfile::tempdir().unwrap();
         let log = Log::new(dir.path(), "serial", KEEP, None);
         let mut file = log.prepare().unwrap();

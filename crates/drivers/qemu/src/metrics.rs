@@ -1,4 +1,4 @@
-//! The `figures` capability: guest metrics from the process's `/proc` entries (proc(5)) and from
+//! The metrics capability: guest metrics from the process's `/proc` entries (proc(5)) and from
 //! QEMU's block statistics.
 //!
 //! Memory is that of the whole process: all guest pages ever touched, plus QEMU's overhead. Network
@@ -19,8 +19,8 @@ use super::guest::Guest;
 use novacron_driver::{Handle, Metrics};
 use novacron_host::metrics::ticks;
 
-/// QEMU answers within a millisecond, unless its disks hang.
-const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+/// QEMU responds within a millisecond, unless its disks hang.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[async_trait]
 impl Metrics for QemuHypervisor {
@@ -30,7 +30,7 @@ impl Metrics for QemuHypervisor {
         let read = |file: &str| fs::read_to_string(format!("/proc/{}/{file}", handle.pid));
         let (stat, statm) = (read("stat").unwrap_or_default(), read("statm").unwrap_or_default());
         // The pid may have been reused by now.
-        if guest.gone.is_cancelled() {
+        if guest.exited.is_cancelled() {
             return Ok(None);
         }
         let totals = Counters { cpu: cpu(&stat), memory: memory(&statm), disk, network: None };
@@ -41,18 +41,18 @@ impl Metrics for QemuHypervisor {
 impl Guest {
     /// Returns the I/O totals of all disks. At most one query is in flight at a time.
     async fn disk_totals(self: &Arc<Self>) -> Option<DiskCounters> {
-        let turn = Arc::clone(&self.counting).try_lock_owned().ok()?;
+        let guard = Arc::clone(&self.stats_query).try_lock_owned().ok()?;
         let guest = Arc::clone(self);
         // Use a separate task: cancelling a half-written command would corrupt the QMP connection.
-        let asked = tokio::spawn(async move {
-            let _turn = turn;
+        let query = tokio::spawn(async move {
+            let _guard = guard;
             tokio::select! {
-                () = guest.gone.cancelled() => None,
-                answer = guest.call("query-blockstats", Value::Null) => answer.ok(),
+                () = guest.exited.cancelled() => None,
+                response = guest.call("query-blockstats", Value::Null) => response.ok(),
             }
         });
-        let answer = tokio::time::timeout(ANSWERS_WITHIN, asked).await.ok()?.ok()??;
-        disks(&answer)
+        let response = tokio::time::timeout(QUERY_TIMEOUT, query).await.ok()?.ok()??;
+        disks(&response)
     }
 }
 
@@ -73,8 +73,8 @@ fn memory(statm: &str) -> Option<Bytes> {
 }
 
 /// Sums the statistics of all devices in a `query-blockstats` response.
-fn disks(answer: &Value) -> Option<DiskCounters> {
-    let sum = answer.as_array()?.iter().fold(DiskCounters::default(), |sum, device| {
+fn disks(response: &Value) -> Option<DiskCounters> {
+    let sum = response.as_array()?.iter().fold(DiskCounters::default(), |sum, device| {
         let count = |name: &str| device["stats"][name].as_u64().unwrap_or(0);
         DiskCounters {
             read: sum.read + count("rd_bytes"),
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_found_behind_any_name() {
+    fn cpu_time_is_parsed_for_any_process_name() {
         let stat = "7 (vm-a ) b) S 1 7 7 0 -1 4194560 1 0 0 0 150 50 0 0 20 0 4 0 4711 1 2 3";
         assert_eq!(cpu(stat), Some(ticks(200)));
         assert_eq!(cpu(""), None);
@@ -107,14 +107,14 @@ mod tests {
     }
 
     #[test]
-    fn all_disks_count_and_what_lies_below_them_does_not_count_twice() {
+    fn disk_counters_exclude_parent_nodes() {
         let stats = |read: u64, written: u64| json!({"rd_bytes": read, "rd_operations": 2, "wr_bytes": written, "wr_operations": 3});
-        let answer = json!([
+        let response = json!([
             {"node-name": "disk0", "stats": stats(100, 10), "parent": {"stats": stats(7, 7)}},
             {"node-name": "disk1", "stats": stats(200, 20)},
         ]);
         let sum = DiskCounters { read: 300, written: 30, reads: 4, writes: 6 };
-        assert_eq!(disks(&answer), Some(sum));
+        assert_eq!(disks(&response), Some(sum));
         assert_eq!(disks(&json!({})), None);
     }
 }

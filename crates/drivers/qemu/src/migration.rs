@@ -21,7 +21,7 @@ use super::guest::Guest;
 use super::mirror::Job;
 use super::run_dir::{Marker, io_failed};
 use super::{QemuHypervisor, oob_monitor};
-use novacron_driver::migration::halted_for_good;
+use novacron_driver::migration::post_copy_source_cannot_resume;
 use novacron_driver::{
     Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Streams, TransferState,
 };
@@ -37,28 +37,28 @@ const SHORT_PASSES: u64 = 5;
 const SAMPLES: u64 = 4096;
 /// Short sampling periods, in milliseconds. A high rate is measured again over a longer period,
 /// because the guest may be dirtying the same pages repeatedly.
-const GLANCES: [u64; 2] = [50, 200];
-const WATCH: Duration = Duration::from_secs(1);
+const SHORT_SAMPLES_MS: [u64; 2] = [50, 200];
+const LONG_SAMPLE: Duration = Duration::from_secs(1);
 const SAMPLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Sampling is unreliable for smaller guests; they are assumed to dirty all their memory.
 const SAMPLED_FROM: u64 = 128 << 20;
 
 #[async_trait]
 impl Migration for QemuHypervisor {
-    async fn changes(&self, handle: &Handle, little: Bytes) -> Result<Bytes> {
+    async fn measure_dirty_rate(&self, handle: &Handle, threshold: Bytes) -> Result<Bytes> {
         let guest = self.guest(handle)?;
         let size = guest.call("query-memory-size-summary", Value::Null).await?;
         let size = size["base-memory"].as_u64().unwrap_or(0);
         if size < SAMPLED_FROM {
             return Ok(Bytes(size));
         }
-        for glance in GLANCES.map(Duration::from_millis) {
-            let changes = guest.measure_dirty_rate_within(glance).await?;
-            if changes <= little {
-                return Ok(changes);
+        for period in SHORT_SAMPLES_MS.map(Duration::from_millis) {
+            let dirty_rate = guest.measure_dirty_rate_within(period).await?;
+            if dirty_rate <= threshold {
+                return Ok(dirty_rate);
             }
         }
-        guest.measure_dirty_rate_within(WATCH).await
+        guest.measure_dirty_rate_within(LONG_SAMPLE).await
     }
 
     async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
@@ -69,37 +69,37 @@ impl Migration for QemuHypervisor {
         self.guest(handle)?.export_disk(path).await
     }
 
-    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams> {
+    async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {
         let guest = self.guest(handle)?;
         guest.check_as_started()?;
-        guest.run.mark_sending(sending.id, true)?;
+        guest.run.mark_sending(params.id, true)?;
         let mirrors = guest.mirrors().await?;
         guest.keep_in_sync(&mirrors).await;
         let with_disks = !mirrors.is_empty();
         let capabilities = [
             ("return-path", true),
-            ("auto-converge", sending.slow_down),
+            ("auto-converge", params.auto_converge),
             ("pause-before-switchover", with_disks),
             // The bitmaps of shared disks are handed over inside the disk files.
             ("dirty-bitmaps", with_disks),
         ];
-        let bandwidth = sending.bandwidth.map_or(BANDWIDTH, |most| most.0.min(BANDWIDTH));
+        let bandwidth = params.bandwidth.map_or(BANDWIDTH, |limit| limit.0.min(BANDWIDTH));
         let limits = json!({
-            "downtime-limit": millis(sending.pause),
+            "downtime-limit": millis(params.downtime),
             "max-bandwidth": bandwidth,
             "max-postcopy-bandwidth": bandwidth,
         });
-        guest.set(sending.method, &capabilities, limits).await?;
+        guest.configure_migration(params.method, &capabilities, limits).await?;
         let streams = guest.migrate(false).await?;
-        guest.run.mark_sending(sending.id, false)?;
-        let accompanied = guest.drive_migration(sending.longest_pause, with_disks);
-        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(accompanied));
+        guest.run.mark_sending(params.id, false)?;
+        let drive = guest.drive_migration(params.max_downtime, with_disks);
+        tokio::spawn(self.shared.stop.clone().run_until_cancelled_owned(drive));
         Ok(streams)
     }
 
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
         let guest = self.guest(handle)?;
-        guest.set(method, &[("late-block-activate", true)], json!({})).await?;
+        guest.configure_migration(method, &[("late-block-activate", true)], json!({})).await?;
         if method.post_copy {
             guest.run.mark(Marker::Partial)?;
             oob_monitor::open(&guest.run)?;
@@ -122,8 +122,8 @@ impl Migration for QemuHypervisor {
         Ok(Box::new(stream))
     }
 
-    async fn split(&self, handle: &Handle) -> Result<()> {
-        self.guest(handle)?.split().await
+    async fn start_post_copy(&self, handle: &Handle) -> Result<()> {
+        self.guest(handle)?.start_post_copy().await
     }
 
     async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams> {
@@ -132,14 +132,14 @@ impl Migration for QemuHypervisor {
 
     async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         let guest = self.guest(handle)?;
-        if guest.run.is_marked(Marker::Serving) {
-            return Err(halted_for_good(handle));
+        if guest.run.is_marked(Marker::PostCopySource) {
+            return Err(post_copy_source_cannot_resume(handle));
         }
-        let asked = Instant::now();
+        let start_time = Instant::now();
         loop {
-            let told = guest.call("query-migrate", Value::Null).await?;
+            let info = guest.call("query-migrate", Value::Null).await?;
             let run_state = guest.run_state().await?;
-            if !is_active(&told, &run_state) {
+            if !is_active(&info, &run_state) {
                 guest.drop_mirrors().await?;
                 if run_state == "postmigrate" {
                     guest.call("cont", Value::Null).await?;
@@ -150,7 +150,7 @@ impl Migration for QemuHypervisor {
                 }
                 return Ok(());
             }
-            if asked.elapsed() > CANCEL_TIMEOUT {
+            if start_time.elapsed() > CANCEL_TIMEOUT {
                 let message = format!("guest {} is still being migrated", handle.uid);
                 return Err(Error::new(Code::Timeout, message));
             }
@@ -176,8 +176,8 @@ impl Guest {
     }
 
     /// Drives a transfer to completion. A memory-only transfer also completes without this task.
-    async fn drive_migration(self: Arc<Self>, longest_pause: Duration, with_disks: bool) {
-        let Err(error) = self.try_drive_migration(longest_pause).await else { return };
+    async fn drive_migration(self: Arc<Self>, max_downtime: Duration, with_disks: bool) {
+        let Err(error) = self.try_drive_migration(max_downtime).await else { return };
         if !with_disks {
             return;
         }
@@ -187,13 +187,13 @@ impl Guest {
         }
     }
 
-    async fn try_drive_migration(&self, longest_pause: Duration) -> Result<()> {
+    async fn try_drive_migration(&self, max_downtime: Duration) -> Result<()> {
         let mut events = self.events.subscribe();
-        let mut pauses_shortly = true;
+        let mut uses_short_downtime = true;
         loop {
-            let told = self.call("query-migrate", Value::Null).await?;
-            let passes = told["ram"]["dirty-sync-count"].as_u64().unwrap_or(0);
-            match told["status"].as_str() {
+            let info = self.call("query-migrate", Value::Null).await?;
+            let passes = info["ram"]["dirty-sync-count"].as_u64().unwrap_or(0);
+            match info["status"].as_str() {
                 Some("pre-switchover") => {
                     // The disks must be consistent with the last of the memory.
                     self.complete_mirrors().await?;
@@ -203,10 +203,10 @@ impl Guest {
                 None | Some("none" | "completed" | "failed" | "cancelled") => return Ok(()),
                 Some(status) if status.starts_with("postcopy") => return Ok(()),
                 // The dirty rate is higher than was measured.
-                Some(_) if pauses_shortly && passes > SHORT_PASSES => {
-                    let limit = json!({"downtime-limit": millis(longest_pause)});
+                Some(_) if uses_short_downtime && passes > SHORT_PASSES => {
+                    let limit = json!({"downtime-limit": millis(max_downtime)});
                     self.call("migrate-set-parameters", limit).await?;
-                    pauses_shortly = false;
+                    uses_short_downtime = false;
                 }
                 // An event signals the next step; the timeout covers a missed event.
                 Some(_) => drop(timeout(POLL_INTERVAL * 10, events.recv()).await),
@@ -225,12 +225,12 @@ impl Guest {
             let whole = json!({"calc-time": 1, "sample-pages": SAMPLES});
             let _ = self.call("calc-dirty-rate", whole).await;
         }
-        let asked = Instant::now();
+        let start_time = Instant::now();
         sleep(time).await;
-        while asked.elapsed() < SAMPLE_TIMEOUT {
-            let told = self.call("query-dirty-rate", Value::Null).await?;
+        while start_time.elapsed() < SAMPLE_TIMEOUT {
+            let info = self.call("query-dirty-rate", Value::Null).await?;
             if let (Some("measured"), Some(mebibytes)) =
-                (told["status"].as_str(), told["dirty-rate"].as_u64())
+                (info["status"].as_str(), info["dirty-rate"].as_u64())
             {
                 return Ok(Bytes::mib(mebibytes));
             }
@@ -241,7 +241,7 @@ impl Guest {
 
     /// Fails if disks were hotplugged, because source and target need the same device layout.
     pub(super) fn check_as_started(&self) -> Result<()> {
-        if self.run.is_marked(Marker::Rebuilt) {
+        if self.run.is_marked(Marker::DisksChanged) {
             let message = "the guest's disks have changed since it was started";
             return Err(Error::unsupported(message).hint("restart the VM, then migrate it"));
         }
@@ -250,7 +250,7 @@ impl Guest {
 
     /// Sets every option of the method, because QEMU retains those of an earlier incoming
     /// migration.
-    async fn set(
+    async fn configure_migration(
         &self,
         method: MigrationMethod,
         more: &[(&str, bool)],
@@ -263,8 +263,8 @@ impl Guest {
             // Pages that the guest is blocked on must not queue behind the background transfer.
             ("postcopy-preempt", method.post_copy),
         ];
-        let each = |(name, on): &(&str, bool)| json!({"capability": name, "state": on});
-        let capabilities: Vec<Value> = own.iter().chain(more).map(each).collect();
+        let to_json = |(name, on): &(&str, bool)| json!({"capability": name, "state": on});
+        let capabilities: Vec<Value> = own.iter().chain(more).map(to_json).collect();
         self.call("migrate-set-capabilities", json!({"capabilities": capabilities})).await?;
         parameters["multifd-channels"] = method.channels.max(1).into();
         parameters["multifd-compression"] = if method.compressed { "zstd" } else { "none" }.into();
@@ -276,10 +276,10 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Whether a migration is active. `told` must be queried before `run_state`: the guest reaches its
+/// Whether a migration is active. `info` must be queried before `run_state`: the guest reaches its
 /// final run state shortly after the transfer completes.
-fn is_active(told: &Value, run_state: &str) -> bool {
-    match told["status"].as_str() {
+fn is_active(info: &Value, run_state: &str) -> bool {
+    match info["status"].as_str() {
         None | Some("none" | "failed" | "cancelled") => false,
         Some("completed") => run_state == "finish-migrate",
         Some(_) => true,
@@ -288,26 +288,26 @@ fn is_active(told: &Value, run_state: &str) -> bool {
 
 /// Computes migration progress from `query-migrate` and the disk mirror jobs. Pure.
 pub(super) fn transfer(
-    (id, yet): (Uuid, bool),
-    told: &Value,
+    (id, pending): (Uuid, bool),
+    info: &Value,
     run_state: &str,
     mirrors: &[Job],
 ) -> MigrationProgress {
     let number = |value: &Value| value.as_u64().unwrap_or(0);
     let sum = |bytes: fn(&Job) -> Bytes| Bytes(mirrors.iter().map(|job| bytes(job).0).sum());
-    let lost = mirrors.iter().find_map(|job| job.error.as_ref());
-    let state = match told["status"].as_str() {
+    let mirror_error = mirrors.iter().find_map(|job| job.error.as_ref());
+    let state = match info["status"].as_str() {
         Some(status) if status.starts_with("postcopy") => {
             TransferState::PostCopy { broken: status == "postcopy-paused" }
         }
-        _ if let Some(why) = lost => {
+        _ if let Some(why) = mirror_error => {
             TransferState::Failed(format!("a disk could not be copied: {why}"))
         }
-        _ if is_active(told, run_state) => TransferState::Active,
+        _ if is_active(info, run_state) => TransferState::Active,
         Some("completed") if run_state == "postmigrate" => TransferState::Done,
-        _ if yet => TransferState::Disks { alike: mirrors.iter().all(|job| job.ready) },
+        _ if pending => TransferState::Disks { in_sync: mirrors.iter().all(|job| job.ready) },
         _ => {
-            let why = told["error-desc"].as_str().unwrap_or("the transfer was interrupted");
+            let why = info["error-desc"].as_str().unwrap_or("the transfer was interrupted");
             TransferState::Failed(why.to_owned())
         }
     };
@@ -317,10 +317,10 @@ pub(super) fn transfer(
             (Passage { bytes, ..Passage::default() }, Bytes(total.0.saturating_sub(bytes.0)));
         return MigrationProgress { id, state, passage, left, mirrors: mirrors.len() };
     }
-    let ram = &told["ram"];
+    let ram = &info["ram"];
     let passage = Passage {
-        total_ms: number(&told["total-time"]),
-        downtime_ms: number(&told["downtime"]),
+        total_ms: number(&info["total-time"]),
+        downtime_ms: number(&info["downtime"]),
         bytes: Bytes(number(&ram["transferred"])),
         passes: number(&ram["dirty-sync-count"]),
     };
@@ -342,7 +342,7 @@ mod tests {
     }
 
     #[test]
-    fn disks_are_alike_before_memory_goes() {
+    fn disks_sync_before_memory_transfer() {
         let job = |status: &str, error: Option<&str>| {
             Job::of(&json!({"id": "mirror-disk0", "status": status, "error": error}))
         };
@@ -352,8 +352,8 @@ mod tests {
         };
         let [copying, ready] = ["running", "ready"].map(|status| job(status, None));
         let jobs = [ready, copying];
-        assert_eq!(state("cancelled", &jobs), TransferState::Disks { alike: false });
-        assert_eq!(state("completed", &jobs[..1]), TransferState::Disks { alike: true });
+        assert_eq!(state("cancelled", &jobs), TransferState::Disks { in_sync: false });
+        assert_eq!(state("completed", &jobs[..1]), TransferState::Disks { in_sync: true });
         assert_eq!(state("active", &jobs[..1]), TransferState::Active);
         let full = [job("concluded", Some("No space left on device"))];
         for status in ["none", "active"] {
@@ -362,15 +362,15 @@ mod tests {
     }
 
     #[test]
-    fn a_guest_is_sent_only_when_it_cannot_go_on_by_itself() {
+    fn transfer_is_done_only_in_postmigrate_state() {
         assert_eq!(state("active", "running"), TransferState::Active);
         assert_eq!(state("device", "finish-migrate"), TransferState::Active);
-        assert_eq!(state("completed", "finish-migrate"), TransferState::Active, "not quite");
+        assert_eq!(state("completed", "finish-migrate"), TransferState::Active, "not finished yet");
         assert_eq!(state("completed", "postmigrate"), TransferState::Done);
-        for taken_back in ["running", "paused"] {
-            assert!(matches!(state("completed", taken_back), TransferState::Failed(_)));
+        for rolled_back in ["running", "paused"] {
+            assert!(matches!(state("completed", rolled_back), TransferState::Failed(_)));
         }
         assert!(matches!(state("cancelled", "running"), TransferState::Failed(_)));
-        assert!(matches!(state("none", "running"), TransferState::Failed(_)), "never begun");
+        assert!(matches!(state("none", "running"), TransferState::Failed(_)), "never started");
     }
 }

@@ -3,7 +3,7 @@
 //! ```text
 //!  source  mirror: NBD client ─ mirror job ─ ready … guest pauses ─▶ job ends ─▶ last memory
 //!                       │
-//!  target  lend:   NBD server for the disk … … … … … … … … … … … … … closed ─▶ guest runs
+//!  target  export: NBD server for the disk … … … … … … … … … … … … … closed ─▶ guest runs
 //! ```
 //!
 //! During the initial copy, the guest writes at full speed. After that, each write goes to both
@@ -34,7 +34,7 @@ const LAST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(20);
 pub(super) struct Job {
     id: String,
     pub ready: bool,
-    over: bool,
+    concluded: bool,
     pub done: Bytes,
     pub total: Bytes,
     /// The error, if the job failed.
@@ -47,18 +47,19 @@ impl Guest {
     pub(super) async fn mirror(self: &Arc<Self>, id: Uuid, path: &Path) -> Result<Mirror> {
         self.check_as_started()?;
         self.run.mark_sending(id, true)?;
-        let node = self.disk_over(path).await?;
-        let (line, socket) = self.give_socket("mirror").await?;
+        let node = self.disk_backed_by(path).await?;
+        let (stream, socket) = self.pass_socket_pair("mirror").await?;
         let guest = Arc::clone(self);
-        let begun = async move { guest.begin_mirror(&node, &socket).await };
-        Ok(Mirror { line: Box::new(line), begun: begun.boxed() })
+        let started = async move { guest.begin_mirror(&node, &socket).await };
+        Ok(Mirror { stream: Box::new(stream), started: started.boxed() })
     }
 
     async fn begin_mirror(&self, node: &str, socket: &str) -> Result<()> {
         let name = format!("{MIRROR}{node}");
         let server = json!({"type": "fd", "str": socket});
-        let there = json!({"driver": "nbd", "node-name": name, "server": server, "export": node});
-        self.call_on_socket(socket, "blockdev-add", there).await?;
+        let nbd_node =
+            json!({"driver": "nbd", "node-name": name, "server": server, "export": node});
+        self.call_on_socket(socket, "blockdev-add", nbd_node).await?;
         // Copy only the top layer: the target has the same backing image, if there is one.
         let job = json!({
             "job-id": name, "device": node, "target": name, "sync": "top", "auto-dismiss": false,
@@ -88,13 +89,13 @@ impl Guest {
             // Cancelling a ready job completes it once both sides are in sync and flushed.
             self.call("block-job-cancel", json!({"device": job.id})).await?;
         }
-        self.await_mirrors(|job| job.over).await?;
+        self.await_mirrors(|job| job.concluded).await?;
         self.drop_mirrors().await
     }
 
     /// Waits for the last writes of a paused guest to be mirrored.
     pub(super) async fn await_mirrors(&self, reached: fn(&Job) -> bool) -> Result<()> {
-        let asked = Instant::now();
+        let start_time = Instant::now();
         loop {
             let jobs = self.mirrors().await?;
             if let Some(why) = jobs.iter().find_map(|job| job.error.clone()) {
@@ -103,7 +104,7 @@ impl Guest {
             if jobs.iter().all(reached) {
                 return Ok(());
             }
-            if asked.elapsed() > LAST_TIMEOUT {
+            if start_time.elapsed() > LAST_TIMEOUT {
                 return Err(Error::new(Code::Timeout, "timed out mirroring the last writes"));
             }
             sleep(POLL_INTERVAL / 10).await;
@@ -112,18 +113,18 @@ impl Guest {
 
     /// Cancels and removes all mirror jobs, in any state.
     pub(super) async fn drop_mirrors(&self) -> Result<()> {
-        let asked = Instant::now();
+        let start_time = Instant::now();
         loop {
             let jobs = self.mirrors().await?;
             for job in &jobs {
-                let verb = if job.over { "job-dismiss" } else { "job-cancel" };
+                let verb = if job.concluded { "job-dismiss" } else { "job-cancel" };
                 // The job may have changed state in the meantime.
                 let _ = self.call(verb, json!({"id": job.id})).await;
             }
-            if jobs.iter().all(|job| job.over) {
+            if jobs.iter().all(|job| job.concluded) {
                 break;
             }
-            if asked.elapsed() > CANCEL_TIMEOUT {
+            if start_time.elapsed() > CANCEL_TIMEOUT {
                 let message = format!("disks of guest {} are still being copied", self.handle.uid);
                 return Err(Error::new(Code::Timeout, message));
             }
@@ -138,7 +139,7 @@ impl Guest {
     }
 
     pub(super) async fn export_disk(&self, path: &Path) -> Result<Box<dyn Duplex>> {
-        let node = self.disk_over(path).await?;
+        let node = self.disk_backed_by(path).await?;
         if !self.run.has(DISKS) {
             let socket = self.run.listen(DISKS)?;
             let name = self.pass_socket("disks", socket.as_fd()).await?;
@@ -149,10 +150,10 @@ impl Guest {
             "type": "nbd", "id": node, "node-name": node, "name": node, "writable": true,
         });
         self.call("block-export-add", export).await?;
-        let line = self.run.connect(DISKS).await.map_err(|error| {
+        let stream = self.run.connect(DISKS).await.map_err(|error| {
             Error::unavailable(format!("cannot connect to QEMU's disk export: {error}"))
         })?;
-        Ok(Box::new(line))
+        Ok(Box::new(stream))
     }
 
     /// Stops the NBD server, so that only the guest writes to its disks.
@@ -167,29 +168,29 @@ impl Guest {
         }
     }
 
-    async fn disk_over(&self, path: &Path) -> Result<String> {
+    async fn disk_backed_by(&self, path: &Path) -> Result<String> {
         let missing =
             || Error::conflict(format!("guest {} has no disk {}", self.handle.uid, path.display()));
         self.node_at(path).await?.ok_or_else(missing)
     }
 }
 
-fn job(told: &Value) -> Option<Job> {
-    let id = told["id"].as_str().filter(|id| id.starts_with(MIRROR))?.to_owned();
-    let (status, number) = (told["status"].as_str(), |name: &str| told[name].as_u64().unwrap_or(0));
+fn job(info: &Value) -> Option<Job> {
+    let id = info["id"].as_str().filter(|id| id.starts_with(MIRROR))?.to_owned();
+    let (status, number) = (info["status"].as_str(), |name: &str| info[name].as_u64().unwrap_or(0));
     Some(Job {
         id,
         ready: status == Some("ready"),
-        over: status == Some("concluded"),
+        concluded: status == Some("concluded"),
         done: Bytes(number("current-progress")),
         total: Bytes(number("total-progress")),
-        error: told["error"].as_str().map(str::to_owned),
+        error: info["error"].as_str().map(str::to_owned),
     })
 }
 
 #[cfg(test)]
 impl Job {
-    pub(super) fn of(told: &Value) -> Self {
-        job(told).unwrap()
+    pub(super) fn of(info: &Value) -> Self {
+        job(info).unwrap()
     }
 }

@@ -29,17 +29,17 @@ pub(super) fn make(run: &RunDir) -> Result<()> {
 
 /// Enables out-of-band commands. Call it while the main thread still responds.
 pub(super) fn open(run: &RunDir) -> Result<()> {
-    say(run, &json!({"execute": "qmp_capabilities", "arguments": {"enable": ["oob"]}}))
+    write_command(run, &json!({"execute": "qmp_capabilities", "arguments": {"enable": ["oob"]}}))
 }
 
-pub(super) fn order(run: &RunDir, command: &str, arguments: &Value) -> Result<()> {
-    say(run, &json!({"exec-oob": command, "arguments": arguments}))
+pub(super) fn exec_oob(run: &RunDir, command: &str, arguments: &Value) -> Result<()> {
+    write_command(run, &json!({"exec-oob": command, "arguments": arguments}))
 }
 
 /// Writes a command. A line this short is written atomically.
-fn say(run: &RunDir, line: &Value) -> Result<()> {
+fn write_command(run: &RunDir, line: &Value) -> Result<()> {
     let path = run.path().join(FILES[0]);
     let fifo = File::options().write(true).custom_flags(libc::O_NONBLOCK).open(&path);
-    let said = fifo.and_then(|mut fifo| fifo.write_all(format!("{line}\n").as_bytes()));
-    said.map_err(|error| io_failed("write to", &path, &error))
+    let written = fifo.and_then(|mut fifo| fifo.write_all(format!("{line}\n").as_bytes()));
+    written.map_err(|error| io_failed("write to", &path, &error))
 }

@@ -21,7 +21,7 @@ use super::{QemuHypervisor, oob_monitor};
 use novacron_driver::{Handle, Observed, Phase, PostCopy, Streams};
 
 /// A process that takes longer than this to respond is assumed to be blocked on a page.
-const ANSWER: Duration = Duration::from_secs(1);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Whether this daemon's processes may use userfaultfd, by either method that QEMU tries: the
 /// system call or the device.
@@ -40,15 +40,15 @@ impl PostCopy for QemuHypervisor {
     async fn recover_post_copy(&self, handle: &Handle) -> Result<()> {
         let run = &self.guest(handle)?.run;
         run.remove_socket(run.memory())?;
-        oob_monitor::order(run, "migrate-recover", &json!({"uri": run.memory_uri()}))?;
+        oob_monitor::exec_oob(run, "migrate-recover", &json!({"uri": run.memory_uri()}))?;
         let listens = async {
             while !run.has(run.memory()) {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        let deaf =
+        let not_listening =
             |_| Error::unavailable(format!("guest {} is not listening for a stream", handle.uid));
-        timeout(ANSWER, listens).await.map_err(deaf)
+        timeout(RESPONSE_TIMEOUT, listens).await.map_err(not_listening)
     }
 }
 
@@ -56,19 +56,19 @@ impl Guest {
     /// Switches to post-copy. The guest is paused here, not by QEMU's post-copy code: if the stream
     /// breaks after its last byte, QEMU 10.0 resumes a guest that it paused itself, even though the
     /// target is running.
-    pub(super) async fn split(&self) -> Result<()> {
+    pub(super) async fn start_post_copy(&self) -> Result<()> {
         let ran = self.run_state().await? == "running";
         self.call("stop", Value::Null).await?;
         // Sync the disks first, while a disk failure can still abort the migration safely.
-        let alike = self.await_mirrors(|job| job.done >= job.total).await;
-        let told = self.call("query-migrate", Value::Null).await?;
+        let in_sync = self.await_mirrors(|job| job.done >= job.total).await;
+        let info = self.call("query-migrate", Value::Null).await?;
         if self.run_state().await? != "paused" {
             // QEMU has already reached the final pre-copy pass.
             return Ok(());
         }
-        let marked = match told["status"].as_str() {
+        let marked = match info["status"].as_str() {
             Some("setup" | "active") => {
-                alike.and_then(|()| self.run.mark(Marker::Serving)).map(|()| true)
+                in_sync.and_then(|()| self.run.mark(Marker::PostCopySource)).map(|()| true)
             }
             _ => Ok(false),
         };
@@ -81,9 +81,9 @@ impl Guest {
     }
 
     pub(super) async fn resume_post_copy(&self) -> Result<Streams> {
-        let (streams, asked) = (self.migrate(true).await?, Instant::now());
+        let (streams, start_time) = (self.migrate(true).await?, Instant::now());
         // Before 9.1, QEMU reports the streams as broken until it has opened the first one.
-        while asked.elapsed() < ANSWER
+        while start_time.elapsed() < RESPONSE_TIMEOUT
             && self.call("query-migrate", Value::Null).await?["status"] == "postcopy-paused"
         {
             sleep(POLL_INTERVAL).await;
@@ -92,17 +92,17 @@ impl Guest {
     }
 
     pub(super) async fn observe_partial(self: &Arc<Self>) -> Result<Observed> {
-        let asked = async {
+        let query = async {
             // The run state is `running` even when the source is lost.
             let partial = self.call("query-migrate", Value::Null).await?["status"] != "completed";
-            let observed = Observed { partial, ..self.ask().await? };
+            let observed = Observed { partial, ..self.query_state().await? };
             if !partial {
                 self.run.remove_mark(Marker::Partial);
             }
             Ok(observed)
         };
-        timeout(ANSWER, asked).await.unwrap_or_else(|_| {
-            let (phase, started) = (Phase::Arriving, self.run.started());
+        timeout(RESPONSE_TIMEOUT, query).await.unwrap_or_else(|_| {
+            let (phase, started) = (Phase::Incoming, self.run.started());
             Ok(Observed {
                 phase,
                 started,

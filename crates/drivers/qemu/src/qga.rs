@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::qmp::take_line;
 
-/// An agent that runs answers a sync in milliseconds.
+/// A running agent responds to a sync within milliseconds.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// The agent keeps up to 16 MiB each of stdout and stderr, which base64 and JSON expand.
@@ -22,8 +22,8 @@ const LINE_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum QgaError {
-    #[error("the guest agent does not answer")]
-    Silent,
+    #[error("the guest agent is not responding")]
+    NoResponse,
     #[error("the guest agent does not support {0}")]
     Unknown(String),
     #[error("{0}")]
@@ -33,41 +33,41 @@ pub(super) enum QgaError {
 pub(super) struct Qga {
     stream: UnixStream,
     buffer: BytesMut,
-    sync_patience: Duration,
+    sync_timeout: Duration,
 }
 
 impl Qga {
     pub fn new(stream: UnixStream) -> Self {
-        Self { stream, buffer: BytesMut::new(), sync_patience: SYNC_TIMEOUT }
+        Self { stream, buffer: BytesMut::new(), sync_timeout: SYNC_TIMEOUT }
     }
 
     /// Synchronizes with the agent on where the next response starts.
     pub async fn sync(&mut self) -> Result<(), QgaError> {
         let number = number();
-        let patience = self.sync_patience;
+        let time_limit = self.sync_timeout;
         let command = json!({"execute": "guest-sync-delimited", "arguments": {"id": number}});
         // The 0xFF byte makes the agent discard a partial command.
         let line = [b"\xff", command.to_string().as_bytes(), b"\n"].concat();
         let exchange = async {
-            self.stream.write_all(&line).await.map_err(|_| QgaError::Silent)?;
+            self.stream.write_all(&line).await.map_err(|_| QgaError::NoResponse)?;
             loop {
                 let line = self.line().await?;
                 let Some(mark) = line.iter().rposition(|byte| *byte == 0xff) else { continue };
-                let answer: Value = serde_json::from_slice(&line[mark + 1..]).unwrap_or_default();
-                if answer["return"] == number {
+                let response: Value = serde_json::from_slice(&line[mark + 1..]).unwrap_or_default();
+                if response["return"] == number {
                     return Ok(());
                 }
             }
         };
-        tokio::time::timeout(patience, exchange).await.unwrap_or(Err(QgaError::Silent))
+        tokio::time::timeout(time_limit, exchange).await.unwrap_or(Err(QgaError::NoResponse))
     }
 
-    /// Runs a command. Call [`Self::sync`] first. After a `Silent` error the connection is
+    /// Runs a command. Call [`Self::sync`] first. After a `NoResponse` error the connection is
     /// unusable.
     pub async fn call(&mut self, command: &str, arguments: Value) -> Result<Value, QgaError> {
         self.send(command, arguments).await?;
-        let answer = tokio::time::timeout(CALL_TIMEOUT, self.line());
-        let line = answer.await.unwrap_or(Err(QgaError::Silent))?;
+        let response = tokio::time::timeout(CALL_TIMEOUT, self.line());
+        let line = response.await.unwrap_or(Err(QgaError::NoResponse))?;
         read_response(command, &line)
     }
 
@@ -81,7 +81,7 @@ impl Qga {
         let written = tokio::time::timeout(CALL_TIMEOUT, self.stream.write_all(line.as_bytes()));
         match written.await {
             Ok(Ok(())) => Ok(()),
-            _ => Err(QgaError::Silent),
+            _ => Err(QgaError::NoResponse),
         }
     }
 
@@ -91,11 +91,11 @@ impl Qga {
                 return Ok(line);
             }
             if self.buffer.len() > LINE_MAX {
-                return Err(QgaError::Silent);
+                return Err(QgaError::NoResponse);
             }
             match self.stream.read_buf(&mut self.buffer).await {
                 Ok(1..) => {}
-                _ => return Err(QgaError::Silent),
+                _ => return Err(QgaError::NoResponse),
             }
         }
     }
@@ -109,7 +109,7 @@ fn number() -> u64 {
 
 fn read_response(command: &str, line: &[u8]) -> Result<Value, QgaError> {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(line) else {
-        return Err(QgaError::Silent);
+        return Err(QgaError::NoResponse);
     };
     if let Some(value) = fields.remove("return") {
         return Ok(value);

@@ -32,8 +32,8 @@ const LINE_MAX: usize = 16 << 20;
 pub(super) enum QmpError {
     #[error("QEMU closed its control channel")]
     Closed,
-    #[error("QEMU did not answer {command} within {} s", patience.as_secs())]
-    Timeout { command: String, patience: Duration },
+    #[error("QEMU did not respond to {command} within {} s", time_limit.as_secs())]
+    Timeout { command: String, time_limit: Duration },
     #[error("QEMU refused {command}: {text}")]
     Refused { command: String, text: String },
 }
@@ -49,7 +49,7 @@ pub(super) struct Qmp {
     next_id: AtomicU64,
     closed: CancellationToken,
     reader: AbortHandle,
-    patience: Duration,
+    time_limit: Duration,
 }
 
 impl Drop for Qmp {
@@ -63,7 +63,7 @@ impl Qmp {
     pub async fn connect(
         stream: UnixStream,
     ) -> Result<(Self, broadcast::Receiver<Event>), QmpError> {
-        let patience = CALL_TIMEOUT;
+        let time_limit = CALL_TIMEOUT;
         let stream = Arc::new(stream);
         let pending = Arc::new(Pending::default());
         let closed = CancellationToken::new();
@@ -87,9 +87,9 @@ impl Qmp {
             next_id: AtomicU64::new(1),
             closed,
             reader: task.abort_handle(),
-            patience,
+            time_limit,
         };
-        match tokio::time::timeout(patience, greeted).await {
+        match tokio::time::timeout(time_limit, greeted).await {
             Ok(Ok(())) => {}
             Ok(Err(_)) => return Err(QmpError::Closed),
             Err(_) => return Err(qmp.timeout("a connection")),
@@ -124,9 +124,9 @@ impl Qmp {
         fd: Option<BorrowedFd<'_>>,
     ) -> Result<Value, QmpError> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        let (answer, answered) = oneshot::channel();
-        lock(&self.pending).insert(id, answer);
-        let _forget = Forget { pending: &self.pending, id };
+        let (response, response_rx) = oneshot::channel();
+        lock(&self.pending).insert(id, response);
+        let _pending_guard = PendingGuard { pending: &self.pending, id };
         let mut line = json!({"execute": command, "id": id});
         if !arguments.is_null() {
             line["arguments"] = arguments;
@@ -135,11 +135,11 @@ impl Qmp {
         let exchange = async {
             self.send(line.as_bytes(), fd).await.map_err(|_| QmpError::Closed)?;
             tokio::select! {
-                answer = answered => answer.map_err(|_| QmpError::Closed),
+                response = response_rx => response.map_err(|_| QmpError::Closed),
                 () = self.closed.cancelled() => Err(QmpError::Closed),
             }
         };
-        match tokio::time::timeout(self.patience, exchange).await {
+        match tokio::time::timeout(self.time_limit, exchange).await {
             Err(_) => Err(self.timeout(command)),
             Ok(Err(error)) => Err(error),
             Ok(Ok(Ok(value))) => Ok(value),
@@ -148,7 +148,7 @@ impl Qmp {
     }
 
     fn timeout(&self, command: &str) -> QmpError {
-        QmpError::Timeout { command: command.to_owned(), patience: self.patience }
+        QmpError::Timeout { command: command.to_owned(), time_limit: self.time_limit }
     }
 
     async fn send(&self, mut line: &[u8], mut fd: Option<BorrowedFd<'_>>) -> io::Result<()> {
@@ -178,12 +178,12 @@ fn send_some(socket: BorrowedFd<'_>, line: &[u8], fd: Option<BorrowedFd<'_>>) ->
 }
 
 /// Removes a pending call when its caller stops waiting.
-struct Forget<'a> {
+struct PendingGuard<'a> {
     pending: &'a Pending,
     id: u64,
 }
 
-impl Drop for Forget<'_> {
+impl Drop for PendingGuard<'_> {
     fn drop(&mut self) {
         lock(self.pending).remove(&self.id);
     }
@@ -229,12 +229,12 @@ impl Reader {
             }
             // There may be no subscriber.
             Message::Event(event) => drop(self.events.send(event)),
-            Message::Answer { id, answer } => {
+            Message::Response { id, response } => {
                 if let Some(waiting) = lock(&self.pending).remove(&id) {
-                    let _ = waiting.send(answer);
+                    let _ = waiting.send(response);
                 }
             }
-            Message::Noise => tracing::debug!("skipped a line that is not a QMP message"),
+            Message::Invalid => tracing::debug!("skipped a line that is not a QMP message"),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The `growth` capability: QEMU resizes a disk online and notifies the guest's driver.
+//! The online resize capability: QEMU resizes a disk online and notifies the guest's driver.
 
 use std::path::Path;
 
@@ -32,7 +32,7 @@ impl Guest {
     /// Returns the name and virtual size of the block node backed by `path`.
     async fn disk_at(&self, path: &Path) -> Result<Option<(String, Bytes)>> {
         let nodes = self.block_nodes().await?;
-        let Some(node) = snapshots::node_over(&nodes, path) else { return Ok(None) };
+        let Some(node) = snapshots::node_backed_by(&nodes, path) else { return Ok(None) };
         let size = node["image"]["virtual-size"].as_u64().map(Bytes);
         let name = node["node-name"].as_str().map(str::to_owned);
         name.zip(size).map(Some).ok_or_else(|| {

@@ -29,11 +29,11 @@ const SOCKETS: [&str; 3] = [QMP, SERIAL, AGENT];
 pub(super) const DISKS: &str = "disks.sock";
 /// Exists while memory is being sent or received.
 const MEMORY: &str = "memory.sock";
-const HOME: &str = "home";
-const MEMORY_AT_HOME: &str = "home/memory.sock";
+const WORK_DIR: &str = "home";
+const MEMORY_IN_WORK_DIR: &str = "home/memory.sock";
 const SOCKET_PATH_MAX: usize = 107;
 /// Appended to the migration id until the memory transfer starts.
-const NOT_YET: &str = " not yet";
+const PENDING_SUFFIX: &str = " not yet";
 
 /// A marker file for guest state that a restarted daemon needs and QEMU does not report. It need
 /// not survive a host crash, because the guest does not either.
@@ -42,21 +42,21 @@ pub(super) enum Marker {
     /// The guest's file systems may be frozen.
     Frozen,
     /// The guest's disks or their slots have changed since it started.
-    Rebuilt,
+    DisksChanged,
     /// The guest is paused permanently as the source of a post-copy.
-    Serving,
+    PostCopySource,
     /// The guest is the target of a post-copy that has not yet been seen to complete.
     Partial,
 }
 
 impl Marker {
-    const ALL: [Self; 4] = [Self::Frozen, Self::Rebuilt, Self::Serving, Self::Partial];
+    const ALL: [Self; 4] = [Self::Frozen, Self::DisksChanged, Self::PostCopySource, Self::Partial];
 
     fn name(self) -> &'static str {
         match self {
             Self::Frozen => "frozen",
-            Self::Rebuilt => "rebuilt",
-            Self::Serving => "serving",
+            Self::DisksChanged => "rebuilt",
+            Self::PostCopySource => "serving",
             Self::Partial => "partial",
         }
     }
@@ -129,7 +129,7 @@ impl RunDir {
     /// Creates a listening socket, replacing any existing one.
     pub fn listen(&self, name: &str) -> Result<UnixListener> {
         let listen = || {
-            remove_if_there(&self.path.join(name))?;
+            remove_if_exists(&self.path.join(name))?;
             let dir = self.open()?;
             UnixListener::bind(short_path(&dir, name))
         };
@@ -146,34 +146,34 @@ impl RunDir {
     }
 
     pub fn remove_socket(&self, name: &str) -> Result<()> {
-        let removed = remove_if_there(&self.path.join(name));
+        let removed = remove_if_exists(&self.path.join(name));
         removed.map_err(|error| self.failed("clear", &error))
     }
 
     /// Creates QEMU's working directory, owned by `user` or, if `None`, by the daemon's user.
-    pub fn make_home(&self, user: Option<u32>) -> Result<PathBuf> {
-        let home = self.path.join(HOME);
-        let made = fs::DirBuilder::new().mode(0o700).create(&home);
-        let given = made.and_then(|()| lchown(&home, user, user));
-        given.map(|()| home).map_err(|error| self.failed("create a directory in", &error))
+    pub fn create_work_dir(&self, user: Option<u32>) -> Result<PathBuf> {
+        let work_dir = self.path.join(WORK_DIR);
+        let made = fs::DirBuilder::new().mode(0o700).create(&work_dir);
+        let given = made.and_then(|()| lchown(&work_dir, user, user));
+        given.map(|()| work_dir).map_err(|error| self.failed("create a directory in", &error))
     }
 
     /// The guest's dedicated user, if it has one.
     pub fn user(&self) -> Option<u32> {
-        let owner = fs::metadata(self.path.join(HOME)).ok()?.uid();
+        let owner = fs::metadata(self.path.join(WORK_DIR)).ok()?.uid();
         (owner != rustix::process::geteuid().as_raw()).then_some(owner)
     }
 
     /// The relative path of the migration socket. Guests started by an earlier version have no
     /// `home/`.
     pub fn memory(&self) -> &'static str {
-        if self.has(HOME) { MEMORY_AT_HOME } else { MEMORY }
+        if self.has(WORK_DIR) { MEMORY_IN_WORK_DIR } else { MEMORY }
     }
 
     /// The migration socket as a QEMU URI.
     pub fn memory_uri(&self) -> String {
         let path = self.path.join(MEMORY);
-        let whole = !self.has(HOME) && path.as_os_str().len() <= SOCKET_PATH_MAX;
+        let whole = !self.has(WORK_DIR) && path.as_os_str().len() <= SOCKET_PATH_MAX;
         format!("unix:{}", if whole { &path } else { Path::new(MEMORY) }.display())
     }
 
@@ -183,7 +183,7 @@ impl RunDir {
         let (listener, made) = (self.listen(MEMORY)?, self.path.join(MEMORY));
         lchown(&made, self.user(), self.user())
             .and_then(|()| fs::rename(&made, self.path.join(self.memory())))
-            .map_err(|error| self.failed("hand a socket over in", &error))?;
+            .map_err(|error| self.failed("set up the migration socket in", &error))?;
         Ok(listener)
     }
 
@@ -196,7 +196,7 @@ impl RunDir {
     }
 
     pub fn remove_mark(&self, mark: Marker) {
-        if let Err(error) = remove_if_there(&self.path.join(mark.name())) {
+        if let Err(error) = remove_if_exists(&self.path.join(mark.name())) {
             // A stale marker is harmless: it causes only a redundant thaw or query.
             tracing::warn!(path = %self.path.display(), %error, "cannot remove a marker file");
         }
@@ -207,10 +207,10 @@ impl RunDir {
     }
 
     /// Records the migration id before a migration starts, so that no daemon confuses two attempts.
-    /// `yet` means that the memory transfer has not started, so QEMU's status is from an earlier
-    /// attempt.
-    pub fn mark_sending(&self, id: Uuid, yet: bool) -> Result<()> {
-        let mark = format!("{id}{}", if yet { NOT_YET } else { "" });
+    /// `pending` means that the memory transfer has not started, so QEMU's status is from an
+    /// earlier attempt.
+    pub fn mark_sending(&self, id: Uuid, pending: bool) -> Result<()> {
+        let mark = format!("{id}{}", if pending { PENDING_SUFFIX } else { "" });
         let written = fs::write(self.sending_file(), mark);
         written.map_err(|error| self.failed("write to", &error))
     }
@@ -218,13 +218,13 @@ impl RunDir {
     /// The id of the latest outgoing migration, and whether its memory transfer has yet to start.
     pub fn sending(&self) -> Option<(Uuid, bool)> {
         let mark = fs::read_to_string(self.sending_file()).ok()?;
-        let id = mark.strip_suffix(NOT_YET);
+        let id = mark.strip_suffix(PENDING_SUFFIX);
         Some((id.unwrap_or(&mark).parse().ok()?, id.is_some()))
     }
 
     /// Removes all markers and temporary files of a guest.
     pub fn unmark(&self) -> Result<()> {
-        self.remove_tree(&self.path.join(HOME))?;
+        self.remove_tree(&self.path.join(WORK_DIR))?;
         let names = Marker::ALL
             .map(Marker::name)
             .into_iter()
@@ -232,7 +232,7 @@ impl RunDir {
             .chain(super::oob_monitor::FILES);
         let mut files = names.map(|name| self.path.join(name)).chain([self.sending_file()]);
         files
-            .try_for_each(|file| remove_if_there(&file))
+            .try_for_each(|file| remove_if_exists(&file))
             .map_err(|error| self.failed("clear", &error))
     }
 
@@ -241,10 +241,10 @@ impl RunDir {
         self.unmark()?;
         let clear = || {
             for name in SOCKETS {
-                remove_if_there(&self.path.join(name))?;
+                remove_if_exists(&self.path.join(name))?;
             }
-            remove_if_there(&self.pid_file())?;
-            remove_if_there(&self.epoch_file())
+            remove_if_exists(&self.pid_file())?;
+            remove_if_exists(&self.epoch_file())
         };
         clear().map_err(|error| self.failed("clear", &error))
     }
@@ -285,7 +285,7 @@ fn short_path(dir: &OwnedFd, name: &str) -> PathBuf {
     PathBuf::from(format!("/proc/self/fd/{}/{name}", dir.as_raw_fd()))
 }
 
-fn remove_if_there(path: &Path) -> io::Result<()> {
+fn remove_if_exists(path: &Path) -> io::Result<()> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),

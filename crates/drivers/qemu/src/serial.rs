@@ -40,10 +40,10 @@ impl Serial for QemuHypervisor {
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
         let guest = self.guest(handle)?;
         let connection = guest.serial_connection().await?;
-        let (ours, theirs) = tokio::io::duplex(BUFFER);
+        let (local, remote) = tokio::io::duplex(BUFFER);
         let output = connection.output.subscribe();
-        tokio::spawn(serve(connection, output, theirs));
-        Ok(Box::new(ours))
+        tokio::spawn(serve(connection, output, remote));
+        Ok(Box::new(local))
     }
 
     async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>> {
@@ -56,26 +56,26 @@ impl Serial for QemuHypervisor {
 
     async fn prepend_log(&self, uid: Uuid, before: &[u8]) -> Result<()> {
         let run = self.run_dir(uid);
-        let written = self.shared.serial_log(&run).precede(before);
+        let written = self.shared.serial_log(&run).prepend(before);
         written.map_err(|error| io_failed("write the serial log in", run.path(), &error))
     }
 }
 
 impl Guest {
     async fn serial_connection(&self) -> Result<Arc<Connection>> {
-        let mut shared = self.line.shared.lock().await;
+        let mut shared = self.serial.shared.lock().await;
         if let Some(connection) = shared.upgrade().filter(|open| !open.input.is_closed()) {
             return Ok(connection);
         }
         let stream = self.run.connect(SERIAL).await.map_err(|error| {
             Error::unavailable(format!(
-                "the serial line of guest {} cannot be opened: {error}",
+                "the serial console of guest {} cannot be opened: {error}",
                 self.handle.uid
             ))
         })?;
         let (output, _) = broadcast::channel(256);
         let (input, typed) = mpsc::channel(16);
-        tokio::spawn(carry(stream, output.clone(), typed));
+        tokio::spawn(relay(stream, output.clone(), typed));
         let connection = Arc::new(Connection { output, input });
         *shared = Arc::downgrade(&connection);
         Ok(connection)
@@ -83,7 +83,7 @@ impl Guest {
 }
 
 /// Relays between QEMU and all clients until QEMU disconnects or the last client is done.
-async fn carry(
+async fn relay(
     stream: UnixStream,
     output: broadcast::Sender<Bytes>,
     mut typed: mpsc::Receiver<Bytes>,

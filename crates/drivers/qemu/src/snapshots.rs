@@ -14,7 +14,7 @@ use tokio::process::Command;
 use uuid::Uuid;
 
 use super::QemuHypervisor;
-use super::fdset::is_called;
+use super::fdset::refers_to;
 use super::guest::Guest;
 use novacron_driver::{Drive, Handle, Snapshots, snapshot_missing, snapshot_of_raw};
 use novacron_storage::qemu_img::die_with;
@@ -31,8 +31,8 @@ impl Snapshots for QemuHypervisor {
     }
 
     async fn delete(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()> {
-        let holding = drives.iter().filter(|drive| drive.format == DiskFormat::Qcow2);
-        for drive in holding {
+        let qcow2_drives = drives.iter().filter(|drive| drive.format == DiskFormat::Qcow2);
+        for drive in qcow2_drives {
             match handle {
                 Some(handle) => self.guest(handle)?.delete_snapshot(drive, tag).await?,
                 None if self.has_snapshot(drive, tag).await? => {
@@ -61,11 +61,11 @@ impl Snapshots for QemuHypervisor {
 
     async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes> {
         let drives = drives.to_vec();
-        let held = move || {
-            let held = |drive| held(drive, tag).map(|held| held.0);
-            Ok(Bytes(drives.iter().map(held).sum::<Result<_>>()?))
+        let allocated = move || {
+            let allocated = |drive| snapshot_size(drive, tag).map(|size| size.0);
+            Ok(Bytes(drives.iter().map(allocated).sum::<Result<_>>()?))
         };
-        let done = tokio::task::spawn_blocking(held).await;
+        let done = tokio::task::spawn_blocking(allocated).await;
         done.unwrap_or_else(|error| Err(Error::internal(error.to_string())))
     }
 }
@@ -90,12 +90,13 @@ fn half_restored(error: Error, restored: &[Drive], others: &[Drive]) -> Error {
         .hint(format!("{hint}restore the snapshot again before the VM runs"))
 }
 
-fn held(drive: &Drive, tag: Uuid) -> Result<Bytes> {
-    let held = File::open(&drive.path).and_then(|file| qcow2::held(&file, &tag.to_string()));
-    let held = held.map_err(|error| {
+fn snapshot_size(drive: &Drive, tag: Uuid) -> Result<Bytes> {
+    let size =
+        File::open(&drive.path).and_then(|file| qcow2::snapshot_size(&file, &tag.to_string()));
+    let size = size.map_err(|error| {
         Error::unavailable(format!("disk \"{}\" cannot be read: {error}", drive.serial))
     })?;
-    held.ok_or_else(|| snapshot_missing(drive, tag))
+    size.ok_or_else(|| snapshot_missing(drive, tag))
 }
 
 fn check_formats(drives: &[Drive]) -> Result<()> {
@@ -113,7 +114,7 @@ impl Guest {
         let mut done = 0;
         for drive in drives {
             let node = self.node_of(&nodes, drive)?;
-            if holds(node, tag) {
+            if node_has_snapshot(node, tag) {
                 done += 1;
             }
             actions.push(json!({
@@ -138,7 +139,7 @@ impl Guest {
     async fn delete_snapshot(&self, drive: &Drive, tag: Uuid) -> Result<()> {
         let nodes = self.block_nodes().await?;
         let node = self.node_of(&nodes, drive)?;
-        if !holds(node, tag) {
+        if !node_has_snapshot(node, tag) {
             return Ok(());
         }
         let arguments = json!({"device": node["node-name"], "name": tag.to_string()});
@@ -153,7 +154,7 @@ impl Guest {
     }
 
     fn node_of<'a>(&self, nodes: &'a [Value], drive: &Drive) -> Result<&'a Value> {
-        node_over(nodes, &drive.path).ok_or_else(|| {
+        node_backed_by(nodes, &drive.path).ok_or_else(|| {
             Error::conflict(format!(
                 "disk \"{}\" is not in use by guest {}",
                 drive.serial, self.handle.uid
@@ -163,14 +164,14 @@ impl Guest {
 }
 
 /// Finds the format node of a drive by its file, so the original drive order need not be known.
-pub(super) fn node_over<'a>(nodes: &'a [Value], path: &Path) -> Option<&'a Value> {
-    let file = nodes.iter().find(|node| node["drv"] == "file" && is_called(path, &node["file"]));
+pub(super) fn node_backed_by<'a>(nodes: &'a [Value], path: &Path) -> Option<&'a Value> {
+    let file = nodes.iter().find(|node| node["drv"] == "file" && refers_to(path, &node["file"]));
     let name = file.and_then(|node| node["node-name"].as_str()?.strip_suffix("-file"));
     nodes.iter().find(|node| name.is_some() && node["node-name"].as_str() == name)
 }
 
 /// Whether a block node's image has the snapshot.
-fn holds(node: &Value, tag: Uuid) -> bool {
+fn node_has_snapshot(node: &Value, tag: Uuid) -> bool {
     names(&node["image"]).any(|name| name == tag.to_string())
 }
 
@@ -197,26 +198,26 @@ impl QemuHypervisor {
     }
 
     async fn has_snapshot(&self, drive: &Drive, tag: Uuid) -> Result<bool> {
-        let words = ["info", "--output=json", "--image-opts"].map(str::to_owned);
+        let args = ["info", "--output=json", "--image-opts"].map(str::to_owned);
         // `info` leaves backing files closed and refuses options for them.
-        let told = self
-            .qemu_img(&words, drive, layers::own_options((&drive.path, DiskFormat::Qcow2)))
+        let output = self
+            .qemu_img(&args, drive, layers::own_options((&drive.path, DiskFormat::Qcow2)))
             .await?;
-        let image: Value = serde_json::from_slice(&told).unwrap_or_default();
+        let image: Value = serde_json::from_slice(&output).unwrap_or_default();
         Ok(names(&image).any(|name| name == tag.to_string()))
     }
 
     async fn snapshot_command(&self, verb: &str, drive: &Drive, tag: Uuid) -> Result<()> {
-        let words = ["snapshot", "--image-opts", verb].map(str::to_owned);
-        self.qemu_img(&[&words[..], &[tag.to_string()]].concat(), drive, image_options(drive))
+        let args = ["snapshot", "--image-opts", verb].map(str::to_owned);
+        self.qemu_img(&[&args[..], &[tag.to_string()]].concat(), drive, image_options(drive))
             .await
             .map(drop)
     }
 
-    async fn qemu_img(&self, words: &[String], drive: &Drive, options: String) -> Result<Vec<u8>> {
+    async fn qemu_img(&self, args: &[String], drive: &Drive, options: String) -> Result<Vec<u8>> {
         qcow2::check_names((&drive.path, drive.format), drive.backing.is_some())?;
         let mut command = Command::new(self.qemu_img_binary());
-        command.args(words).arg(options).stdin(Stdio::null()).kill_on_drop(true);
+        command.args(args).arg(options).stdin(Stdio::null()).kill_on_drop(true);
         die_with(&mut command, getpid());
         let output = command.output().await.map_err(|error| {
             Error::unavailable(format!("qemu-img cannot be run: {error}"))
@@ -225,12 +226,12 @@ impl QemuHypervisor {
         if output.status.success() {
             return Ok(output.stdout);
         }
-        let said = String::from_utf8_lossy(&output.stderr);
-        if io_error::is_no_space(&said) {
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        if io_error::is_no_space(&stderr) {
             return Err(io_error::full(&drive.path));
         }
-        let said = said.trim().trim_start_matches("qemu-img: ");
-        Err(Error::unavailable(format!("disk \"{}\": {said}", drive.serial)))
+        let stderr = stderr.trim().trim_start_matches("qemu-img: ");
+        Err(Error::unavailable(format!("disk \"{}\": {stderr}", drive.serial)))
     }
 }
 

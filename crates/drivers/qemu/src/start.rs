@@ -26,18 +26,18 @@ impl Shared {
             return self.start_guest(machine).await;
         }
         let state = VmStateDir::new(&self.config.data_dir, machine.uid).tpm_path();
-        tpm::end(&state).await?;
+        tpm::stop(&state).await?;
         let started = self.start_guest(machine).await;
         if started.is_err() {
             // QEMU never connected to the TPM emulator, which would otherwise wait forever.
-            tpm::end(&state).await?;
+            tpm::stop(&state).await?;
         }
         started
     }
 
     async fn start_guest(self: &Arc<Self>, machine: &Machine) -> Result<Handle> {
         let run = RunDir::new(&self.runs, machine.uid);
-        lock(&self.ends).remove(&machine.uid);
+        lock(&self.exit_reasons).remove(&machine.uid);
         let taps = self.taps(machine).await?;
         let pid = self.launch(machine, &run, taps)?;
         let Some(process) = self.process(machine.uid, pid)? else {
@@ -47,27 +47,27 @@ impl Shared {
         let guest = self.adopt(&mut lock(&self.guests), handle.clone(), process);
         if let Err(error) = run.write_pid(pid) {
             // Without its pid file the guest could not be found again after a restart.
-            guest.end().await?;
+            guest.terminate().await?;
             run.clear()?;
             return Err(error);
         }
-        let answers = async {
+        let configure = async {
             guest.qmp().await?;
-            if let Some(seats) = &machine.seats {
-                guest.set_affinity(seats).await?;
+            if let Some(affinity) = &machine.affinity {
+                guest.set_affinity(affinity).await?;
             }
             guest.limit_all(&machine.drives).await
         };
-        match answers.await {
+        match configure.await {
             Ok(()) => {
                 // Only now: a process cannot create threads while the kernel moves it to a cgroup.
-                self.admit(Arc::clone(&guest));
+                self.move_to_cgroup(Arc::clone(&guest));
                 Ok(handle)
             }
-            Err(_) if guest.gone.is_cancelled() => Err(self.start_failed(machine, &run)),
+            Err(_) if guest.exited.is_cancelled() => Err(self.start_failed(machine, &run)),
             Err(error) => {
                 // A failed start must not leave an unresponsive process behind.
-                guest.end().await?;
+                guest.terminate().await?;
                 run.clear()?;
                 Err(error)
             }
@@ -82,8 +82,8 @@ impl Shared {
         run.create()?;
         // Remove the markers of the previous process.
         run.unmark()?;
-        let user = self.own_users.then(|| user::of(machine.uid));
-        let home = run.make_home(user)?;
+        let user = self.own_users.then(|| user::uid_for(machine.uid));
+        let work_dir = run.create_work_dir(user)?;
         let own_device = machine.incoming
             && user.is_some_and(|user| user::make_device(run.path(), user).is_ok());
         if machine.incoming {
@@ -94,10 +94,10 @@ impl Shared {
         let in_run = |error| io_failed("write the logs in", run.path(), &error);
         let serial_log = self.serial_log(run);
         serial_log.prepare().map_err(in_run)?;
-        let keep = VmStateDir::new(&self.config.data_dir, machine.uid);
-        let firmware = keep.firmware(machine.firmware)?;
-        let tpm = if machine.tpm { Some(tpm::start(&keep.tpm()?)?) } else { None };
-        let place = command::LaunchContext {
+        let state_dir = VmStateDir::new(&self.config.data_dir, machine.uid);
+        let firmware = state_dir.firmware(machine.firmware)?;
+        let tpm = if machine.tpm { Some(tpm::start(&state_dir.tpm()?)?) } else { None };
+        let context = command::LaunchContext {
             accelerator: self.accelerator,
             user,
             firmware,
@@ -109,19 +109,19 @@ impl Shared {
             serial,
             agent,
         };
-        let arguments = command::arguments(machine, &place)?;
+        let arguments = command::arguments(machine, &context)?;
         let mut log = qemu_log(run, self.largest_file).prepare().map_err(in_run)?;
-        let words: Vec<_> = arguments.iter().map(|word| word.to_string_lossy()).collect();
+        let args: Vec<_> = arguments.iter().map(|arg| arg.to_string_lossy()).collect();
         let now = jiff::Timestamp::now();
         // A full log must not prevent the start.
-        let _ = writeln!(log, "{LOG_MARK}{now:.0} epoch {}: {}", machine.epoch, words.join(" "));
+        let _ = writeln!(log, "{LOG_MARK}{now:.0} epoch {}: {}", machine.epoch, args.join(" "));
         run.write_epoch(machine.epoch)?;
         let launch = Launch {
             binary: &self.config.binary,
             arguments: &arguments,
-            dir: &home,
+            dir: &work_dir,
             own_device,
-            cpus: machine.seats.as_ref().map(affinity::of_all),
+            cpus: machine.affinity.as_ref().map(affinity::union_mask),
             log,
             sockets: sockets
                 .into_iter()
@@ -135,12 +135,12 @@ impl Shared {
 
     fn start_failed(&self, machine: &Machine, run: &RunDir) -> Error {
         let output = qemu_output(run, self.largest_file, 16 << 10);
-        let ended = lock(&self.ends).remove(&machine.uid);
+        let ended = lock(&self.exit_reasons).remove(&machine.uid);
         // The failed attempt's files no longer describe a live guest.
         if let Err(error) = run.clear() {
             return error;
         }
-        failure::of_start(&machine.name, ended.as_deref(), &output)
+        failure::start_error(&machine.name, ended.as_deref(), &output)
     }
 }
 
@@ -149,8 +149,8 @@ pub(super) async fn version(binary: &Path) -> Result<String> {
     let output = tokio::process::Command::new(binary).arg("--version").output().await;
     let output = output.map_err(|error| no_qemu(binary, &error))?;
     let text = String::from_utf8_lossy(&output.stdout);
-    let mut words = text.split_whitespace().skip_while(|word| *word != "version");
-    let version = words.nth(1).map(str::to_owned);
+    let mut args = text.split_whitespace().skip_while(|arg| *arg != "version");
+    let version = args.nth(1).map(str::to_owned);
     version.ok_or_else(|| {
         Error::unsupported(format!("{} did not report a version", binary.display()))
             .hint("check that it is a QEMU binary")

@@ -15,8 +15,8 @@ pub(super) fn phase(run_state: &str) -> (Phase, Option<&'static str>) {
         "guest-panicked" => (Phase::Crashed, Some("the guest's kernel panicked")),
         "internal-error" => (Phase::Crashed, Some("QEMU stopped on an internal error")),
         "watchdog" => (Phase::Crashed, Some("the guest's watchdog expired")),
-        "inmigrate" => (Phase::Arriving, None),
-        "postmigrate" => (Phase::Sent, Some("the guest was migrated to another node")),
+        "inmigrate" => (Phase::Incoming, None),
+        "postmigrate" => (Phase::Migrated, Some("the guest was migrated to another node")),
         _ => (Phase::Paused, None),
     }
 }
@@ -33,7 +33,7 @@ pub(super) fn io_error(blocks: &Value) -> String {
 }
 
 /// Whether a QMP event may change the guest's observed state.
-pub(super) fn is_telling(event: &str) -> bool {
+pub(super) fn affects_state(event: &str) -> bool {
     matches!(
         event,
         "SHUTDOWN"
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_told_from_a_broken_one() {
+    fn full_disk_is_distinguished_from_other_io_errors() {
         let full = json!([{"io-status": "ok"}, {"io-status": "nospace"}]);
         assert!(io_error(&full).contains("full"));
         assert!(!io_error(&json!([{"io-status": "failed"}])).contains("full"));

@@ -33,14 +33,14 @@ pub(super) fn is_installed() -> bool {
 /// for QEMU.
 pub(super) fn start(state: &Path) -> Result<OwnedFd> {
     let pair = socketpair(AddressFamily::UNIX, SocketType::STREAM, SocketFlags::CLOEXEC, None);
-    let (ours, theirs) = pair.map_err(|error| failed(&error.into()))?;
-    let theirs_number = theirs.as_raw_fd();
+    let (local, remote) = pair.map_err(|error| failed(&error.into()))?;
+    let remote_fd = remote.as_raw_fd();
     let state = state.display();
     let mut command = Command::new(PROGRAM);
     command
         .args(["socket", "--tpm2", "--terminate"])
         .args(["--tpmstate", &format!("dir={state},mode=0600")])
-        .args(["--ctrl", &format!("type=unixio,clientfd={theirs_number}")])
+        .args(["--ctrl", &format!("type=unixio,clientfd={remote_fd}")])
         .args(["--log", &format!("file={state}/log,level=1,truncate")])
         .current_dir("/")
         .stdin(Stdio::null())
@@ -52,7 +52,7 @@ pub(super) fn start(state: &Path) -> Result<OwnedFd> {
         command.pre_exec(move || {
             rustix::process::setsid()?;
             spawn::close_all_at_exec()?;
-            rustix::io::fcntl_setfd(spawn::borrow(theirs_number), FdFlags::empty())?;
+            rustix::io::fcntl_setfd(spawn::borrow(remote_fd), FdFlags::empty())?;
             Ok(())
         });
     }
@@ -62,25 +62,25 @@ pub(super) fn start(state: &Path) -> Result<OwnedFd> {
         .name("tpm".to_owned())
         .spawn(move || child.wait())
         .map_err(|error| failed(&error))?;
-    Ok(ours)
+    Ok(local)
 }
 
 /// Ensures that no process uses this state directory. swtpm exits shortly after its guest, but not
 /// if the guest never connected to it.
-pub(super) async fn end(state: &Path) -> Result<()> {
-    let began = Instant::now();
+pub(super) async fn stop(state: &Path) -> Result<()> {
+    let started = Instant::now();
     loop {
         let left = processes(state);
         if left.is_empty() {
             return Ok(());
         }
-        if began.elapsed() > 2 * TIMEOUT {
+        if started.elapsed() > 2 * TIMEOUT {
             return Err(Error::unavailable(format!(
                 "TPM process {} from an earlier start does not exit",
                 left[0]
             )));
         }
-        if began.elapsed() > TIMEOUT {
+        if started.elapsed() > TIMEOUT {
             left.iter().filter_map(|pid| Pid::from_raw(pid.cast_signed())).for_each(|pid| {
                 // If this fails, the process has most likely just exited.
                 let _ = kill_process(pid, Signal::KILL);
@@ -97,9 +97,9 @@ pub(super) fn processes(state: &Path) -> Vec<u32> {
     let pids = all.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     pids.filter(|pid| {
         let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
-        let mut words = line.split(|byte| *byte == 0);
-        words.next().is_some_and(|program| program.ends_with(PROGRAM.as_bytes()))
-            && words.any(|word| word.starts_with(wanted.as_bytes()))
+        let mut args = line.split(|byte| *byte == 0);
+        args.next().is_some_and(|program| program.ends_with(PROGRAM.as_bytes()))
+            && args.any(|arg| arg.starts_with(wanted.as_bytes()))
     })
     .collect()
 }

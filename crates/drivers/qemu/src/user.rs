@@ -2,7 +2,7 @@
 //! directory.
 //!
 //! QEMU opens the files on its command line and drops root before the guest's first instruction.
-//! Later resources arrive by other means: disks and media through `files`, migration data through a
+//! Later resources arrive by other means: disks and media through `fdset`, migration data through a
 //! socket in its directory, and userfaultfd through a private device node. Decision 22 gives the
 //! reasons.
 
@@ -25,13 +25,13 @@ const DEVICE: &str = "/dev/userfaultfd";
 pub(super) const OWN_DEVICE: &str = "userfaultfd";
 
 /// The uid and gid of a guest. If two guests get the same id, they can only signal each other.
-pub(super) fn of(vm: Uuid) -> u32 {
+pub(super) fn uid_for(vm: Uuid) -> u32 {
     let [.., a, b, c, d] = vm.into_bytes();
     FIRST + u32::from_be_bytes([a, b, c, d]) % COUNT
 }
 
 /// The reason why the guests of a root daemon cannot drop root, if there is one.
-pub(super) fn obstacle(wanted: bool, qemu_version: &str) -> Option<&'static str> {
+pub(super) fn why_unavailable(wanted: bool, qemu_version: &str) -> Option<&'static str> {
     let maps = |file| fs::read_to_string(file).map_or(true, |map| has_ids(&map));
     if !wanted {
         Some("dedicated users are disabled in the settings")
@@ -54,7 +54,7 @@ fn has_ids(map: &str) -> bool {
 }
 
 /// Whether a dedicated guest user can use userfaultfd, which a post-copy target needs.
-pub(super) fn handles_faults() -> bool {
+pub(super) fn can_use_userfaultfd() -> bool {
     let all = fs::read_to_string("/proc/sys/vm/unprivileged_userfaultfd");
     Path::new(DEVICE).exists() || all.is_ok_and(|all| all.trim() == "1")
 }
@@ -87,9 +87,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn guests_stay_root_where_they_could_not_start_otherwise() {
-        assert_eq!(obstacle(true, "9.0.2"), Some("QEMU is older than 9.1"));
-        assert_ne!(obstacle(true, "10.0.2"), Some("QEMU is older than 9.1"));
+    fn dedicated_users_need_recent_qemu_and_id_map() {
+        assert_eq!(why_unavailable(true, "9.0.2"), Some("QEMU is older than 9.1"));
+        assert_ne!(why_unavailable(true, "10.0.2"), Some("QEMU is older than 9.1"));
         assert!(has_ids("         0          0 4294967295\n"));
         assert!(!has_ids("0 1000 1\n1 100000 65536\n"));
     }

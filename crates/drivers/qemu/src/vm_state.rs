@@ -80,10 +80,10 @@ impl VmStateDir {
     /// copied.
     pub fn inherit(&self, from: &Self) -> Result<()> {
         for name in [VARIABLES, VARIABLES_SECURE] {
-            let (theirs, ours) = (from.path.join(name), self.path.join(name));
-            if theirs.exists() && !ours.exists() {
+            let (source, target) = (from.path.join(name), self.path.join(name));
+            if source.exists() && !target.exists() {
                 self.create()?;
-                copy(&theirs, &ours)
+                copy(&source, &target)
                     .map_err(|error| io_failed("copy UEFI variables to", &self.path, &error))?;
             }
         }
@@ -132,25 +132,25 @@ mod tests {
     use super::*;
 
     #[test]
-    fn variables_are_made_once_and_kept_apart() {
+    fn uefi_variables_are_created_once_per_vm() {
         let data = tempfile::tempdir().unwrap();
-        let keep = VmStateDir::new(data.path(), Uuid::nil());
-        assert_eq!(keep.firmware(Firmware::Bios).unwrap(), None);
-        let plain = keep.firmware(Firmware::Uefi).unwrap().unwrap();
-        let secure = keep.firmware(Firmware::UefiSecure).unwrap().unwrap();
+        let state_dir = VmStateDir::new(data.path(), Uuid::nil());
+        assert_eq!(state_dir.firmware(Firmware::Bios).unwrap(), None);
+        let plain = state_dir.firmware(Firmware::Uefi).unwrap().unwrap();
+        let secure = state_dir.firmware(Firmware::UefiSecure).unwrap().unwrap();
         assert_ne!(plain.variables, secure.variables);
         fs::write(&plain.variables, "written by the guest").unwrap();
-        let again = keep.firmware(Firmware::Uefi).unwrap().unwrap();
+        let again = state_dir.firmware(Firmware::Uefi).unwrap().unwrap();
         assert_eq!(fs::read(again.variables).unwrap(), b"written by the guest");
         let clone = VmStateDir::new(data.path(), Uuid::max());
         for own in ["written by the guest", "its own"] {
-            clone.inherit(&keep).unwrap();
+            clone.inherit(&state_dir).unwrap();
             let variables = clone.firmware(Firmware::Uefi).unwrap().unwrap().variables;
             assert_eq!(fs::read(&variables).unwrap(), own.as_bytes());
             fs::write(variables, "its own").unwrap();
         }
-        keep.remove().unwrap();
-        keep.remove().unwrap();
+        state_dir.remove().unwrap();
+        state_dir.remove().unwrap();
         assert!(!data.path().join("vms").join(Uuid::nil().to_string()).exists());
     }
 }

@@ -12,9 +12,9 @@ use novacron_driver::{Duplex, Handle, Screen};
 impl Screen for QemuHypervisor {
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
         let guest = self.guest(handle)?;
-        let (ours, name) = guest.give_socket("screen").await?;
+        let (local, name) = guest.pass_socket_pair("screen").await?;
         let client = json!({"protocol": "vnc", "fdname": name, "skipauth": true});
         guest.call_on_socket(&name, "add_client", client).await?;
-        Ok(Box::new(ours))
+        Ok(Box::new(local))
     }
 }

@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use super::SimHypervisor;
 use super::shell::{self, Context};
-use novacron_driver::{Agent, Exec, ExecOutput, Handle, Phase, agent_silent, no_such_file};
+use novacron_driver::{Agent, Exec, ExecOutput, Handle, Phase, agent_unresponsive, no_such_file};
 
 pub(super) fn info(name: &str, address: String) -> GuestAgent {
     GuestAgent {
@@ -21,11 +21,11 @@ pub(super) fn info(name: &str, address: String) -> GuestAgent {
 }
 
 impl SimHypervisor {
-    /// The guest's name, if its agent answers.
-    fn awake(&self, handle: &Handle) -> Result<String> {
-        self.world.change_quietly(handle, |guest| match guest.phase {
+    /// The guest's name, if its agent responds.
+    fn check_agent(&self, handle: &Handle) -> Result<String> {
+        self.world.update_guest(handle, |guest| match guest.phase {
             Phase::Running => Ok(guest.name.clone()),
-            _ => Err(agent_silent()),
+            _ => Err(agent_unresponsive()),
         })
     }
 }
@@ -33,13 +33,13 @@ impl SimHypervisor {
 #[async_trait]
 impl Agent for SimHypervisor {
     async fn info(&self, handle: &Handle) -> Result<GuestAgent> {
-        let name = self.awake(handle)?;
-        let address = self.world.change_quietly(handle, |guest| Ok(guest.address()))?;
+        let name = self.check_agent(handle)?;
+        let address = self.world.update_guest(handle, |guest| Ok(guest.address()))?;
         Ok(info(&name, address))
     }
 
     async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput> {
-        let hostname = self.awake(handle)?;
+        let hostname = self.check_agent(handle)?;
         self.latency().await;
         let outcome = self.world.with_files(handle.uid, |files| {
             let context =
@@ -64,7 +64,7 @@ impl Agent for SimHypervisor {
         path: &Path,
         from: &mut (dyn AsyncRead + Send + Unpin),
     ) -> Result<u64> {
-        self.awake(handle)?;
+        self.check_agent(handle)?;
         let mut content = Vec::new();
         let read = from.read_to_end(&mut content).await;
         let length = read.map_err(|error| Error::unavailable(format!("upload failed: {error}")))?;
@@ -78,7 +78,7 @@ impl Agent for SimHypervisor {
         path: &Path,
         to: &mut (dyn AsyncWrite + Send + Unpin),
     ) -> Result<u64> {
-        self.awake(handle)?;
+        self.check_agent(handle)?;
         let content = self.world.with_files(handle.uid, |files| files.get(path).cloned());
         let content = content.ok_or_else(|| no_such_file(path))?;
         let written = to.write_all(&content).await;

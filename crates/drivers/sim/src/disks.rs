@@ -33,13 +33,13 @@ pub struct SimDisk {
 pub(super) type Disks = BTreeMap<PathBuf, SimDisk>;
 
 /// The migration id and the state of each disk mirror.
-pub(super) type Mirrors = BTreeMap<PathBuf, (Uuid, Followed)>;
+pub(super) type Mirrors = BTreeMap<PathBuf, (Uuid, MirrorState)>;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Followed {
+pub(super) enum MirrorState {
     Copying,
     /// The target has a full copy; holds the last number it received.
-    Has(u64),
+    Synced(u64),
     Lost,
 }
 
@@ -83,27 +83,27 @@ impl SimWorld {
     }
 
     pub(super) fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
-        self.change_quietly(handle, |guest| {
+        self.update_guest(handle, |guest| {
             if !matches!(guest.phase, Phase::Running | Phase::Paused) {
-                return Err(guest.halted("cannot be migrated"));
+                return Err(guest.wrong_phase("cannot be migrated"));
             }
             if !guest.drives.contains_key(path) {
                 return Err(Error::conflict(format!("there is no disk {}", path.display())));
             }
-            guest.mirrors.insert(path.to_owned(), (id, Followed::Copying));
-            let (state, left) = (TransferState::Disks { alike: false }, Bytes(0));
+            guest.mirrors.insert(path.to_owned(), (id, MirrorState::Copying));
+            let (state, left) = (TransferState::Disks { in_sync: false }, Bytes(0));
             let passage = Passage::default();
             guest.transfer = Some(MigrationProgress { id, state, passage, left, mirrors: 0 });
             Ok(())
         })?;
-        let (ours, theirs) = tokio::io::duplex(PIPE);
+        let (local, remote) = tokio::io::duplex(PIPE);
         let (world, handle, path) = (self.clone(), handle.clone(), path.to_owned());
         tokio::spawn(async move {
-            if world.copy(&handle, id, &path, theirs).await.is_err() {
-                world.follow(&handle, id, &path, Followed::Lost);
+            if world.copy(&handle, id, &path, remote).await.is_err() {
+                world.set_mirror_state(&handle, id, &path, MirrorState::Lost);
             }
         });
-        Ok(Mirror { line: Box::new(ours), begun: futures::future::ready(Ok(())).boxed() })
+        Ok(Mirror { stream: Box::new(local), started: futures::future::ready(Ok(())).boxed() })
     }
 
     /// Sends the existing content and then each write, until the mirror is removed.
@@ -122,8 +122,8 @@ impl SimWorld {
         loop {
             written.borrow_and_update();
             let sent = self.send_part(path, 0, &mut to).await?;
-            let goes_on = self.follow(handle, id, path, Followed::Has(sent));
-            if !goes_on || written.changed().await.is_err() {
+            let still_exists = self.set_mirror_state(handle, id, path, MirrorState::Synced(sent));
+            if !still_exists || written.changed().await.is_err() {
                 return Ok(());
             }
         }
@@ -145,38 +145,38 @@ impl SimWorld {
     }
 
     /// Records a mirror's state. Returns whether the mirror still exists.
-    fn follow(&self, handle: &Handle, id: Uuid, path: &Path, how: Followed) -> bool {
-        let wanted = self.change_quietly(handle, |guest| {
+    fn set_mirror_state(&self, handle: &Handle, id: Uuid, path: &Path, how: MirrorState) -> bool {
+        let wanted = self.update_guest(handle, |guest| {
             let mirror = guest.mirrors.get_mut(path).filter(|(now, _)| *now == id);
             Ok(mirror.map(|(_, mirror)| *mirror = how).is_some())
         });
-        self.followed.send_modify(|changes| *changes += 1);
+        self.mirror_changes.send_modify(|changes| *changes += 1);
         wanted.unwrap_or(false)
     }
 
     /// Waits until the disks of a paused guest are in sync, then removes the mirrors.
     pub(super) async fn end_mirrors(&self, handle: &Handle) -> Result<()> {
-        let mut followed = self.followed.subscribe();
+        let mut mirror_changes = self.mirror_changes.subscribe();
         loop {
-            followed.borrow_and_update();
-            let mirrors = self.change_quietly(handle, |guest| Ok(guest.mirrors.clone()))?;
-            if mirrors.values().any(|(_, mirror)| *mirror == Followed::Lost) {
+            mirror_changes.borrow_and_update();
+            let mirrors = self.update_guest(handle, |guest| Ok(guest.mirrors.clone()))?;
+            if mirrors.values().any(|(_, mirror)| *mirror == MirrorState::Lost) {
                 return Err(Error::unavailable(LOST));
             }
-            let is_alike = |(path, (_, mirror)): (&PathBuf, &(Uuid, Followed))| {
-                *mirror == Followed::Has(self.disk(path).written)
+            let is_in_sync = |(path, (_, mirror)): (&PathBuf, &(Uuid, MirrorState))| {
+                *mirror == MirrorState::Synced(self.disk(path).written)
             };
-            if mirrors.iter().all(is_alike) {
+            if mirrors.iter().all(is_in_sync) {
                 return self.drop_mirrors(handle);
             }
             self.notify_mirrors();
             // The sender lives as long as `self`.
-            let _ = followed.changed().await;
+            let _ = mirror_changes.changed().await;
         }
     }
 
     pub(super) fn drop_mirrors(&self, handle: &Handle) -> Result<()> {
-        self.change_quietly(handle, |guest| {
+        self.update_guest(handle, |guest| {
             guest.mirrors.clear();
             Ok(())
         })?;
@@ -185,27 +185,27 @@ impl SimWorld {
     }
 
     pub(super) fn export_disk(&self, handle: &Handle, path: &Path) -> Result<Box<dyn Duplex>> {
-        self.change_quietly(handle, |guest| match guest.phase {
-            Phase::Arriving if guest.drives.contains_key(path) => Ok(()),
-            _ => Err(guest.halted("cannot export this disk")),
+        self.update_guest(handle, |guest| match guest.phase {
+            Phase::Incoming if guest.drives.contains_key(path) => Ok(()),
+            _ => Err(guest.wrong_phase("cannot export this disk")),
         })?;
-        let (ours, mut theirs) = tokio::io::duplex(PIPE);
+        let (local, mut remote) = tokio::io::duplex(PIPE);
         let (world, handle, path) = (self.clone(), handle.clone(), path.to_owned());
         tokio::spawn(async move {
-            while let (Ok(left), Ok(written)) = (theirs.read_u64().await, theirs.read_u64().await) {
-                let lends = world.find(handle.uid).is_some_and(|live| live == handle);
-                if !lends {
+            while let (Ok(left), Ok(written)) = (remote.read_u64().await, remote.read_u64().await) {
+                let is_live = world.find(handle.uid).is_some_and(|live| live == handle);
+                if !is_live {
                     return;
                 }
                 if left == 0 {
                     world.change_disk(&path, |disk| disk.written = written);
                 }
-                if theirs.write_all(&[ACK]).await.is_err() {
+                if remote.write_all(&[ACK]).await.is_err() {
                     return;
                 }
             }
         });
-        Ok(Box::new(ours))
+        Ok(Box::new(local))
     }
 }
 
@@ -214,9 +214,10 @@ impl Guest {
     pub fn transfer(&self) -> Option<MigrationProgress> {
         let mut transfer = self.transfer.clone()?;
         transfer.mirrors = self.mirrors.len();
-        if let TransferState::Disks { alike } = &mut transfer.state {
-            *alike = self.mirrors.values().all(|(_, mirror)| matches!(mirror, Followed::Has(_)));
-            if self.mirrors.values().any(|(_, mirror)| *mirror == Followed::Lost) {
+        if let TransferState::Disks { in_sync } = &mut transfer.state {
+            *in_sync =
+                self.mirrors.values().all(|(_, mirror)| matches!(mirror, MirrorState::Synced(_)));
+            if self.mirrors.values().any(|(_, mirror)| *mirror == MirrorState::Lost) {
                 transfer.state = TransferState::Failed(LOST.to_owned());
             }
         }

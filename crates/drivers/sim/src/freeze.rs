@@ -7,7 +7,7 @@ use tokio::time::{sleep, timeout};
 
 use super::{SimHypervisor, SimWorld};
 use novacron_driver::freeze::{
-    FREEZE_TIMEOUT, HOLD_MAX, held_too_long, paused, thawed_early, too_slow,
+    FREEZE_TIMEOUT, HOLD_MAX, freeze_timed_out, hold_timed_out, paused, thawed_early,
 };
 use novacron_driver::{Freeze, Frozen, Handle, Phase};
 
@@ -15,7 +15,7 @@ use novacron_driver::{Freeze, Frozen, Handle, Phase};
 impl Freeze for SimHypervisor {
     async fn freeze(&self, handle: &Handle) -> Result<Box<dyn Frozen>> {
         self.latency().await;
-        let frozen = self.world.change_quietly(handle, |guest| match guest.phase {
+        let frozen = self.world.update_guest(handle, |guest| match guest.phase {
             Phase::Running => {
                 guest.frozen = !guest.agent_hangs;
                 Ok(guest.frozen)
@@ -24,20 +24,20 @@ impl Freeze for SimHypervisor {
         })?;
         if !frozen {
             sleep(FREEZE_TIMEOUT).await;
-            return Err(too_slow());
+            return Err(freeze_timed_out());
         }
         let (release, released) = oneshot::channel();
         let (world, handle) = (self.world.clone(), handle.clone());
-        let keeper = async move {
+        let task = async move {
             // The guest thaws whether the guard is released, dropped or timed out.
             let released = timeout(HOLD_MAX, released).await;
             let held = world.thaw(&handle);
-            if let Ok(Ok(tell)) = released {
-                let tell: oneshot::Sender<Result<()>> = tell;
-                let _ = tell.send(if held { Ok(()) } else { Err(thawed_early()) });
+            if let Ok(Ok(reply_tx)) = released {
+                let reply_tx: oneshot::Sender<Result<()>> = reply_tx;
+                let _ = reply_tx.send(if held { Ok(()) } else { Err(thawed_early()) });
             }
         };
-        tokio::spawn(self.stop.clone().run_until_cancelled_owned(keeper));
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
         Ok(Box::new(Hold { release }))
     }
 }
@@ -49,18 +49,18 @@ struct Hold {
 #[async_trait]
 impl Frozen for Hold {
     async fn thaw(self: Box<Self>) -> Result<()> {
-        let (tell, told) = oneshot::channel();
-        if self.release.send(tell).is_err() {
-            return Err(held_too_long());
+        let (reply_tx, reply_rx) = oneshot::channel();
+        if self.release.send(reply_tx).is_err() {
+            return Err(hold_timed_out());
         }
-        told.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))
+        reply_rx.await.unwrap_or_else(|_| Err(Error::unavailable("the driver is shutting down")))
     }
 }
 
 impl SimWorld {
     /// Thaws the guest and returns whether it was still frozen.
     fn thaw(&self, handle: &Handle) -> bool {
-        let thawed = self.change_quietly(handle, |guest| Ok(std::mem::take(&mut guest.frozen)));
+        let thawed = self.update_guest(handle, |guest| Ok(std::mem::take(&mut guest.frozen)));
         thawed.unwrap_or(false)
     }
 }

@@ -1,5 +1,6 @@
-//! The `hotplug` capability of simulated guests. They release devices immediately unless `clings`
-//! is set. There is a delay between the steps of a change, during which a daemon can die.
+//! The `hotplug` capability of simulated guests. They release devices immediately unless
+//! `refuses_unplug` is set. There is a delay between the steps of a change, during which a daemon
+//! can die.
 
 use std::path::Path;
 
@@ -19,7 +20,7 @@ impl Hotplug for SimHypervisor {
         if drive.bus == DiskBus::Sata {
             return Err(Error::unsupported("SATA does not support hotplug"));
         }
-        self.world.change_quietly(handle, |guest| {
+        self.world.update_guest(handle, |guest| {
             let (path, new) = SimDrive::of(drive);
             guest.drives.entry(path).or_insert(new).limits = drive.limits;
             Ok(())
@@ -28,8 +29,8 @@ impl Hotplug for SimHypervisor {
 
     async fn detach(&self, handle: &Handle, path: &Path) -> Result<()> {
         self.latency().await;
-        self.world.change_quietly(handle, |guest| {
-            if guest.clings && guest.drives.contains_key(path) {
+        self.world.update_guest(handle, |guest| {
+            if guest.refuses_unplug && guest.drives.contains_key(path) {
                 return Err(Error::new(Code::Timeout, "the guest did not release the disk"));
             }
             guest.drives.remove(path);
@@ -39,7 +40,7 @@ impl Hotplug for SimHypervisor {
 
     async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()> {
         self.latency().await;
-        self.world.change_quietly(handle, |guest| {
+        self.world.update_guest(handle, |guest| {
             if let Some(drive) = guest.drives.get_mut(path) {
                 drive.limits = limits;
             }
@@ -49,10 +50,10 @@ impl Hotplug for SimHypervisor {
 
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()> {
         self.latency().await;
-        self.world.change_quietly(handle, |guest| {
+        self.world.update_guest(handle, |guest| {
             let drive = guest.media.get_mut(&cdrom.name);
             let drive = drive.ok_or_else(|| no_such_device(handle.uid, &cdrom.name))?;
-            if guest.clings && *drive != cdrom.medium {
+            if guest.refuses_unplug && *drive != cdrom.medium {
                 return Err(Error::new(Code::Timeout, "the guest has locked the medium"));
             }
             drive.clone_from(&cdrom.medium);
@@ -64,22 +65,23 @@ impl Hotplug for SimHypervisor {
         &self,
         handle: &Handle,
         nic: usize,
-        ends: &[Forward],
-        begins: &[Forward],
+        to_remove: &[Forward],
+        to_add: &[Forward],
     ) -> Result<()> {
-        let change = |ends: &[Forward], begins: &[Forward]| {
-            self.world.change_quietly(handle, |guest| {
+        let change = |to_remove: &[Forward], to_add: &[Forward]| {
+            self.world.update_guest(handle, |guest| {
                 let forwards = guest.forwards.get_mut(nic);
                 let device = format!("nic{nic}");
                 let forwards = forwards.ok_or_else(|| no_such_device(handle.uid, &device))?;
-                forwards.retain(|forward| !ends.contains(forward) && !begins.contains(forward));
-                forwards.extend_from_slice(begins);
+                forwards
+                    .retain(|forward| !to_remove.contains(forward) && !to_add.contains(forward));
+                forwards.extend_from_slice(to_add);
                 Ok(())
             })
         };
         self.latency().await;
-        change(&[], begins)?;
+        change(&[], to_add)?;
         self.latency().await;
-        change(ends, &[])
+        change(to_remove, &[])
     }
 }

@@ -1,4 +1,4 @@
-//! The `sim` driver: in-process simulated guests with every capability, for tests and `--sim`.
+//! The simulated hypervisor driver: in-process guests with every capability, for tests and `--sim`.
 //!
 //! Guests belong to a [`SimWorld`], not to the driver. A second [`SimHypervisor`] on the same world
 //! adopts them, as a restarted daemon adopts QEMU processes. Tests inject faults through the world
@@ -37,8 +37,9 @@ pub use world::SimWorld;
 
 /// The reported size of one drive's snapshot.
 const SNAPSHOT_SIZE: Bytes = Bytes(1 << 20);
+/// The name of this driver in handles and node reports.
 pub const DRIVER: &str = "sim";
-const POWERS: [&str; 13] = [
+const CAPABILITIES: [&str; 13] = [
     "control",
     "serial",
     "screen",
@@ -54,6 +55,7 @@ const POWERS: [&str; 13] = [
     "affinity",
 ];
 
+/// The [`Hypervisor`] that runs the guests of a [`SimWorld`].
 pub struct SimHypervisor {
     world: SimWorld,
     capabilities: Capabilities,
@@ -64,15 +66,15 @@ pub struct SimHypervisor {
 
 impl SimHypervisor {
     pub fn new(world: SimWorld) -> Self {
-        let mut powers = POWERS.to_vec();
-        powers.retain(|power| *power != "bridges" || world.has_bridges());
+        let mut optional = CAPABILITIES.to_vec();
+        optional.retain(|name| *name != "bridges" || world.has_bridges());
         let capabilities = Capabilities {
             driver: DRIVER,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             accelerator: DRIVER.to_owned(),
             reason: "guests are simulated inside the daemon; nothing runs".to_owned(),
             max_cpus: 255,
-            powers,
+            optional,
             lacks: Vec::new(),
             cpu: Some(world.cpu()),
         };
@@ -181,7 +183,7 @@ impl Hypervisor for SimHypervisor {
     }
 
     fn bridges(&self) -> Option<&dyn Bridges> {
-        self.capabilities.powers.contains(&"bridges").then_some(self as &dyn Bridges)
+        self.capabilities.optional.contains(&"bridges").then_some(self as &dyn Bridges)
     }
 
     fn affinity(&self) -> Option<&dyn Affinity> {
@@ -191,17 +193,17 @@ impl Hypervisor for SimHypervisor {
 
 #[async_trait]
 impl Affinity for SimHypervisor {
-    async fn set_affinity(&self, handle: &Handle, seats: &CpuAffinity) -> Result<()> {
+    async fn set_affinity(&self, handle: &Handle, affinity: &CpuAffinity) -> Result<()> {
         self.latency().await;
-        self.world.change_quietly(handle, |guest| {
-            guest.seats = Some(seats.clone());
+        self.world.update_guest(handle, |guest| {
+            guest.affinity = Some(affinity.clone());
             Ok(())
         })
     }
 
     async fn vcpu_affinity(&self, handle: &Handle) -> Result<Vec<CpuSet>> {
-        self.world.change_quietly(handle, |guest| {
-            Ok(guest.seats.as_ref().map(|seats| seats.cpus.clone()).unwrap_or_default())
+        self.world.update_guest(handle, |guest| {
+            Ok(guest.affinity.as_ref().map(|affinity| affinity.vcpus.clone()).unwrap_or_default())
         })
     }
 }
@@ -219,13 +221,13 @@ impl Bridges for SimHypervisor {
         self.world.check_bridge(bridge)
     }
 
-    async fn plugs(&self, handle: &Handle, _nics: &[NicPort]) -> Result<Vec<NicLink>> {
-        self.world.plugs(handle)
+    async fn nic_links(&self, handle: &Handle, _nics: &[NicPort]) -> Result<Vec<NicLink>> {
+        self.world.nic_links(handle)
     }
 
-    async fn plug(&self, handle: &Handle, _nics: &[NicPort]) -> Result<()> {
+    async fn attach_nics(&self, handle: &Handle, _nics: &[NicPort]) -> Result<()> {
         self.latency().await;
-        self.world.plug(handle)
+        self.world.attach_nics(handle)
     }
 
     fn changes(&self) -> BoxStream<'static, ()> {
@@ -248,7 +250,7 @@ impl Control for SimHypervisor {
                 Ok(true)
             }
             Phase::Paused => Ok(false),
-            _ => Err(guest.halted("cannot be paused")),
+            _ => Err(guest.wrong_phase("cannot be paused")),
         })
     }
 
@@ -262,7 +264,7 @@ impl Control for SimHypervisor {
                 Ok(true)
             }
             Phase::Running => Ok(false),
-            _ => Err(guest.halted("cannot be resumed")),
+            _ => Err(guest.wrong_phase("cannot be resumed")),
         })
     }
 
@@ -301,7 +303,7 @@ impl Serial for SimHypervisor {
 #[async_trait]
 impl Screen for SimHypervisor {
     async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
-        let name = self.world.change_quietly(handle, |guest| Ok(guest.name.clone()))?;
+        let name = self.world.update_guest(handle, |guest| Ok(guest.name.clone()))?;
         Ok(rfb::serve(&name, &handle.uid.to_string()))
     }
 }
@@ -351,7 +353,7 @@ impl Snapshots for SimHypervisor {
 impl OnlineResize for SimHypervisor {
     async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>> {
         self.latency().await;
-        self.world.change_quietly(handle, |guest| {
+        self.world.update_guest(handle, |guest| {
             let Some(drive) = guest.drives.get_mut(path) else { return Ok(None) };
             drive.size = size.max(drive.size);
             Ok(Some(drive.size))

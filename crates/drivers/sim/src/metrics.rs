@@ -14,12 +14,12 @@ const OPERATION: u64 = 16 << 10;
 
 /// The accumulated run time of a guest's vCPUs.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Awake {
+pub struct RunTime {
     before: Duration,
     since: Option<Instant>,
 }
 
-impl Awake {
+impl RunTime {
     /// Records whether the vCPUs run from now on.
     pub fn set(&mut self, runs: bool) {
         *self = Self { before: self.time(), since: runs.then(Instant::now) };
@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_counter_falls_and_no_cpu_does_more_than_it_can(
+        fn counters_are_monotonic_and_bounded(
             uid: u128,
             cpus in 1_u32..64,
             millis in 0_u64..100_000_000,

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 use uuid::Uuid;
 
 use super::{SimHypervisor, SimWorld};
-use novacron_driver::migration::halted_for_good;
+use novacron_driver::migration::post_copy_source_cannot_resume;
 use novacron_driver::{
     Duplex, Handle, Migration, MigrationParams, MigrationProgress, Mirror, Phase, PostCopy,
     Streams, TransferState,
@@ -32,7 +32,7 @@ const STATE_BYTES_MAX: u32 = 64 << 20;
 
 /// A message in the migration stream.
 #[derive(Serialize, Deserialize)]
-enum Piece {
+enum StreamMessage {
     /// Represents a part of the memory.
     Part,
     /// Post-copy: the guest state, sent ahead so that the guest can run while more parts follow.
@@ -61,10 +61,10 @@ struct GuestState {
 
 #[async_trait]
 impl Migration for SimHypervisor {
-    async fn changes(&self, handle: &Handle, _little: Bytes) -> Result<Bytes> {
+    async fn measure_dirty_rate(&self, handle: &Handle, _threshold: Bytes) -> Result<Bytes> {
         self.latency().await;
         // Simulated guests are idle.
-        self.world.change_quietly(handle, |_| Ok(Bytes(0)))
+        self.world.update_guest(handle, |_| Ok(Bytes(0)))
     }
 
     async fn mirror(&self, handle: &Handle, id: Uuid, path: &Path) -> Result<Mirror> {
@@ -77,12 +77,12 @@ impl Migration for SimHypervisor {
         self.world.export_disk(handle, path)
     }
 
-    async fn send(&self, handle: &Handle, sending: &MigrationParams) -> Result<Streams> {
+    async fn send(&self, handle: &Handle, params: &MigrationParams) -> Result<Streams> {
         self.latency().await;
-        let MigrationParams { id, bandwidth, .. } = *sending;
-        let was = self.world.change_quietly(handle, |guest| {
+        let MigrationParams { id, bandwidth, .. } = *params;
+        let was = self.world.update_guest(handle, |guest| {
             if !matches!(guest.phase, Phase::Running | Phase::Paused) {
-                return Err(guest.halted("cannot be migrated"));
+                return Err(guest.wrong_phase("cannot be migrated"));
             }
             let (state, left) = (TransferState::Active, guest.memory);
             let passage = Passage { passes: 1, ..Passage::default() };
@@ -95,9 +95,9 @@ impl Migration for SimHypervisor {
 
     async fn receive(&self, handle: &Handle, method: MigrationMethod) -> Result<()> {
         self.latency().await;
-        self.world.change_quietly(handle, |guest| {
-            if guest.phase != Phase::Arriving {
-                return Err(guest.halted("is not a migration target"));
+        self.world.update_guest(handle, |guest| {
+            if guest.phase != Phase::Incoming {
+                return Err(guest.wrong_phase("is not a migration target"));
             }
             guest.partial = method.post_copy;
             Ok(())
@@ -105,34 +105,34 @@ impl Migration for SimHypervisor {
     }
 
     async fn connect_incoming(&self, handle: &Handle) -> Result<Box<dyn Duplex>> {
-        self.world.check_lacks(handle)?;
-        let (ours, theirs) = tokio::io::duplex(PIPE);
+        self.world.check_incoming(handle)?;
+        let (local, remote) = tokio::io::duplex(PIPE);
         let (world, handle) = (self.world.clone(), handle.clone());
         tokio::spawn(async move {
-            let broke = world.take_in(&handle, theirs).await.is_err();
-            if broke && world.observe(&handle).phase == Phase::Arriving {
+            let broke = world.receive_stream(&handle, remote).await.is_err();
+            if broke && world.observe(&handle).phase == Phase::Incoming {
                 world.kill(&handle);
             }
         });
-        Ok(Box::new(ours))
+        Ok(Box::new(local))
     }
 
-    async fn split(&self, handle: &Handle) -> Result<()> {
+    async fn start_post_copy(&self, handle: &Handle) -> Result<()> {
         self.latency().await;
         self.world.change(handle, "STOP", |guest| {
-            let goes =
+            let is_active =
                 |it: &MigrationProgress| it.state == TransferState::Active && it.left > Bytes(0);
-            let halts = guest.transfer.as_ref().is_some_and(goes);
-            if halts {
-                guest.phase = Phase::Serving;
+            let switches = guest.transfer.as_ref().is_some_and(is_active);
+            if switches {
+                guest.phase = Phase::PostCopySource;
             }
-            Ok(halts)
+            Ok(switches)
         })
     }
 
     async fn resume_post_copy(&self, handle: &Handle) -> Result<Streams> {
         self.latency().await;
-        let id = self.world.change_quietly(handle, |guest| match &mut guest.transfer {
+        let id = self.world.update_guest(handle, |guest| match &mut guest.transfer {
             Some(MigrationProgress { id, state: TransferState::PostCopy { broken }, .. })
                 if *broken =>
             {
@@ -142,15 +142,15 @@ impl Migration for SimHypervisor {
             _ => Err(Error::conflict("no stream has broken")),
         })?;
         let (world, handle) = (self.world.clone(), handle.clone());
-        Ok(Outgoing { world, handle, id, was: Phase::Serving, bandwidth: None }.begin())
+        Ok(Outgoing { world, handle, id, was: Phase::PostCopySource, bandwidth: None }.begin())
     }
 
     async fn roll_back(&self, handle: &Handle, paused: bool) -> Result<()> {
         self.latency().await;
         self.world.drop_mirrors(handle)?;
         self.world.change(handle, "RESUME", |guest| {
-            if guest.phase == Phase::Serving {
-                return Err(halted_for_good(handle));
+            if guest.phase == Phase::PostCopySource {
+                return Err(post_copy_source_cannot_resume(handle));
             }
             if let Some(transfer) = &mut guest.transfer
                 && guest.phase != Phase::ShutDown
@@ -169,11 +169,11 @@ impl Migration for SimHypervisor {
 impl PostCopy for SimHypervisor {
     async fn recover_post_copy(&self, handle: &Handle) -> Result<()> {
         self.latency().await;
-        self.world.check_lacks(handle)
+        self.world.check_incoming(handle)
     }
 }
 
-impl Piece {
+impl StreamMessage {
     async fn write(&self, to: &mut DuplexStream) -> Result<()> {
         let packed = serde_json::to_vec(self).map_err(broken)?;
         to.write_u32(u32::try_from(packed.len()).map_err(broken)?).await.map_err(broken)?;
@@ -190,83 +190,83 @@ impl Piece {
 
 impl Outgoing {
     fn begin(self) -> Streams {
-        let (ours, theirs) = tokio::io::duplex(PIPE);
+        let (local, remote) = tokio::io::duplex(PIPE);
         tokio::spawn(async move {
-            let sent = self.send(theirs).await;
-            self.settle(sent.err());
+            let sent = self.send(remote).await;
+            self.record_outcome(sent.err());
         });
-        Box::pin(futures::stream::iter([Box::new(ours) as Box<dyn Duplex>]))
+        Box::pin(futures::stream::iter([Box::new(local) as Box<dyn Duplex>]))
     }
 
     /// Sends memory until the target acknowledges all of it.
     async fn send(&self, mut to: DuplexStream) -> Result<()> {
-        let memory = self.world.change_quietly(&self.handle, |guest| Ok(guest.memory.0))?;
+        let memory = self.world.update_guest(&self.handle, |guest| Ok(guest.memory.0))?;
         let part = memory.div_ceil(PARTS);
-        let limited = self.bandwidth.map_or(0, |most| part / FILLED * 1000 / most.0.max(1));
+        let limited = self.bandwidth.map_or(0, |limit| part / FILLED * 1000 / limit.0.max(1));
         let millis = (PART_MS * (memory / Bytes::GIB).max(1)).max(limited);
         while self.change(|_, transfer| transfer.left > Bytes(0))? {
             sleep(Duration::from_millis(millis)).await;
-            if self.change(|phase, _| *phase == Phase::Serving)?
-                && let Some(luggage) = self.pack().await?
+            if self.change(|phase, _| *phase == Phase::PostCopySource)?
+                && let Some(guest_state) = self.pack().await?
             {
-                Piece::Early(luggage).write(&mut to).await?;
+                StreamMessage::Early(guest_state).write(&mut to).await?;
                 self.change(|_, it| it.state = TransferState::PostCopy { broken: false })?;
-                self.world.tell(self.handle.uid, "MIGRATION");
+                self.world.emit(self.handle.uid, "MIGRATION");
             }
-            Piece::Part.write(&mut to).await?;
+            StreamMessage::Part.write(&mut to).await?;
             self.change(|_, transfer| {
                 transfer.left.0 = transfer.left.0.saturating_sub(part);
                 transfer.passage.bytes.0 = memory - transfer.left.0;
                 transfer.passage.total_ms += millis;
             })?;
         }
-        Piece::Last(self.pack().await?).write(&mut to).await?;
+        StreamMessage::Last(self.pack().await?).write(&mut to).await?;
         to.read_u8().await.map(drop).map_err(broken)
     }
 
     /// Pauses the guest and captures its state, unless the state was already sent.
     async fn pack(&self) -> Result<Option<GuestState>> {
-        let is_here = self.change(|phase, transfer| {
+        let state_pending = self.change(|phase, transfer| {
             if *phase == Phase::Running {
                 *phase = Phase::Paused;
             }
             transfer.passage.downtime_ms = 1;
             transfer.state == TransferState::Active
         })?;
-        if !is_here {
+        if !state_pending {
             return Ok(None);
         }
         let Self { world, handle, .. } = self;
         world.end_mirrors(handle).await?;
         let files = world.with_files(handle.uid, |files| files.clone().into_iter().collect());
-        world.change_quietly(handle, |guest| {
+        world.update_guest(handle, |guest| {
             Ok(Some(GuestState { booted: guest.booted, typed: guest.typed.clone(), files }))
         })
     }
 
     /// Records how a stream ended: the guest has migrated, resumes its earlier phase, or waits for
     /// a new stream. As in QEMU, a stream that breaks after its last byte is not recovered.
-    fn settle(&self, error: Option<Error>) {
+    fn record_outcome(&self, error: Option<Error>) {
         let settled = self.change(|phase, transfer| {
-            let serves = transfer.state != TransferState::Active && transfer.left > Bytes(0);
+            let in_post_copy = transfer.state != TransferState::Active && transfer.left > Bytes(0);
             if *phase == Phase::Paused {
-                *phase = if error.is_some() { self.was } else { Phase::Sent };
+                *phase = if error.is_some() { self.was } else { Phase::Migrated };
             }
             transfer.state = match error {
                 None => TransferState::Done,
-                Some(_) if serves => TransferState::PostCopy { broken: true },
+                Some(_) if in_post_copy => TransferState::PostCopy { broken: true },
                 Some(error) => TransferState::Failed(error.message),
             };
         });
         if settled.is_ok() {
-            self.world.tell(self.handle.uid, "MIGRATION");
+            self.world.emit(self.handle.uid, "MIGRATION");
         }
     }
 
     /// Updates this transfer. Fails once the guest is gone or the migration was rolled back; a new
     /// migration may be running by then.
     fn change<T>(&self, change: impl FnOnce(&mut Phase, &mut MigrationProgress) -> T) -> Result<T> {
-        self.world.change_quietly(&self.handle, |guest| match &mut guest.transfer {
+        self.world.update_guest(&self.handle, |guest| match &mut guest.transfer {
             Some(it) if it.id == self.id && !matches!(it.state, TransferState::Failed(_)) => {
                 Ok(change(&mut guest.phase, it))
             }
@@ -276,20 +276,20 @@ impl Outgoing {
 }
 
 impl SimWorld {
-    fn check_lacks(&self, handle: &Handle) -> Result<()> {
-        self.change_quietly(handle, |guest| {
-            let lacks = guest.phase == Phase::Arriving || guest.partial;
-            if lacks { Ok(()) } else { Err(guest.halted("is not a migration target")) }
+    fn check_incoming(&self, handle: &Handle) -> Result<()> {
+        self.update_guest(handle, |guest| {
+            let incoming = guest.phase == Phase::Incoming || guest.partial;
+            if incoming { Ok(()) } else { Err(guest.wrong_phase("is not a migration target")) }
         })
     }
 
-    async fn take_in(&self, handle: &Handle, mut from: DuplexStream) -> Result<()> {
+    async fn receive_stream(&self, handle: &Handle, mut from: DuplexStream) -> Result<()> {
         loop {
-            match Piece::read(&mut from).await? {
-                Piece::Part => self.check_lacks(handle)?,
-                Piece::Early(luggage) => self.unpack(handle, &luggage)?,
-                Piece::Last(luggage) => {
-                    luggage.map_or(Ok(()), |luggage| self.unpack(handle, &luggage))?;
+            match StreamMessage::read(&mut from).await? {
+                StreamMessage::Part => self.check_incoming(handle)?,
+                StreamMessage::Early(guest_state) => self.unpack(handle, &guest_state)?,
+                StreamMessage::Last(guest_state) => {
+                    guest_state.map_or(Ok(()), |guest_state| self.unpack(handle, &guest_state))?;
                     self.change(handle, "MIGRATION", |guest| {
                         Ok(std::mem::take(&mut guest.partial))
                     })?;
@@ -299,13 +299,13 @@ impl SimWorld {
         }
     }
 
-    fn unpack(&self, handle: &Handle, luggage: &GuestState) -> Result<()> {
-        let GuestState { booted, typed, files } = luggage;
+    fn unpack(&self, handle: &Handle, guest_state: &GuestState) -> Result<()> {
+        let GuestState { booted, typed, files } = guest_state;
         self.with_files(handle.uid, |had| had.extend(files.iter().cloned()));
-        let hasty = self.lock().hasty;
+        let resumes_early = self.lock().resumes_early;
         self.change(handle, "MIGRATION", |guest| {
             (guest.booted, guest.typed) = (*booted, typed.clone());
-            guest.phase = if hasty { Phase::Running } else { Phase::Paused };
+            guest.phase = if resumes_early { Phase::Running } else { Phase::Paused };
             Ok(true)
         })
     }

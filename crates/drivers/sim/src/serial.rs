@@ -14,14 +14,14 @@ const BUFFER: usize = 64 << 10;
 const TYPED_MAX: usize = 4096;
 
 pub(super) fn open(world: &SimWorld, handle: &Handle) -> Result<Box<dyn Duplex>> {
-    let output = world.change_quietly(handle, |guest| Ok(guest.listen()))?;
-    let (ours, theirs) = tokio::io::duplex(BUFFER);
-    tokio::spawn(carry(world.clone(), handle.clone(), output, theirs));
-    Ok(Box::new(ours))
+    let output = world.update_guest(handle, |guest| Ok(guest.listen()))?;
+    let (local, remote) = tokio::io::duplex(BUFFER);
+    tokio::spawn(relay(world.clone(), handle.clone(), output, remote));
+    Ok(Box::new(local))
 }
 
 /// Relays the serial console until the client disconnects or the guest exits.
-async fn carry(
+async fn relay(
     world: SimWorld,
     handle: Handle,
     mut output: broadcast::Receiver<Bytes>,
@@ -48,7 +48,7 @@ async fn carry(
 
 fn type_in(world: &SimWorld, handle: &Handle, bytes: &[u8]) -> Result<()> {
     let files = world.with_files(handle.uid, |files| files.clone());
-    world.change_quietly(handle, |guest| {
+    world.update_guest(handle, |guest| {
         // A halted guest reads nothing.
         if guest.phase == Phase::Running {
             for byte in bytes {
@@ -90,11 +90,11 @@ fn erase(guest: &mut Guest) {
 
 fn enter(guest: &mut Guest, files: &Files) {
     let line = String::from_utf8_lossy(&std::mem::take(&mut guest.typed)).into_owned();
-    let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-    let Some(name) = words.first() else { return };
+    let args: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
+    let Some(name) = args.first() else { return };
     let hostname = guest.name.clone();
     let context = Context { hostname: &hostname, env: &[], stdin: &[], files };
-    let outcome = shell::run(&words, &context).unwrap_or_else(|| shell::not_found(name));
+    let outcome = shell::run(&args, &context).unwrap_or_else(|| shell::not_found(name));
     for output in [outcome.stdout, outcome.stderr] {
         guest.print(String::from_utf8_lossy(&output).replace('\n', "\r\n").as_bytes());
     }

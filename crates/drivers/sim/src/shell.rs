@@ -1,4 +1,4 @@
-//! The few commands that simulated guests understand, on the serial line and through the agent.
+//! The few commands that simulated guests understand, on the serial console and through the agent.
 
 use std::path::Path;
 
@@ -24,20 +24,20 @@ pub(super) struct Context<'a> {
 
 /// Runs one command; `None` when there is no such program.
 pub(super) fn run(argv: &[String], context: &Context<'_>) -> Option<Outcome> {
-    let (program, words) = argv.split_first()?;
+    let (program, args) = argv.split_first()?;
     let name = Path::new(program).file_name()?.to_str()?;
-    let said = |text: String| Some(Outcome::of(0, text.into_bytes()));
+    let print = |text: String| Some(Outcome::of(0, text.into_bytes()));
     match name {
         "true" => Some(Outcome::of(0, Vec::new())),
         "false" => Some(Outcome::of(1, Vec::new())),
-        "echo" => said(format!("{}\n", words.join(" "))),
-        "uname" => said(uname(words, context.hostname)),
-        "hostname" => said(format!("{}\n", context.hostname)),
-        "id" => said("uid=0(root) gid=0(root) groups=0(root)\n".to_owned()),
-        "env" => said(context.env.iter().flat_map(|line| [line.as_str(), "\n"]).collect()),
-        "ls" => said(list(context.files)),
-        "cat" => Some(cat(words, context)),
-        "sh" | "bash" => shell(words, context),
+        "echo" => print(format!("{}\n", args.join(" "))),
+        "uname" => print(uname(args, context.hostname)),
+        "hostname" => print(format!("{}\n", context.hostname)),
+        "id" => print("uid=0(root) gid=0(root) groups=0(root)\n".to_owned()),
+        "env" => print(context.env.iter().flat_map(|line| [line.as_str(), "\n"]).collect()),
+        "ls" => print(list(context.files)),
+        "cat" => Some(cat(args, context)),
+        "sh" | "bash" => shell(args, context),
         _ => None,
     }
 }
@@ -79,15 +79,15 @@ fn shell(args: &[String], context: &Context<'_>) -> Option<Outcome> {
     }
     let mut whole = Outcome::of(0, Vec::new());
     for command in script.split(';') {
-        let words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
-        match words.first().map(String::as_str) {
+        let args: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
+        match args.first().map(String::as_str) {
             None => {}
             Some("exit") => {
-                let code = words.get(1).and_then(|code| code.parse().ok());
+                let code = args.get(1).and_then(|code| code.parse().ok());
                 whole.exit_code = code.unwrap_or(whole.exit_code);
                 break;
             }
-            Some(name) => match run(&words, context) {
+            Some(name) => match run(&args, context) {
                 Some(outcome) => whole.append(outcome),
                 None => whole.append(not_found(name)),
             },

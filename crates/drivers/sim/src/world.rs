@@ -1,5 +1,5 @@
 //! The simulated host: its guests, their files and serial logs, and fault injection for tests. The
-//! parent module implements the driver trait; `line` and `rfb` implement the byte streams.
+//! crate root implements the driver trait; `serial` and `rfb` implement the byte streams.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ use uuid::Uuid;
 
 use super::DRIVER;
 use super::disks::{Disks, Mirrors};
-use super::metrics::{self, Awake};
+use super::metrics::{self, RunTime};
 use novacron_driver::{
     CdromDrive, CpuAffinity, Drive, Forward, GuestCell, GuestEvent, Handle, Machine,
     MigrationProgress, NicLink, Observed, Phase,
@@ -36,11 +36,11 @@ pub struct SimWorld {
     state: Arc<Mutex<State>>,
     events: broadcast::Sender<GuestEvent>,
     /// Incremented when a bridge is added or removed.
-    bridged: watch::Sender<u64>,
+    bridge_updates: watch::Sender<u64>,
     /// Incremented when a guest writes to its disks.
     pub(super) written: watch::Sender<u64>,
     /// Incremented when the state of a disk mirror changes.
-    pub(super) followed: watch::Sender<u64>,
+    pub(super) mirror_changes: watch::Sender<u64>,
 }
 
 pub(super) struct State {
@@ -56,12 +56,12 @@ pub(super) struct State {
     guests: BTreeMap<Uuid, Guest>,
     histories: BTreeMap<Uuid, Vec<u8>>,
     files: BTreeMap<Uuid, Files>,
-    last_words: BTreeMap<Uuid, String>,
+    exit_reasons: BTreeMap<Uuid, String>,
     pub(super) disks: Disks,
     bridges: BTreeSet<String>,
     no_bridges: bool,
     /// An injected bug: guests resume as soon as their incoming migration completes.
-    pub(super) hasty: bool,
+    pub(super) resumes_early: bool,
 }
 
 pub(super) type Files = BTreeMap<PathBuf, Vec<u8>>;
@@ -72,7 +72,7 @@ pub(super) struct Guest {
     pub phase: Phase,
     pub reason: Option<String>,
     pub booted: bool,
-    /// Typed on the serial line since the last Enter.
+    /// Typed on the serial console since the last Enter.
     pub typed: Vec<u8>,
     /// The guest's file systems are frozen.
     pub frozen: bool,
@@ -85,8 +85,8 @@ pub(super) struct Guest {
     /// Post-copy: some of the guest's memory is still in another world.
     pub partial: bool,
     pub cells: Vec<GuestCell>,
-    pub seats: Option<CpuAffinity>,
-    awake: Awake,
+    pub affinity: Option<CpuAffinity>,
+    run_time: RunTime,
     /// Drives, keyed by file path.
     pub drives: BTreeMap<PathBuf, SimDrive>,
     /// The medium in each CD-ROM drive.
@@ -94,12 +94,12 @@ pub(super) struct Guest {
     /// Forwards of each NIC.
     pub forwards: Vec<Vec<Forward>>,
     /// The guest refuses to release devices.
-    pub clings: bool,
+    pub refuses_unplug: bool,
     /// The bridge of each NIC, and whether the NIC is detached from it.
     ports: Vec<(Option<String>, bool)>,
     started: Time,
-    deaf: bool,
-    line: broadcast::Sender<Bytes>,
+    ignores_power_button: bool,
+    serial: broadcast::Sender<Bytes>,
     unsaved: Vec<u8>,
 }
 
@@ -130,8 +130,9 @@ impl SimWorld {
     pub fn new() -> Self {
         let (events, _) = broadcast::channel(1024);
         let state = Arc::new(Mutex::new(State::new()));
-        let [bridged, written, followed] = std::array::from_fn(|_| watch::Sender::new(0));
-        let world = Self { state, events, bridged, written, followed };
+        let [bridge_updates, written, mirror_changes] =
+            std::array::from_fn(|_| watch::Sender::new(0));
+        let world = Self { state, events, bridge_updates, written, mirror_changes };
         world.add_bridge("br0");
         world
     }
@@ -149,34 +150,34 @@ impl SimWorld {
     pub fn crash(&self, uid: Uuid) {
         let mut state = self.lock();
         if state.reap(uid) {
-            state.last_words.insert(uid, "killed by the simulated world".to_owned());
-            self.tell(uid, "EXITED");
+            state.exit_reasons.insert(uid, "killed by the simulated world".to_owned());
+            self.emit(uid, "EXITED");
         }
     }
 
     /// Kills exactly this process, as another program on the host might. Returns whether it
     /// existed.
     pub fn kill(&self, guest: &Handle) -> bool {
-        let there = self.find(guest.uid).as_ref() == Some(guest);
-        if there {
+        let exists = self.find(guest.uid).as_ref() == Some(guest);
+        if exists {
             self.crash(guest.uid);
         }
-        there
+        exists
     }
 
     /// The guest's kernel panics.
     pub fn panic(&self, uid: Uuid) {
-        self.strike(uid, "GUEST_PANICKED", Phase::Crashed, "the guest's kernel panicked");
+        self.inject_fault(uid, "GUEST_PANICKED", Phase::Crashed, "the guest's kernel panicked");
     }
 
     /// A disk of the guest cannot be written.
     pub fn fill_disk(&self, uid: Uuid) {
-        self.strike(uid, "BLOCK_IO_ERROR", Phase::PausedOnIoError, "paused: a disk is full");
+        self.inject_fault(uid, "BLOCK_IO_ERROR", Phase::PausedOnIoError, "paused: a disk is full");
     }
 
     /// The guest powers itself off.
     pub fn power_off(&self, uid: Uuid) {
-        self.strike(uid, "SHUTDOWN", Phase::ShutDown, "the guest powered itself off");
+        self.inject_fault(uid, "SHUTDOWN", Phase::ShutDown, "the guest powered itself off");
     }
 
     /// Changes the host name that the guest's agent reports.
@@ -184,13 +185,13 @@ impl SimWorld {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             hostname.clone_into(&mut guest.name);
         }
-        self.tell(uid, "RENAMED");
+        self.emit(uid, "RENAMED");
     }
 
     /// Makes the guest ignore its power button.
     pub fn ignore_power_button(&self, uid: Uuid) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
-            guest.deaf = true;
+            guest.ignores_power_button = true;
         }
     }
 
@@ -201,10 +202,10 @@ impl SimWorld {
         }
     }
 
-    /// While `clings` is true, the guest refuses to release devices.
-    pub fn refuse_unplug(&self, uid: Uuid, clings: bool) {
+    /// While `refuses_unplug` is true, the guest refuses to release devices.
+    pub fn refuse_unplug(&self, uid: Uuid, refuses_unplug: bool) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
-            guest.clings = clings;
+            guest.refuses_unplug = refuses_unplug;
         }
     }
 
@@ -228,8 +229,8 @@ impl SimWorld {
     }
 
     /// The NUMA placement and CPU affinity of a live guest.
-    pub fn seats(&self, uid: Uuid) -> Option<(Vec<GuestCell>, Option<CpuAffinity>)> {
-        self.lock().guests.get(&uid).map(|guest| (guest.cells.clone(), guest.seats.clone()))
+    pub fn affinity(&self, uid: Uuid) -> Option<(Vec<GuestCell>, Option<CpuAffinity>)> {
+        self.lock().guests.get(&uid).map(|guest| (guest.cells.clone(), guest.affinity.clone()))
     }
 
     /// Uids of the guests whose file systems are frozen.
@@ -244,8 +245,8 @@ impl SimWorld {
     }
 
     /// Gives the host CPU all features except this one, for drivers created from now on.
-    pub fn lack(&self, feature: &str) {
-        self.lock().cpu = Cpu::new(DRIVER, FEATURES.into_iter().filter(|each| *each != feature));
+    pub fn remove_cpu_feature(&self, feature: &str) {
+        self.lock().cpu = Cpu::new(DRIVER, FEATURES.into_iter().filter(|name| *name != feature));
     }
 
     pub(super) fn cpu(&self) -> Cpu {
@@ -259,7 +260,7 @@ impl SimWorld {
 
     pub fn add_bridge(&self, name: &str) {
         self.lock().bridges.insert(name.to_owned());
-        self.bridged.send_modify(|changes| *changes += 1);
+        self.bridge_updates.send_modify(|changes| *changes += 1);
     }
 
     /// Removes a bridge, which detaches all NICs on it.
@@ -269,9 +270,9 @@ impl SimWorld {
         let ports = state.guests.values_mut().flat_map(|guest| &mut guest.ports);
         ports
             .filter(|(bridge, _)| bridge.as_deref() == Some(name))
-            .for_each(|(_, pulled)| *pulled = true);
+            .for_each(|(_, detached)| *detached = true);
         drop(state);
-        self.bridged.send_modify(|changes| *changes += 1);
+        self.bridge_updates.send_modify(|changes| *changes += 1);
     }
 
     /// Denies bridge privileges to drivers created from now on.
@@ -280,11 +281,11 @@ impl SimWorld {
     }
 
     /// The indexes of the guest's NICs that are detached from their bridges.
-    pub fn pulled(&self, uid: Uuid) -> Vec<usize> {
+    pub fn detached_nics(&self, uid: Uuid) -> Vec<usize> {
         let state = self.lock();
         let ports = state.guests.get(&uid).map_or(&[][..], |guest| &guest.ports);
-        let pulled = ports.iter().enumerate().filter(|(_, (_, pulled))| *pulled);
-        pulled.map(|(index, _)| index).collect()
+        let detached = ports.iter().enumerate().filter(|(_, (_, detached))| *detached);
+        detached.map(|(index, _)| index).collect()
     }
 
     pub(super) fn has_bridges(&self) -> bool {
@@ -299,27 +300,27 @@ impl SimWorld {
     }
 
     pub(super) fn bridge_changes(&self) -> watch::Receiver<u64> {
-        self.bridged.subscribe()
+        self.bridge_updates.subscribe()
     }
 
-    pub(super) fn plugs(&self, handle: &Handle) -> Result<Vec<NicLink>> {
-        let ports = self.change_quietly(handle, |guest| Ok(guest.ports.clone()))?;
-        let plug = |(bridge, pulled): &(Option<String>, bool)| match bridge {
-            Some(bridge) if *pulled => self
+    pub(super) fn nic_links(&self, handle: &Handle) -> Result<Vec<NicLink>> {
+        let ports = self.update_guest(handle, |guest| Ok(guest.ports.clone()))?;
+        let link_state = |(bridge, detached): &(Option<String>, bool)| match bridge {
+            Some(bridge) if *detached => self
                 .check_bridge(bridge)
-                .map_or_else(|error| NicLink::Cut(error.message), |()| NicLink::Out),
-            _ => NicLink::In,
+                .map_or_else(|error| NicLink::Unavailable(error.message), |()| NicLink::Detached),
+            _ => NicLink::Attached,
         };
-        Ok(ports.iter().map(plug).collect())
+        Ok(ports.iter().map(link_state).collect())
     }
 
-    pub(super) fn plug(&self, handle: &Handle) -> Result<()> {
-        let ports = self.change_quietly(handle, |guest| Ok(guest.ports.clone()))?;
+    pub(super) fn attach_nics(&self, handle: &Handle) -> Result<()> {
+        let ports = self.update_guest(handle, |guest| Ok(guest.ports.clone()))?;
         for bridge in ports.iter().filter_map(|(bridge, _)| bridge.as_ref()) {
             self.check_bridge(bridge)?;
         }
-        self.change_quietly(handle, |guest| {
-            guest.ports.iter_mut().for_each(|(_, pulled)| *pulled = false);
+        self.update_guest(handle, |guest| {
+            guest.ports.iter_mut().for_each(|(_, detached)| *detached = false);
             Ok(())
         })
     }
@@ -330,7 +331,7 @@ impl SimWorld {
         state.boot += 1;
         (state.booted, state.spent) = (Instant::now(), Counters::default());
         for uid in std::mem::take(&mut state.guests).into_keys() {
-            self.tell(uid, "EXITED");
+            self.emit(uid, "EXITED");
         }
     }
 
@@ -344,8 +345,8 @@ impl SimWorld {
     }
 
     /// Injects a bug: incoming guests resume immediately, regardless of which node owns the VM.
-    pub fn let_arrivals_run(&self) {
-        self.lock().hasty = true;
+    pub fn resume_incoming_early(&self) {
+        self.lock().resumes_early = true;
     }
 
     /// Uids and epochs of the guests whose CPUs run.
@@ -355,12 +356,12 @@ impl SimWorld {
         running.map(|guest| (guest.handle.uid, guest.handle.epoch)).collect()
     }
 
-    fn strike(&self, uid: Uuid, event: &str, phase: Phase, reason: &str) {
+    fn inject_fault(&self, uid: Uuid, event: &str, phase: Phase, reason: &str) {
         if let Some(guest) = self.lock().guests.get_mut(&uid) {
             guest.phase = phase;
-            guest.awake.set(phase == Phase::Running);
+            guest.run_time.set(phase == Phase::Running);
             guest.reason = Some(reason.to_owned());
-            self.tell(uid, event);
+            self.emit(uid, event);
         }
     }
 
@@ -398,7 +399,7 @@ impl SimWorld {
             handle: handle.clone(),
             name: machine.name.clone(),
             phase: match (machine.incoming, machine.paused) {
-                (true, _) => Phase::Arriving,
+                (true, _) => Phase::Incoming,
                 (false, true) => Phase::Paused,
                 (false, false) => Phase::Running,
             },
@@ -413,23 +414,23 @@ impl SimWorld {
             mirrors: Mirrors::new(),
             partial: false,
             cells: machine.cells.clone(),
-            seats: machine.seats.clone(),
-            awake: Awake::default(),
+            affinity: machine.affinity.clone(),
+            run_time: RunTime::default(),
             drives: machine.drives.iter().map(SimDrive::of).collect(),
             media: media(&machine.cdroms),
             forwards: machine.nics.iter().map(|nic| nic.forwards.clone()).collect(),
-            clings: false,
+            refuses_unplug: false,
             ports: machine.nics.iter().map(|nic| (nic.bridge.clone(), false)).collect(),
             started: Time(jiff::Timestamp::now().as_millisecond()),
-            deaf: false,
-            line: broadcast::channel(256).0,
+            ignores_power_button: false,
+            serial: broadcast::channel(256).0,
             unsaved: Vec::new(),
         };
-        guest.awake.set(guest.phase == Phase::Running);
+        guest.run_time.set(guest.phase == Phase::Running);
         if guest.phase == Phase::Running {
             guest.boot_once();
         }
-        state.last_words.remove(&machine.uid);
+        state.exit_reasons.remove(&machine.uid);
         state.guests.insert(machine.uid, guest);
         state.save_history(machine.uid);
         Ok(handle)
@@ -439,14 +440,14 @@ impl SimWorld {
         let state = self.lock();
         let Some(guest) = state.guests.get(&handle.uid).filter(|guest| guest.handle == *handle)
         else {
-            return Observed::absent(state.last_words.get(&handle.uid).cloned());
+            return Observed::absent(state.exit_reasons.get(&handle.uid).cloned());
         };
-        let talks = guest.booted && guest.phase == Phase::Running;
+        let agent_responds = guest.booted && guest.phase == Phase::Running;
         Observed {
             phase: guest.phase,
             started: Some(guest.started),
             reason: guest.reason.clone(),
-            agent: talks.then(|| super::agent::info(&guest.name, guest.address())),
+            agent: agent_responds.then(|| super::agent::info(&guest.name, guest.address())),
             transfer: guest.transfer(),
             partial: guest.partial,
         }
@@ -465,7 +466,7 @@ impl SimWorld {
     pub(super) fn press_power_button(&self, handle: &Handle) -> Result<()> {
         self.change(handle, "SHUTDOWN", |guest| {
             // A halted guest, or one set to ignore the button, does nothing; that is not an error.
-            if guest.phase != Phase::Running || guest.deaf {
+            if guest.phase != Phase::Running || guest.ignores_power_button {
                 return Ok(false);
             }
             guest.print(b"\r\n[    9.9] reboot: Power down\r\n");
@@ -479,18 +480,18 @@ impl SimWorld {
         let mut state = self.lock();
         if state.guests.get(&handle.uid).is_some_and(|guest| guest.handle == *handle) {
             state.reap(handle.uid);
-            self.tell(handle.uid, "EXITED");
+            self.emit(handle.uid, "EXITED");
         }
     }
 
     pub(super) fn forget(&self, uid: Uuid) -> Result<()> {
         let mut state = self.lock();
         if state.guests.contains_key(&uid) {
-            return Err(novacron_driver::still_runs(uid));
+            return Err(novacron_driver::still_running(uid));
         }
         state.histories.remove(&uid);
         state.files.remove(&uid);
-        state.last_words.remove(&uid);
+        state.exit_reasons.remove(&uid);
         Ok(())
     }
 
@@ -505,13 +506,13 @@ impl SimWorld {
         event: &str,
         change: impl FnOnce(&mut Guest) -> Result<bool>,
     ) -> Result<()> {
-        if self.change_quietly(handle, change)? {
-            self.tell(handle.uid, event);
+        if self.update_guest(handle, change)? {
+            self.emit(handle.uid, event);
         }
         Ok(())
     }
 
-    pub(super) fn change_quietly<T>(
+    pub(super) fn update_guest<T>(
         &self,
         handle: &Handle,
         change: impl FnOnce(&mut Guest) -> Result<T>,
@@ -520,7 +521,7 @@ impl SimWorld {
         let guest = state.guests.get_mut(&handle.uid).filter(|guest| guest.handle == *handle);
         let guest = guest.ok_or_else(|| novacron_driver::not_running(handle.uid))?;
         let done = change(guest)?;
-        guest.awake.set(guest.phase == Phase::Running);
+        guest.run_time.set(guest.phase == Phase::Running);
         state.save_history(handle.uid);
         Ok(done)
     }
@@ -545,7 +546,7 @@ impl SimWorld {
             .guests
             .get(&uid)
             .map(|guest| format!("sim: guest started under epoch {}\n", guest.handle.epoch));
-        let ended = state.last_words.get(&uid).map(|words| format!("sim: {words}\n"));
+        let ended = state.exit_reasons.get(&uid).map(|reason| format!("sim: {reason}\n"));
         let log: String = started.into_iter().chain(ended).collect();
         newest(log.as_bytes(), limit)
     }
@@ -554,7 +555,7 @@ impl SimWorld {
         act(self.lock().files.entry(uid).or_default())
     }
 
-    pub(super) fn tell(&self, uid: Uuid, name: &str) {
+    pub(super) fn emit(&self, uid: Uuid, name: &str) {
         // There may be no subscriber; events are only hints.
         let _ = self.events.send(GuestEvent { uid, name: name.to_owned() });
     }
@@ -592,11 +593,11 @@ impl State {
             guests: BTreeMap::new(),
             histories: BTreeMap::new(),
             files: BTreeMap::new(),
-            last_words: BTreeMap::new(),
+            exit_reasons: BTreeMap::new(),
             disks: Disks::new(),
             bridges: BTreeSet::new(),
             no_bridges: false,
-            hasty: false,
+            resumes_early: false,
         }
     }
 
@@ -650,7 +651,7 @@ impl State {
 
 impl Guest {
     fn totals(&self) -> Counters {
-        metrics::of_guest(self.handle.uid, self.cpus, self.memory, self.awake.time())
+        metrics::of_guest(self.handle.uid, self.cpus, self.memory, self.run_time.time())
     }
 
     /// Boots the guest if it has not booted yet. The banner ends with `guest is up` and a prompt.
@@ -679,14 +680,14 @@ impl Guest {
 
     pub fn print(&mut self, output: &[u8]) {
         self.unsaved.extend_from_slice(output);
-        let _ = self.line.send(Bytes::copy_from_slice(output));
+        let _ = self.serial.send(Bytes::copy_from_slice(output));
     }
 
     pub fn listen(&self) -> broadcast::Receiver<Bytes> {
-        self.line.subscribe()
+        self.serial.subscribe()
     }
 
-    pub fn halted(&self, what: &str) -> Error {
+    pub fn wrong_phase(&self, what: &str) -> Error {
         let reason = self.reason.as_deref().unwrap_or("it has halted");
         Error::conflict(format!("guest {} {what}: {reason}", self.handle.uid))
             .hint("start the VM again")

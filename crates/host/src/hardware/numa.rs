@@ -55,21 +55,22 @@ mod tests {
     }
 
     #[test]
-    fn cells_are_read_in_their_order_with_the_cpus_that_may_be_used() {
+    fn cells_are_sorted_and_limited_to_usable_cpus() {
         let sys = tempfile::tempdir().unwrap();
         node(sys.path(), "node10", "", 4096, "17 28 10");
         node(sys.path(), "node1", "4-7,12-15", 2048, "21 10 28");
         node(sys.path(), "node0", "0-3,8-11", 1024, "10 21 17");
         fs::write(sys.path().join("devices/system/node/online"), "0-1,10\n").unwrap();
         let cells = cells(sys.path(), &"0-13".parse().unwrap());
-        let told = cells.iter().map(|cell| (cell.cell, cell.cpus.to_string(), cell.memory.0 >> 20));
+        let found =
+            cells.iter().map(|cell| (cell.cell, cell.cpus.to_string(), cell.memory.0 >> 20));
         let expected = [(0, "0-3,8-11", 1), (1, "4-7,12-13", 2), (10, "", 4)];
-        assert_eq!(told.collect::<Vec<_>>(), expected.map(|(n, cpus, mib)| (n, cpus.into(), mib)));
+        assert_eq!(found.collect::<Vec<_>>(), expected.map(|(n, cpus, mib)| (n, cpus.into(), mib)));
         assert_eq!(cells[1].distances, [21, 10, 28]);
     }
 
     #[test]
-    fn a_kernel_that_knows_no_cells_has_none() {
+    fn kernel_without_numa_has_no_cells() {
         let sys = tempfile::tempdir().unwrap();
         assert_eq!(cells(sys.path(), &CpuSet::new()), []);
     }

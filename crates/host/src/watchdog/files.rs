@@ -79,10 +79,10 @@ impl Files {
     pub fn lease(&self) -> Option<Lease> {
         let text = fs::read_to_string(self.dir.join("lease")).ok()?;
         let (one, other) = text.trim_end().split_once('\n')?;
-        let mut words = one.split(' ').filter(|_| one == other);
-        words.next().filter(|boot| *boot == self.boot_id)?;
-        let number = words.next()?.parse().ok()?;
-        let until = Duration::from_millis(words.next()?.parse().ok()?);
+        let mut fields = one.split(' ').filter(|_| one == other);
+        fields.next().filter(|boot| *boot == self.boot_id)?;
+        let number = fields.next()?.parse().ok()?;
+        let until = Duration::from_millis(fields.next()?.parse().ok()?);
         Some(Lease { number, until })
     }
 
@@ -115,18 +115,18 @@ impl Files {
     }
 
     /// Records that a guest was fenced. The other watchdog may already have done so.
-    pub fn end(&self, guest: &Guest) -> io::Result<()> {
+    pub fn mark_fenced(&self, guest: &Guest) -> io::Result<()> {
         File::create(self.dir.join(ENDED).join(guest.name()))?;
         self.remove(guest)
     }
 
-    pub fn has_ended(&self, guest: &Guest) -> bool {
+    pub fn was_fenced(&self, guest: &Guest) -> bool {
         self.dir.join(ENDED).join(guest.name()).exists()
     }
 
     /// Locks a watchdog slot; `None` if another process holds it.
-    pub fn lock_slot(&self, place: u8) -> io::Result<Option<File>> {
-        let path = self.dir.join(format!("keeper{place}"));
+    pub fn lock_slot(&self, slot: u8) -> io::Result<Option<File>> {
+        let path = self.dir.join(format!("keeper{slot}"));
         let file =
             OpenOptions::new().create(true).truncate(false).write(true).mode(0o600).open(path)?;
         match flock(&file, FlockOperation::NonBlockingLockExclusive) {
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_down_outlives_the_daemon_and_not_the_boot() {
+    fn state_survives_daemon_restart_but_not_reboot() {
         let dir = tempfile::tempdir().unwrap();
         let first = files("one", dir.path());
         let lease = Lease { number: 3, until: Duration::from_millis(12_345) };
@@ -157,16 +157,16 @@ mod tests {
         first.add(&guest).unwrap();
         let next = files("one", dir.path());
         assert_eq!((next.lease(), next.guests().unwrap()), (Some(lease), vec![guest]));
-        next.end(&guest).unwrap();
-        next.end(&guest).unwrap();
-        assert!(next.has_ended(&guest) && next.guests().unwrap().is_empty());
+        next.mark_fenced(&guest).unwrap();
+        next.mark_fenced(&guest).unwrap();
+        assert!(next.was_fenced(&guest) && next.guests().unwrap().is_empty());
         let booted = files("two", dir.path());
         assert_eq!(booted.lease(), None);
-        assert!(!booted.has_ended(&guest));
+        assert!(!booted.was_fenced(&guest));
     }
 
     #[test]
-    fn a_lease_that_is_half_written_is_none() {
+    fn partially_written_lease_is_ignored() {
         let dir = tempfile::tempdir().unwrap();
         let files = files("one", dir.path());
         files.set_lease(Lease { number: 3, until: Duration::from_secs(1) }).unwrap();
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn a_place_has_one_keeper() {
+    fn slot_lock_is_exclusive() {
         let dir = tempfile::tempdir().unwrap();
         let files = files("one", dir.path());
         let first = files.lock_slot(1).unwrap();

@@ -12,7 +12,7 @@ use novacron_model::{Error, Result};
 
 use super::FencingWatchdog;
 use super::files::{Files, Guest};
-use super::watch::PLACES;
+use super::watch::SLOTS;
 use crate::hardware::{boot_id, since_boot};
 use novacron_driver::Handle;
 
@@ -98,8 +98,8 @@ impl FencingWatchdog for ProcessWatchdog {
         !self.0.guests().is_empty()
     }
 
-    fn has_ended(&self, guest: &Handle) -> bool {
-        self.0.files.has_ended(&Guest::of(guest))
+    fn was_fenced(&self, guest: &Handle) -> bool {
+        self.0.files.was_fenced(&Guest::of(guest))
     }
 }
 
@@ -109,9 +109,9 @@ impl Shared {
     }
 
     fn start_missing(&self) -> io::Result<()> {
-        for place in PLACES {
-            if self.files.lock_slot(place)?.is_some() {
-                (self.start)(place)?;
+        for slot in SLOTS {
+            if self.files.lock_slot(slot)?.is_some() {
+                (self.start)(slot)?;
             }
         }
         Ok(())

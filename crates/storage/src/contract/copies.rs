@@ -23,14 +23,14 @@ pub async fn a_copy_is_independent_of_its_original(fixture: &dyn Fixture) {
         if format == Raw {
             assert!(read(&to) == before);
             overwrite(&to, b"mine");
-            assert!(read(&from) == before, "they share what is written");
+            assert!(read(&from) == before, "a write to the copy changed the original");
         }
         assert_eq!(pool.delete_volume(original.uid).await, Ok(()));
         assert_eq!(pool.volume(copy.uid, format).await, Ok(to));
     }
 }
 
-pub async fn a_volume_copied_twice_is_copied_once(fixture: &dyn Fixture) {
+pub async fn ensure_copy_is_idempotent(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     let (original, copy) = (empty(Raw), empty(Raw));
     let from = ensure(&*pool, &original).await;
@@ -48,22 +48,22 @@ pub async fn a_copy_may_be_larger_and_is_never_smaller(fixture: &dyn Fixture) {
     for format in [Qcow2, Raw] {
         let original = VolumeRequest { size: Bytes::mib(8), ..empty(format) };
         ensure(&*pool, &original).await;
-        for (asked, has) in [(1, 8), (8, 8), (20, 20)] {
-            let copy = VolumeRequest { size: Bytes::mib(asked), ..empty(format) };
+        for (requested, expected) in [(1, 8), (8, 8), (20, 20)] {
+            let copy = VolumeRequest { size: Bytes::mib(requested), ..empty(format) };
             copied(&*pool, &copy, original.uid).await;
             let size = pool.grow_volume(copy.uid, format, Bytes(0)).await;
-            assert_eq!(size, Ok(Bytes::mib(has)), "{asked} MiB of {format:?}");
+            assert_eq!(size, Ok(Bytes::mib(expected)), "{requested} MiB of {format:?}");
         }
     }
 }
 
-pub async fn a_copy_of_what_is_lost_is_refused_and_leaves_nothing(fixture: &dyn Fixture) {
+pub async fn copy_of_missing_volume_fails_cleanly(fixture: &dyn Fixture) {
     let pool = fixture.open().await;
     for format in [Qcow2, Raw] {
         let copy = empty(format);
         let original = CopySource { uid: Uuid::now_v7(), snapshot: None };
         let refused = pool.ensure_copy(&copy, &original, &mut |_| ()).await;
-        assert_eq!(refused.expect_err("it never was").code, Code::Unavailable);
+        assert_eq!(refused.expect_err("the volume does not exist").code, Code::Unavailable);
         assert!(pool.volume(copy.uid, format).await.is_err());
         assert_eq!(pool.volume_usage(copy.uid).await, Ok(Bytes(0)));
     }

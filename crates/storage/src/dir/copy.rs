@@ -14,7 +14,8 @@ use rustix::io::Errno;
 
 use super::super::qemu_img::Copy;
 use super::super::{
-    Adopt, BackingImage, CopySource, Percent, Pool, Shipped, VolumeRequest, io_error, qcow2,
+    BackingImage, CopySource, FileStream, Percent, Pool, ReceiveMode, VolumeRequest, io_error,
+    qcow2,
 };
 use super::files::remove_any;
 use super::{DirPool, FORMATS, blocking, disk_size, relative};
@@ -31,9 +32,9 @@ impl DirPool {
     ) -> Result<()> {
         let format = wanted.format;
         let from = BackingImage { path: self.volume(original.uid, format).await?, format };
-        let held = disk_size(&from).await?;
-        let size = wanted.size.max(held);
-        if original.snapshot.is_none() && share(&from, path).await? {
+        let original_size = disk_size(&from).await?;
+        let size = wanted.size.max(original_size);
+        if original.snapshot.is_none() && reflink(&from, path).await? {
             return self.enlarge(&BackingImage { path: path.to_owned(), format }, size).await;
         }
         // A raw volume already contains its image's content.
@@ -60,27 +61,27 @@ impl DirPool {
 
 impl DirPool {
     /// See [`Pool::receive_volume`].
-    pub(super) async fn adopt(
+    pub(super) async fn receive_file(
         &self,
         wanted: &VolumeRequest,
-        file: Shipped,
-        keep: Adopt,
+        file: FileStream,
+        keep: ReceiveMode,
     ) -> Result<PathBuf> {
-        let making = self.begin(wanted.uid)?;
-        transfer::take(&making.0, wanted.size, file, &|_| ()).await?;
-        if keep == Adopt::Snapshots {
-            let path = making.file();
-            blocking(move || qcow2::blank(&path)).await?;
+        let work_dir = self.begin(wanted.uid)?;
+        transfer::take(&work_dir.0, wanted.size, file, &|_| ()).await?;
+        if keep == ReceiveMode::Snapshots {
+            let path = work_dir.file();
+            blocking(move || qcow2::discard_active(&path)).await?;
         }
         if let Some(base) = self.backing_of(wanted) {
             // The header still names the base's path on the other host.
             let name = relative(&self.inner.path.join("volumes"), &base.path)?;
-            self.inner.qemu_img.rebase(&making.file(), (&name, base.format)).await?;
+            self.inner.qemu_img.rebase(&work_dir.file(), (&name, base.format)).await?;
         }
-        if keep == Adopt::Snapshots {
-            self.inner.qemu_img.recount(&making.file(), self.backing_of(wanted)).await?;
+        if keep == ReceiveMode::Snapshots {
+            self.inner.qemu_img.recount(&work_dir.file(), self.backing_of(wanted)).await?;
         }
-        let path = making.file();
+        let path = work_dir.file();
         let former = FORMATS.map(|format| self.volume_path(wanted.uid, format));
         blocking(move || {
             let file = File::open(&path).map_err(io_error::at(&path, "open"))?;
@@ -89,12 +90,12 @@ impl DirPool {
             former.iter().try_for_each(|path| remove_any(path))
         })
         .await?;
-        making.finish(self.volume_path(wanted.uid, wanted.format)).await
+        work_dir.finish(self.volume_path(wanted.uid, wanted.format)).await
     }
 }
 
 /// Creates `to` as a reflink of `from`. Returns `false`, leaving no file, if that is not possible.
-async fn share(from: &BackingImage, to: &Path) -> Result<bool> {
+async fn reflink(from: &BackingImage, to: &Path) -> Result<bool> {
     let (from, to) = (from.clone(), to.to_owned());
     blocking(move || {
         let source = File::open(&from.path).map_err(io_error::at(&from.path, "read"))?;
@@ -104,7 +105,7 @@ async fn share(from: &BackingImage, to: &Path) -> Result<bool> {
         }
         let mut options = OpenOptions::new();
         let file = options.write(true).create_new(true).mode(0o600).open(&to);
-        let file = file.map_err(io_error::at(&to, "make"))?;
+        let file = file.map_err(io_error::at(&to, "create"))?;
         match rustix::fs::ioctl_ficlone(&file, &source) {
             Ok(()) => file.sync_all().map(|()| true).map_err(io_error::at(&to, "write")),
             Err(Errno::OPNOTSUPP | Errno::NOTTY | Errno::XDEV | Errno::INVAL) => {

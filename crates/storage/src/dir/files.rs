@@ -50,7 +50,7 @@ pub fn link_once(from: &Path, to: &Path) -> Result<()> {
         Err(_) if !to.exists() => fs::rename(from, to),
         linked => linked,
     };
-    named.map_err(io_error::at(to, "make"))?;
+    named.map_err(io_error::at(to, "create"))?;
     sync_dir(to.parent().unwrap_or(to))
 }
 

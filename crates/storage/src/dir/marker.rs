@@ -48,17 +48,17 @@ struct Marker {
 
 /// Opens the marker of a node-local pool, creating the pool if needed. `node` is this node's name,
 /// given if another node might mount the directory too.
-pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
+pub fn open_local(path: &Path, node: Option<&str>) -> Result<File> {
     if !path.is_absolute() {
         let message = format!("\"{}\" is not an absolute path", path.display());
         return Err(Error::invalid("spec.path", message));
     }
-    fs::create_dir_all(path).map_err(io_error::at(path, "make"))?;
+    fs::create_dir_all(path).map_err(io_error::at(path, "create"))?;
     match read(path)? {
         None => {
             refuse_foreign(path)?;
             // Write the owner first, so that any node that sees the marker also sees the owner.
-            node.map_or(Ok(()), |node| take(path, node))?;
+            node.map_or(Ok(()), |node| record_owner(path, node))?;
         }
         Some(Marker { pool: Some(_), .. }) => return Err(belongs_to_another(path)),
         Some(_) => {}
@@ -85,7 +85,7 @@ pub fn enter(path: &Path, node: Option<&str>) -> Result<File> {
 }
 
 /// Records this node as the owner of a new pool. If two nodes race, the first wins.
-fn take(path: &Path, node: &str) -> Result<()> {
+fn record_owner(path: &Path, node: &str) -> Result<()> {
     let part = path.join(format!("{OWNER}.{node}"));
     fs::write(&part, node).map_err(io_error::at(&part, "write"))?;
     link_once(&part, &path.join(OWNER))?;
@@ -114,7 +114,7 @@ fn check_owner(path: &Path, node: &str) -> Result<()> {
 
 /// Whether no other process has the pool open. Retries briefly: a daemon killed while spawning
 /// `qemu-img` leaves a child that holds the lock until it calls exec.
-pub fn alone(marker: &File) -> bool {
+pub fn is_sole_user(marker: &File) -> bool {
     (0..LOCK_TRIES).any(|attempt| {
         if attempt > 0 {
             std::thread::sleep(LOCK_PAUSE);
@@ -126,7 +126,7 @@ pub fn alone(marker: &File) -> bool {
 /// Checks that a directory can become a shared pool: it exists, is writable and is empty. A
 /// directory that already has this pool's marker also passes.
 pub fn check_vacant(path: &Path, share: &SharedPoolMember) -> Result<()> {
-    check_there(path)?;
+    check_exists(path)?;
     match read(path)? {
         Some(marker) if marker.pool == Some(share.pool) => Ok(()),
         Some(_) => Err(belongs_to_another(path)),
@@ -158,13 +158,15 @@ pub fn mark(path: &Path, share: &SharedPoolMember) -> Result<()> {
 
 /// Verifies that this node can use the shared pool, by reading its marker and writing a probe file.
 pub fn verify_mount(path: &Path, share: &SharedPoolMember) -> Result<()> {
-    check_there(path)?;
+    check_exists(path)?;
     match read(path)? {
         Some(marker) if marker.pool == Some(share.pool) => {}
         Some(_) => return Err(belongs_to_another(path)),
         None => {
-            let message =
-                format!("{} is not the pool's directory: it has no marker of it", path.display());
+            let message = format!(
+                "{} is not the pool's directory: its marker file is missing",
+                path.display()
+            );
             return Err(Error::unavailable(message).hint(
                 "mount the same file system as on the other nodes; the check is retried \
                  automatically",
@@ -187,11 +189,11 @@ pub fn clear(path: &Path, share: &SharedPoolMember) -> Result<()> {
     if read(path)?.is_none_or(|marker| marker.pool != Some(share.pool)) {
         return Ok(());
     }
-    let gone = |folder| match fs::remove_dir(path.join(folder)) {
+    let remove_if_empty = |folder| match fs::remove_dir(path.join(folder)) {
         Ok(()) => true,
         Err(error) => error.kind() == ErrorKind::NotFound,
     };
-    if gone("volumes") && gone("images") {
+    if remove_if_empty("volumes") && remove_if_empty("images") {
         remove_any(&path.join("incoming"))?;
         claims::clear(path)?;
         remove_any(&path.join(MARKER))?;
@@ -199,7 +201,7 @@ pub fn clear(path: &Path, share: &SharedPoolMember) -> Result<()> {
     Ok(())
 }
 
-fn check_there(path: &Path) -> Result<()> {
+fn check_exists(path: &Path) -> Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -234,14 +236,14 @@ fn make_folders(path: &Path) -> Result<()> {
 
 fn make_folder(path: &Path) -> Result<()> {
     let made = fs::DirBuilder::new().mode(0o711).recursive(true).create(path);
-    made.map_err(io_error::at(path, "make"))
+    made.map_err(io_error::at(path, "create"))
 }
 
 fn refuse_foreign(path: &Path) -> Result<()> {
     for entry in fs::read_dir(path).map_err(io_error::at(path, "read"))? {
         let name = entry.map_err(io_error::at(path, "read"))?.file_name();
-        let begun = name.to_string_lossy().starts_with(MARKER);
-        if name != "lost+found" && !begun {
+        let is_marker = name.to_string_lossy().starts_with(MARKER);
+        if name != "lost+found" && !is_marker {
             let message = format!(
                 "{} is not a pool and is not empty (\"{}\")",
                 path.display(),

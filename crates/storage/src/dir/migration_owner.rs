@@ -18,45 +18,45 @@ use crate::io_error;
 
 const FOLDER: &str = "coming";
 
-fn note_of(pool: &Path, volume: Uuid) -> PathBuf {
+fn record_path(pool: &Path, volume: Uuid) -> PathBuf {
     pool.join(FOLDER).join(volume.to_string())
 }
 
 /// Whether this migration created the local copy of a volume.
-pub fn is_by(pool: &Path, volume: Uuid, migration: Uuid) -> Result<bool> {
-    let note = note_of(pool, volume);
-    match fs::read_to_string(&note) {
+pub fn created_by(pool: &Path, volume: Uuid, migration: Uuid) -> Result<bool> {
+    let record = record_path(pool, volume);
+    match fs::read_to_string(&record) {
         Ok(text) => Ok(text == migration.to_string()),
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(io_error::from_io(&note, "read", &error)),
+        Err(error) => Err(io_error::from_io(&record, "read", &error)),
     }
 }
 
 /// Records that a migration will create a volume. On a retry, removes the `files` that its earlier
 /// attempt created.
 pub fn expect(pool: &Path, volume: Uuid, files: &[PathBuf], migration: Uuid) -> Result<()> {
-    if is_by(pool, volume, migration)? {
+    if created_by(pool, volume, migration)? {
         return files.iter().try_for_each(|file| remove_any(file));
     }
     if let Some(file) = files.iter().find(|file| file.exists()) {
-        return Err(is_there(file));
+        return Err(already_exists(file));
     }
-    write(pool, &note_of(pool, volume), migration)
+    write(pool, &record_path(pool, volume), migration)
 }
 
 /// Writes the record durably: after a crash, the volume's file must not exist without it.
-fn write(pool: &Path, note: &Path, migration: Uuid) -> Result<()> {
+fn write(pool: &Path, record: &Path, migration: Uuid) -> Result<()> {
     let folder = pool.join(FOLDER);
     let made = fs::DirBuilder::new().mode(0o711).recursive(true).create(&folder);
-    made.map_err(io_error::at(&folder, "make"))?;
-    let written = fs::write(note, migration.to_string());
-    let synced = written.and_then(|()| File::open(note)).and_then(|file| file.sync_all());
-    synced.map_err(io_error::at(note, "write"))?;
+    made.map_err(io_error::at(&folder, "create"))?;
+    let written = fs::write(record, migration.to_string());
+    let synced = written.and_then(|()| File::open(record)).and_then(|file| file.sync_all());
+    synced.map_err(io_error::at(record, "write"))?;
     sync_dir(&folder)?;
     sync_dir(pool)
 }
 
-fn is_there(file: &Path) -> Error {
+fn already_exists(file: &Path) -> Error {
     let message = format!("its file {} already exists", file.display());
     Error::conflict(message).hint(
         "if both nodes use the same directory, create its pool with --shared; otherwise check \
@@ -66,5 +66,5 @@ fn is_there(file: &Path) -> Error {
 
 /// Removes the record of a deleted volume.
 pub fn forget(pool: &Path, volume: Uuid) -> Result<()> {
-    remove_any(&note_of(pool, volume))
+    remove_any(&record_path(pool, volume))
 }

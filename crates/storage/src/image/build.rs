@@ -24,18 +24,18 @@ impl Importer {
         &self,
         image: Uuid,
         staging: &Path,
-        arrival: &ReceivedSource,
+        received: &ReceivedSource,
         progress: Progress<'_>,
     ) -> Result<()> {
         let work = Staging::fresh(staging.join(WORK))?;
         let source = staging.join(SOURCE);
         step(progress, steps::CHECK);
-        let mut record = Record::new(arrival);
-        let unknown = arrival.sha256.is_empty();
-        let sum = unknown.then(|| checksum::begin(&source, arrival.size)).transpose()?;
+        let mut record = Record::new(received);
+        let unknown = received.sha256.is_empty();
+        let sum = unknown.then(|| checksum::begin(&source, received.size)).transpose()?;
         let detected = detect::detect(&source)?;
         record.set_format(detected.format());
-        let as_it_came = match detected {
+        let unconverted = match detected {
             Detected::Bundle => {
                 step(progress, steps::UNPACK);
                 let mut bundle =
@@ -52,12 +52,12 @@ impl Importer {
             _ => {
                 let disk = self.make_disk(&source, &work.path, None, progress).await?;
                 record.set_disks(&[disk]);
-                disk.as_it_came
+                disk.unconverted
             }
         };
-        record.as_it_came = as_it_came;
+        record.unconverted = unconverted;
         // A kept source can be hashed at any time; a discarded one must be hashed now.
-        if let Some(sum) = sum.filter(|_| !as_it_came) {
+        if let Some(sum) = sum.filter(|_| !unconverted) {
             record.sha256 = sum.end().await?;
         }
         record.write(&work.path)?;
@@ -78,9 +78,9 @@ impl Importer {
             std::fs::remove_file(&packed.path).map_err(io_error::at(&packed.path, "remove"))?;
         }
         // Use each disk's actual size, not the size that the bundle declares.
-        let told = bundle.machine.iter_mut().flat_map(|machine| &mut machine.disks);
-        for (told, made) in told.zip(&disks) {
-            told.size = made.size;
+        let declared = bundle.machine.iter_mut().flat_map(|machine| &mut machine.disks);
+        for (declared, made) in declared.zip(&disks) {
+            declared.size = made.size;
         }
         Ok(disks)
     }
@@ -113,11 +113,11 @@ impl Importer {
         let file = |format| work.join(record::disk_file(name, format));
         if clean
             && as_is
-            && let Some(format) = take_as_it_is(from, format, size, file)?
+            && let Some(format) = link_unconverted(from, format, size, file)?
         {
-            return Ok(Disk { format, size, as_it_came: true });
+            return Ok(Disk { format, size, unconverted: true });
         }
-        let disk = Disk { format: DiskFormat::Qcow2, size, as_it_came: false };
+        let disk = Disk { format: DiskFormat::Qcow2, size, unconverted: false };
         let mut percent = |done| report(progress, steps::CONVERT, done, 100);
         percent(0);
         let to = file(disk.format);
@@ -129,7 +129,7 @@ impl Importer {
 }
 
 /// Hard-links a disk into the image; `None` if the format or the file system does not allow it.
-fn take_as_it_is(
+fn link_unconverted(
     from: &Path,
     format: Format,
     size: Bytes,

@@ -132,10 +132,10 @@ impl Unpacker {
         for entry in entries {
             let mut entry = entry.map_err(|error| bad(&error.to_string()))?;
             let name = plain_name(&entry)?;
-            let Some((place, max)) = missing.remove(&name) else {
+            let Some((file_name, max)) = missing.remove(&name) else {
                 return Err(bad(&format!("\"{name}\" is named twice or not at all in {MANIFEST}")));
             };
-            self.copy(&mut entry, &name, &self.to.join(place), max)?;
+            self.copy(&mut entry, &name, &self.to.join(file_name), max)?;
         }
         if let Some(name) = missing.keys().next() {
             return Err(bad(&format!("\"{name}\" is missing")));
@@ -193,7 +193,7 @@ impl Unpacker {
             let message = format!("\"{name}\" in the bundle is larger than {}", Bytes(max));
             return Err(Error::new(Code::TooLarge, message).at("spec.source"));
         }
-        let file = File::create_new(to).map_err(io_error::at(to, "make"))?;
+        let file = File::create_new(to).map_err(io_error::at(to, "create"))?;
         let (mut done, size) = (0, entry.size());
         let mut buffer = vec![0; BLOCK];
         while done < size {

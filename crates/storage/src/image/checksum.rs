@@ -25,13 +25,13 @@ pub struct ChecksumTask(Receiver<Result<String>>);
 pub fn begin(path: &Path, size: Bytes) -> Result<ChecksumTask> {
     let file = File::open(path).map_err(io_error::at(path, "read"))?;
     let path = path.to_owned();
-    let (tell, sum) = channel();
+    let (result_tx, sum) = channel();
     std::thread::spawn(move || {
         let marks = (0..size.0).step_by(usize::try_from(STEP).unwrap_or(CHUNK)).skip(1);
-        let marks = marks.chain([size.0]).take_while(|_| !tell.is_closed());
-        let hash = follow(&file, marks).map_err(io_error::at(&path, "read"));
+        let marks = marks.chain([size.0]).take_while(|_| !result_tx.is_closed());
+        let hash = hash_up_to(&file, marks).map_err(io_error::at(&path, "read"));
         // If the receiver is gone, the hash is incomplete and is discarded.
-        let _ = tell.send(hash.map(|hash| hex(&hash.finalize())));
+        let _ = result_tx.send(hash.map(|hash| hex(&hash.finalize())));
     });
     Ok(ChecksumTask(sum))
 }
@@ -43,7 +43,7 @@ impl ChecksumTask {
 }
 
 /// Hashes a file up to each offset in `marks` as that offset arrives.
-pub fn follow(file: &File, marks: impl IntoIterator<Item = u64>) -> io::Result<Sha256> {
+pub fn hash_up_to(file: &File, marks: impl IntoIterator<Item = u64>) -> io::Result<Sha256> {
     let (mut hash, mut at, mut buffer) = (Sha256::new(), 0, vec![0; CHUNK]);
     for mark in marks {
         while at < mark {

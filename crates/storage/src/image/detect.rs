@@ -103,7 +103,7 @@ pub fn detect(path: &Path) -> Result<Detected> {
 }
 
 /// Whether an image with this first sector will probably be kept unchanged.
-pub fn stays(head: &[u8; 512]) -> bool {
+pub fn is_kept_unconverted(head: &[u8; 512]) -> bool {
     let is_converted = head.starts_with(&vmdk::MAGIC) || head.starts_with(vhdx::MAGIC);
     !is_converted && !head[257..].starts_with(b"ustar")
 }

@@ -20,7 +20,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
 /// A connection that delivers no data for this long counts as broken.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of consecutive attempts without progress.
-const FRUITLESS_MAX: u32 = 4;
+const STALLED_ATTEMPTS_MAX: u32 = 4;
 /// The maximum total number of attempts.
 const TRIES_MAX: u32 = 100;
 /// The prefix of the rustls error message for a rejected certificate.
@@ -28,21 +28,21 @@ const UNTRUSTED: &str = "invalid peer certificate";
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Downloads a small text file of at most `limit` bytes.
-pub async fn text(url: &str, limit: u64) -> Result<String, Unreached> {
+pub async fn text(url: &str, limit: u64) -> Result<String, TextFetchError> {
     let url = check_url(url)?;
     let host = url.host_str().unwrap_or_default().to_owned();
     let unreached = |error: reqwest::Error| match untrusted(&host, &cause(&error)) {
-        Some(untrusted) => Unreached::Other(untrusted),
-        None => Unreached::Unreached(host.clone()),
+        Some(untrusted) => TextFetchError::Other(untrusted),
+        None => TextFetchError::Unreachable(host.clone()),
     };
     let request = client()?.get(url).timeout(READ_TIMEOUT);
     let response = request.send().await.map_err(unreached)?;
     let status = response.status();
     if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-        return Err(Unreached::Unreached(host));
+        return Err(TextFetchError::Unreachable(host));
     }
     if !status.is_success() {
-        return Err(Error::unavailable(format!("{host} answered {status}")).into());
+        return Err(Error::unavailable(format!("{host} returned {status}")).into());
     }
     let mut text = Vec::new();
     let mut body = response.bytes_stream();
@@ -58,13 +58,13 @@ pub async fn text(url: &str, limit: u64) -> Result<String, Unreached> {
 
 /// Why a text download failed.
 #[derive(Debug)]
-pub enum Unreached {
-    /// The host does not answer.
-    Unreached(String),
+pub enum TextFetchError {
+    /// The host is unreachable.
+    Unreachable(String),
     Other(Error),
 }
 
-impl From<Error> for Unreached {
+impl From<Error> for TextFetchError {
     fn from(error: Error) -> Self {
         Self::Other(error)
     }
@@ -76,23 +76,23 @@ pub async fn fetch(url: &str, sink: &mut Sink, progress: Progress<'_>) -> Result
     let client = client()?;
     let mut fetch = Fetch { client, url, validator: None, total: None };
     // A failed attempt's data may be discarded, so only a new maximum offset counts as progress.
-    let (mut fruitless, mut furthest) = (0, 0);
+    let (mut stalled, mut furthest) = (0, 0);
     for _ in 0..TRIES_MAX {
-        let broken = match fetch.go_on(sink, progress).await {
+        let broken = match fetch.resume(sink, progress).await {
             Ok(()) => return Ok(()),
             Err(FetchError::Broken(error)) => error,
             Err(fatal) => return Err(fatal),
         };
-        fruitless = if sink.size > furthest { 0 } else { fruitless + 1 };
+        stalled = if sink.size > furthest { 0 } else { stalled + 1 };
         furthest = furthest.max(sink.size);
-        if fruitless >= FRUITLESS_MAX {
+        if stalled >= STALLED_ATTEMPTS_MAX {
             return Err(FetchError::Broken(broken));
         }
         tracing::info!(host = fetch.host(), at = sink.size, "{broken}; trying again");
         if fetch.validator.is_none() {
             sink.restart().await?;
         }
-        tokio::time::sleep(PAUSE * 2_u32.pow(fruitless.saturating_sub(1))).await;
+        tokio::time::sleep(PAUSE * 2_u32.pow(stalled.saturating_sub(1))).await;
     }
     Err(FetchError::Broken(Error::unavailable(format!(
         "the connection to {} breaks too often",
@@ -133,17 +133,17 @@ impl Fetch {
     }
 
     /// Makes one request for all the remaining data.
-    async fn go_on(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
+    async fn resume(&mut self, sink: &mut Sink, progress: Progress<'_>) -> Result<(), FetchError> {
         let mut request = self.client.get(self.url.clone()).header(ACCEPT_ENCODING, "identity");
         if let Some(validator) = self.validator.clone().filter(|_| sink.size > 0) {
             request =
                 request.header(RANGE, format!("bytes={}-", sink.size)).header(IF_RANGE, validator);
         }
-        let response = request.send().await.map_err(|error| self.trouble(error))?;
+        let response = request.send().await.map_err(|error| self.classify_error(error))?;
         self.begin(&response, sink).await?;
         let mut body = response.bytes_stream();
         while let Some(chunk) = body.next().await {
-            sink.write(chunk.map_err(|error| self.trouble(error))?).await?;
+            sink.write(chunk.map_err(|error| self.classify_error(error))?).await?;
             report(progress, steps::DOWNLOAD, sink.size, self.total.unwrap_or(0));
         }
         match self.total {
@@ -168,7 +168,7 @@ impl Fetch {
                 sink.expect(self.total)?;
                 Ok(())
             }
-            StatusCode::PARTIAL_CONTENT if goes_on_at(response.headers(), sink.size) => Ok(()),
+            StatusCode::PARTIAL_CONTENT if resumes_at(response.headers(), sink.size) => Ok(()),
             StatusCode::PARTIAL_CONTENT | StatusCode::RANGE_NOT_SATISFIABLE => {
                 self.validator = None;
                 sink.restart().await?;
@@ -177,14 +177,14 @@ impl Fetch {
                 Err(FetchError::Broken(Error::unavailable(message)))
             }
             _ => {
-                let error = Error::unavailable(format!("{} answered {status}", self.host()));
-                let passing = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
-                Err(if passing { FetchError::Broken(error) } else { FetchError::Final(error) })
+                let error = Error::unavailable(format!("{} returned {status}", self.host()));
+                let transient = status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS;
+                Err(if transient { FetchError::Broken(error) } else { FetchError::Final(error) })
             }
         }
     }
 
-    fn trouble(&self, error: reqwest::Error) -> FetchError {
+    fn classify_error(&self, error: reqwest::Error) -> FetchError {
         let error = error.without_url();
         let cause = cause(&error);
         if let Some(untrusted) = untrusted(self.host(), &cause) {
@@ -258,7 +258,7 @@ fn validator(headers: &HeaderMap) -> Option<HeaderValue> {
     headers.get(ETAG).filter(strong).or_else(|| headers.get(LAST_MODIFIED)).cloned()
 }
 
-fn goes_on_at(headers: &HeaderMap, at: u64) -> bool {
+fn resumes_at(headers: &HeaderMap, at: u64) -> bool {
     let range = headers.get(CONTENT_RANGE).and_then(|range| range.to_str().ok());
     range.is_some_and(|range| range.starts_with(&format!("bytes {at}-")))
 }

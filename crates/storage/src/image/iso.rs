@@ -54,7 +54,7 @@ fn check_primary(descriptor: &[u8; 90], length: u64) -> Result<()> {
     }
     if length < u64::from(sectors).saturating_sub(PADDING) * SECTOR {
         let message =
-            format!("the ISO is cut short: {length} of {} bytes", u64::from(sectors) * SECTOR);
+            format!("the ISO is truncated: {length} of {} bytes", u64::from(sectors) * SECTOR);
         return Err(Error::invalid("spec.source", message).hint("fetch it again"));
     }
     Ok(())

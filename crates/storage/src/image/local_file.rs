@@ -48,11 +48,11 @@ pub async fn receive(
     let size = before.len();
     let copy = Copy::begin(file, before, &staging.join(PART), sha256.is_some())?;
     let (at, mut reached) = watch::channel(0);
-    let (tell, mut done) = oneshot::channel();
+    let (result_tx, mut done) = oneshot::channel();
     std::thread::spawn(move || {
         let copied = copy.run(&|done| at.send(done).is_ok());
         // A caller that has gone away has already removed the copy.
-        let _ = tell.send(copied);
+        let _ = result_tx.send(copied);
     });
     let sha256 = loop {
         tokio::select! {
@@ -118,7 +118,7 @@ struct Copy {
 impl Copy {
     fn begin(from: File, before: Metadata, path: &Path, hash: bool) -> Result<Self> {
         let options = File::options().read(true).write(true).create_new(true).open(path);
-        let to = options.map_err(io_error::at(path, "make"))?;
+        let to = options.map_err(io_error::at(path, "create"))?;
         let hasher = hash.then(|| Hasher::start(&to)).transpose();
         let hasher = hasher.map_err(io_error::at(path, "read"))?;
         Ok(Self { from, before, to, path: path.to_owned(), hasher })
@@ -127,7 +127,8 @@ impl Copy {
     /// Copies the file and returns its SHA-256, if requested.
     fn run(self, reached: Reached<'_>) -> Result<Option<String>> {
         // Skip writeback for a source that will be converted: it is deleted soon.
-        let _writeback = self.stays()?.then(|| BackgroundWriteback::begin(&self.path));
+        let _writeback =
+            self.is_kept_unconverted()?.then(|| BackgroundWriteback::begin(&self.path));
         let (size, mut at) = (self.before.len(), 0);
         while let Some((data, hole)) =
             sparse::next_data(&self.from, size, at).map_err(|error| unreadable(&error))?
@@ -148,10 +149,10 @@ impl Copy {
     }
 
     /// Whether the copy will become part of the image, judging by its first bytes.
-    fn stays(&self) -> Result<bool> {
+    fn is_kept_unconverted(&self) -> Result<bool> {
         let mut head = [0; 512];
         detect::read_at(&self.from, &mut head, 0).map_err(|error| unreadable(&error))?;
-        Ok(detect::stays(&head))
+        Ok(detect::is_kept_unconverted(&head))
     }
 
     /// Copies one data extent. Without a hasher, a second thread helps: one thread waits for memory
@@ -189,8 +190,8 @@ impl Copy {
             // After a failure, stop the other thread too.
             copied.inspect_err(|_| next.store(to, Ordering::Relaxed))?;
             let at = done.fetch_add(end - from, Ordering::Relaxed) + end - from;
-            let told = self.tell(at, reached);
-            told.inspect_err(|_| next.store(to, Ordering::Relaxed))?;
+            let reported = self.report_copied(at, reached);
+            reported.inspect_err(|_| next.store(to, Ordering::Relaxed))?;
         }
     }
 
@@ -209,7 +210,7 @@ impl Copy {
         Ok(())
     }
 
-    fn tell(&self, at: u64, reached: Reached<'_>) -> Result<()> {
+    fn report_copied(&self, at: u64, reached: Reached<'_>) -> Result<()> {
         if !reached(at) {
             return Err(Error::unavailable("the import was cancelled"));
         }
@@ -235,7 +236,7 @@ impl Hasher {
     fn start(copy: &File) -> io::Result<Self> {
         let copy = copy.try_clone()?;
         let (marks, reached) = channel();
-        let thread = std::thread::spawn(move || checksum::follow(&copy, reached));
+        let thread = std::thread::spawn(move || checksum::hash_up_to(&copy, reached));
         Ok(Self { marks, thread })
     }
 

@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout_at};
 use uuid::Uuid;
 
 /// How long an upload waits for a previous, interrupted request to flush its data.
-const SOON: Duration = Duration::from_secs(30);
+const LOCK_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub struct ImageLocks {
@@ -35,7 +35,7 @@ impl ImageLocks {
 
     /// Locks the image, waiting a limited time for the current holder.
     pub async fn lock_image_soon(self: &Arc<Self>, image: Uuid) -> Result<ImageLock> {
-        let deadline = Instant::now() + SOON;
+        let deadline = Instant::now() + LOCK_TIMEOUT;
         loop {
             // Subscribe before trying the lock, so that no release is missed.
             let freed = self.freed.notified();

@@ -50,7 +50,7 @@ pub async fn receive(
     progress: Progress<'_>,
 ) -> Result<ReceivedSource> {
     let sink = || Sink::create(&staging.join(PART), limit);
-    let arrival = match source {
+    let received = match source {
         Source::Url(url) => {
             let mut sink = sink()?;
             fetch::fetch(&url, &mut sink, progress).await.map_err(FetchError::into_error)?;
@@ -59,10 +59,10 @@ pub async fn receive(
         Source::Published(published) => {
             let mut sink = sink()?;
             let fetched = fetch::fetch(&published.url, &mut sink, progress).await;
-            fetched.map_err(|trouble| unreached(&published.name, trouble))?;
-            let arrival = sink.finish().await?;
-            check_published(&staging.join(PART), &arrival, published.sum).await?;
-            arrival
+            fetched.map_err(|failure| unreached(&published.name, failure))?;
+            let received = sink.finish().await?;
+            check_published(&staging.join(PART), &received, published.sum).await?;
+            received
         }
         Source::Upload { length, content } => {
             let mut sink = sink()?;
@@ -71,12 +71,12 @@ pub async fn receive(
         }
         Source::File(file) => local_file::receive(staging, file, sha256, limit, progress).await?,
     };
-    accept(staging, &arrival, sha256)?;
-    Ok(arrival)
+    accept(staging, &received, sha256)?;
+    Ok(received)
 }
 
-fn unreached(name: &str, trouble: FetchError) -> Error {
-    match trouble {
+fn unreached(name: &str, failure: FetchError) -> Error {
+    match failure {
         FetchError::Broken(error) => {
             tracing::warn!(%error, "a source of the catalogue cannot be reached");
             cannot_reach(name)
@@ -86,9 +86,9 @@ fn unreached(name: &str, trouble: FetchError) -> Error {
 }
 
 /// Verifies the download against its publisher's checksum.
-async fn check_published(path: &Path, arrival: &ReceivedSource, sum: Checksum) -> Result<()> {
+async fn check_published(path: &Path, received: &ReceivedSource, sum: Checksum) -> Result<()> {
     let (found, wanted, kind) = match sum {
-        Checksum::Sha256(wanted) => (arrival.sha256.clone(), wanted, "SHA-256"),
+        Checksum::Sha256(wanted) => (received.sha256.clone(), wanted, "SHA-256"),
         Checksum::Sha512(wanted) => {
             let path = path.to_owned();
             let hashed = tokio::task::spawn_blocking(move || sha512(&path)).await;
@@ -99,7 +99,7 @@ async fn check_published(path: &Path, arrival: &ReceivedSource, sum: Checksum) -
     if found == wanted {
         return Ok(());
     }
-    let message = format!("the image's {kind} is {found}, its publisher says {wanted}");
+    let message = format!("the image's {kind} is {found}, its publisher lists {wanted}");
     Err(Error::invalid("spec.source.catalogue", message)
         .hint("the publisher may be updating it; try again in an hour"))
 }
@@ -116,23 +116,23 @@ fn sha512(path: &Path) -> Result<String> {
 }
 
 /// The commit point of receiving: verifies the file [`PART`] and renames it to the source file.
-pub fn accept(staging: &Path, arrival: &ReceivedSource, sha256: Option<&str>) -> Result<()> {
-    if arrival.size == Bytes(0) {
+pub fn accept(staging: &Path, received: &ReceivedSource, sha256: Option<&str>) -> Result<()> {
+    if received.size == Bytes(0) {
         return Err(Error::invalid("spec.source", "the image is empty"));
     }
-    if let Some(wanted) = sha256.filter(|wanted| *wanted != arrival.sha256) {
-        let message = format!("the image's SHA-256 is {}, not {wanted}", arrival.sha256);
+    if let Some(wanted) = sha256.filter(|wanted| *wanted != received.sha256) {
+        let message = format!("the image's SHA-256 is {}, not {wanted}", received.sha256);
         return Err(Error::invalid("spec.sha256", message).hint(
             "the file is damaged or is a different file; compare with its publisher's checksum",
         ));
     }
     let to = staging.join(SOURCE);
-    fs::rename(staging.join(PART), &to).map_err(io_error::at(&to, "make"))?;
-    record(staging, ARRIVED, arrival)
+    fs::rename(staging.join(PART), &to).map_err(io_error::at(&to, "create"))?;
+    record(staging, ARRIVED, received)
 }
 
 /// Returns the fully received source in a staging directory, if there is one.
-pub fn arrived(staging: &Path) -> Result<Option<ReceivedSource>> {
+pub fn received_source(staging: &Path) -> Result<Option<ReceivedSource>> {
     let path = staging.join(ARRIVED);
     // A record without its source is left over from a crash during removal of the directory.
     if !path.exists() || !staging.join(SOURCE).exists() {
@@ -140,9 +140,9 @@ pub fn arrived(staging: &Path) -> Result<Option<ReceivedSource>> {
     }
     let text = fs::read(&path).map_err(io_error::at(&path, "read"))?;
     let damaged = |error| Error::internal(format!("{} is damaged: {error}", path.display()));
-    let arrival: ReceivedSource = serde_json::from_slice(&text).map_err(damaged)?;
-    let here = arrival.boot.as_deref().is_none_or(boot::is_now);
-    Ok(here.then_some(arrival))
+    let received: ReceivedSource = serde_json::from_slice(&text).map_err(damaged)?;
+    let same_boot = received.boot.as_deref().is_none_or(boot::is_now);
+    Ok(same_boot.then_some(received))
 }
 
 /// Writes `value` as JSON to the file `name`, atomically and durably.

@@ -49,7 +49,7 @@ pub struct ImageFiles {
     /// The ISO file, which machines use directly.
     pub iso: Option<PathBuf>,
     /// The disk or ISO is the unchanged source file. Not recorded by older versions.
-    pub as_it_came: bool,
+    pub unconverted: bool,
     pub boot: Boot,
 }
 
@@ -100,8 +100,8 @@ pub struct Record {
     kernel: Option<Kernel>,
     #[serde(default)]
     machine: Option<ImageMachine>,
-    #[serde(default)]
-    pub as_it_came: bool,
+    #[serde(default, rename = "as_it_came")]
+    pub unconverted: bool,
 }
 
 fn qcow2() -> DiskFormat {
@@ -115,7 +115,7 @@ pub struct Disk {
     /// The virtual size.
     pub size: Bytes,
     /// The disk is the unchanged source file.
-    pub as_it_came: bool,
+    pub unconverted: bool,
 }
 
 /// A disk's file in the image's folder; the disks of a whole VM have names.
@@ -133,20 +133,20 @@ struct Kernel {
 impl Record {
     /// Creates the record of a disk image; [`Record::set_bundle`] or [`Record::set_iso`] changes
     /// the kind.
-    pub fn new(arrival: &ReceivedSource) -> Self {
+    pub fn new(received: &ReceivedSource) -> Self {
         Self {
             format: FORMAT,
             kind: ImageKind::Disk,
             source: None,
-            sha256: arrival.sha256.clone(),
-            size: arrival.size,
+            sha256: received.sha256.clone(),
+            size: received.size,
             virtual_size: Bytes(0),
             disk: qcow2(),
             disks: Vec::new(),
             os: String::new(),
             kernel: None,
             machine: None,
-            as_it_came: false,
+            unconverted: false,
         }
     }
 
@@ -213,7 +213,7 @@ impl Record {
             disks: disks.into_iter().collect(),
             machine: self.machine,
             iso: (self.kind == ImageKind::Iso).then(|| dir.join(CD)),
-            as_it_came: self.as_it_came,
+            unconverted: self.unconverted,
             boot,
         }
     }

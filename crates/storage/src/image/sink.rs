@@ -35,7 +35,7 @@ pub type AtEnd = Box<dyn FnOnce(Option<Written>) -> Result<()> + Send>;
 
 pub struct Sink {
     path: PathBuf,
-    orders: Option<Sender<WriterCommand>>,
+    commands: Option<Sender<WriterCommand>>,
     writer: Option<JoinHandle<Result<Written>>>,
     /// Bytes taken so far.
     pub size: u64,
@@ -50,25 +50,25 @@ enum WriterCommand {
 
 impl Sink {
     pub fn create(path: &Path, limit: Bytes) -> Result<Self> {
-        let file = File::create(path).map_err(io_error::at(path, "make"))?;
-        Ok(Self::go_on(path, file, (0, None), limit, None))
+        let file = File::create(path).map_err(io_error::at(path, "create"))?;
+        Ok(Self::resume(path, file, (0, None), limit, None))
     }
 
     /// Appends to a file of length `size`. With a matching `known` hash state, the file is not
     /// reread.
-    pub fn go_on(
+    pub fn resume(
         path: &Path,
         file: File,
         (size, known): (u64, Option<Written>),
         limit: Bytes,
         at_end: Option<AtEnd>,
     ) -> Self {
-        let (orders, queue) = channel(QUEUE);
+        let (commands, queue) = channel(QUEUE);
         let known = known.filter(|known| known.size == size);
         let written = known.unwrap_or(Written { size, hash: None });
         let writer = Writer { path: path.to_owned(), file, written, at_end };
         let writer = Some(tokio::task::spawn_blocking(move || writer.run(queue)));
-        Self { path: path.to_owned(), orders: Some(orders), writer, size, limit }
+        Self { path: path.to_owned(), commands: Some(commands), writer, size, limit }
     }
 
     /// Fails early if `length` more bytes cannot fit.
@@ -87,18 +87,18 @@ impl Sink {
     pub async fn write(&mut self, chunk: Chunk) -> Result<()> {
         self.size = self.size.saturating_add(chunk.len() as u64);
         self.check_limit(self.size)?;
-        self.order(WriterCommand::Write(chunk)).await
+        self.send_command(WriterCommand::Write(chunk)).await
     }
 
     /// Discards everything written so far.
     pub async fn restart(&mut self) -> Result<()> {
         self.size = 0;
-        self.order(WriterCommand::Restart).await
+        self.send_command(WriterCommand::Restart).await
     }
 
     /// Completes the file and returns once it is durable.
     pub async fn finish(mut self) -> Result<ReceivedSource> {
-        self.order(WriterCommand::Finish).await?;
+        self.send_command(WriterCommand::Finish).await?;
         let written = self.ended().await?;
         let hash = written.hash.unwrap_or_default();
         Ok(ReceivedSource { sha256: hex(&hash.finalize()), size: Bytes(written.size), boot: None })
@@ -106,13 +106,13 @@ impl Sink {
 
     /// Stops accepting data, waits for queued writes, and returns the file's size.
     pub async fn pause(mut self) -> Result<u64> {
-        self.orders = None;
+        self.commands = None;
         self.ended().await.map(|written| written.size)
     }
 
-    async fn order(&mut self, order: WriterCommand) -> Result<()> {
-        let sent = match &self.orders {
-            Some(orders) => orders.send(order).await.is_ok(),
+    async fn send_command(&mut self, command: WriterCommand) -> Result<()> {
+        let sent = match &self.commands {
+            Some(commands) => commands.send(command).await.is_ok(),
             None => false,
         };
         if sent {
@@ -146,9 +146,9 @@ struct Writer {
 }
 
 impl Writer {
-    fn run(mut self, orders: Receiver<WriterCommand>) -> Result<Written> {
+    fn run(mut self, commands: Receiver<WriterCommand>) -> Result<Written> {
         let at_end = self.at_end.take();
-        let ended = self.write(orders, at_end.is_some());
+        let ended = self.write(commands, at_end.is_some());
         match (ended, at_end) {
             (Ok(false), Some(at_end)) => at_end(Some(self.written.clone()))?,
             (Ok(_), _) => {}
@@ -164,14 +164,14 @@ impl Writer {
 
     /// Executes commands until the channel closes, and returns whether the last was `Finish`. With
     /// `kept`, an unfinished file is retained and must therefore be synced.
-    fn write(&mut self, mut orders: Receiver<WriterCommand>, kept: bool) -> Result<bool> {
+    fn write(&mut self, mut commands: Receiver<WriterCommand>, kept: bool) -> Result<bool> {
         let mut hasher = Hasher::start(match self.written.hash.take() {
             Some(hash) => hash,
-            None => self.hash_what_is_there()?,
+            None => self.hash_existing()?,
         });
         let (mut finished, mut writeback) = (false, Writeback::from(self.written.size));
-        while let Some(order) = orders.blocking_recv() {
-            match order {
+        while let Some(command) = commands.blocking_recv() {
+            match command {
                 WriterCommand::Write(chunk) => {
                     hasher.update(chunk.clone());
                     self.append(&chunk)?;
@@ -198,7 +198,7 @@ impl Writer {
         Ok(finished)
     }
 
-    fn hash_what_is_there(&self) -> Result<Sha256> {
+    fn hash_existing(&self) -> Result<Sha256> {
         let (mut hash, mut at) = (Sha256::new(), 0);
         let mut buffer = vec![0; if self.written.size == 0 { 0 } else { 1 << 20 }];
         while at < self.written.size {
@@ -220,7 +220,7 @@ impl Writer {
     }
 }
 
-/// Hashing takes about as long as writing, so it has a thread of its own beside it.
+/// Hashes on a separate thread, because hashing takes about as long as writing.
 struct Hasher {
     queue: SyncSender<Chunk>,
     thread: std::thread::JoinHandle<Sha256>,
@@ -254,18 +254,18 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn after_a_failed_write_nothing_is_said_to_be_durable() {
+    async fn failed_write_reports_no_durable_data() {
         let file = tempfile::NamedTempFile::new().unwrap();
         let read_only = File::open(file.path()).unwrap();
-        let (told, hears) = std::sync::mpsc::channel();
+        let (sender, receiver) = std::sync::mpsc::channel();
         let at_end: AtEnd = Box::new(move |written| {
-            let _ = told.send(written.map(|written| written.size));
+            let _ = sender.send(written.map(|written| written.size));
             Ok(())
         });
         let limit = Bytes::mib(1);
-        let mut sink = Sink::go_on(file.path(), read_only, (0, None), limit, Some(at_end));
+        let mut sink = Sink::resume(file.path(), read_only, (0, None), limit, Some(at_end));
         let _ = sink.write(Chunk::from_static(&[7; 4096])).await;
         assert!(sink.pause().await.is_err());
-        assert_eq!(hears.recv(), Ok(None));
+        assert_eq!(receiver.recv(), Ok(None));
     }
 }

@@ -31,17 +31,17 @@ pub fn next_data(file: &File, size: u64, at: u64) -> io::Result<Option<(u64, u64
 /// Writes into a hole of the file, skipping zero blocks and merging adjacent data blocks into one
 /// write. Trailing zeros leave the file shorter than its final size.
 pub fn write_at(file: &File, bytes: &[u8], at: u64) -> io::Result<()> {
-    let place = |done: usize| at + done as u64;
+    let offset_of = |done: usize| at + done as u64;
     let (mut from, mut done) = (0, 0);
     while done < bytes.len() {
-        let to_edge = BLOCK - usize::try_from(place(done) % BLOCK as u64).unwrap_or(0);
+        let to_edge = BLOCK - usize::try_from(offset_of(done) % BLOCK as u64).unwrap_or(0);
         let end = bytes.len().min(done + to_edge);
         // A slice comparison is many times faster than a byte-by-byte loop.
         if bytes[done..end] == ZEROS[..end - done] {
-            file.write_all_at(&bytes[from..done], place(from))?;
+            file.write_all_at(&bytes[from..done], offset_of(from))?;
             from = end;
         }
         done = end;
     }
-    file.write_all_at(&bytes[from..], place(from))
+    file.write_all_at(&bytes[from..], offset_of(from))
 }

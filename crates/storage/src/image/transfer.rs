@@ -39,16 +39,16 @@ const PIECE: usize = 1 << 20;
 /// Pieces that wait for the reader.
 const QUEUE: usize = 4;
 /// How often progress is reported.
-const TELL: Duration = Duration::from_millis(200);
+const REPORT_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Streams the files of a flat directory. Dropping the stream stops the transfer.
 pub fn send(dir: PathBuf) -> BoxStream<'static, Result<Chunk>> {
-    begin(move |sending| sending.folder(&dir))
+    begin(move |sender| sender.folder(&dir))
 }
 
 /// One file, which is called `name` on the other side.
 pub fn send_file(path: PathBuf, name: &'static str) -> BoxStream<'static, Result<Chunk>> {
-    begin(move |sending| sending.file(&path, name.as_bytes()))
+    begin(move |sender| sender.file(&path, name.as_bytes()))
 }
 
 fn begin(
@@ -56,10 +56,10 @@ fn begin(
 ) -> BoxStream<'static, Result<Chunk>> {
     let (queue, receiver) = channel(QUEUE);
     tokio::task::spawn_blocking(move || {
-        let mut sending = FileSender { queue, hash: Sha256::new() };
-        if let Err(Some(error)) = work(&mut sending).and_then(|()| sending.end()) {
+        let mut sender = FileSender { queue, hash: Sha256::new() };
+        if let Err(Some(error)) = work(&mut sender).and_then(|()| sender.end()) {
             // This fails only if the reader is gone.
-            let _ = sending.queue.blocking_send(Err(error));
+            let _ = sender.queue.blocking_send(Err(error));
         }
     });
     stream::unfold(receiver, async |mut receiver| Some((receiver.recv().await?, receiver))).boxed()
@@ -132,12 +132,12 @@ pub async fn take(
     let (cancel, done) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
     let _guard = CancelOnDrop(cancel.clone());
     // On cancellation, also end a stalled stream; its reader thread would block forever.
-    let left = CancellationToken::new();
-    let _left = left.clone().drop_guard();
-    let bytes = bytes.take_until(left.cancelled_owned()).boxed();
+    let stop = CancellationToken::new();
+    let _stop = stop.clone().drop_guard();
+    let bytes = bytes.take_until(stop.cancelled_owned()).boxed();
     let reader = StreamReader::new(bytes.map(|chunk| chunk.map_err(io::Error::other)));
     let from = SyncIoBridge::new(reader);
-    let taking = FileReceiver {
+    let receiver = FileReceiver {
         from,
         hash: Sha256::new(),
         to: to.to_owned(),
@@ -145,10 +145,10 @@ pub async fn take(
         cancel,
     };
     let written = done.clone();
-    let mut taken = tokio::task::spawn_blocking(move || taking.run(&written));
+    let mut taken = tokio::task::spawn_blocking(move || receiver.run(&written));
     loop {
         report(progress, steps::DOWNLOAD, done.load(Ordering::Relaxed).min(total.0), total.0);
-        if let Ok(taken) = tokio::time::timeout(TELL, &mut taken).await {
+        if let Ok(taken) = tokio::time::timeout(REPORT_INTERVAL, &mut taken).await {
             return taken
                 .map_err(|error| Error::internal(format!("the writer task failed: {error}")))?;
         }
@@ -190,7 +190,7 @@ impl<R: Read> FileReceiver<R> {
         let name = name.ok_or_else(damaged)?;
         let path = self.to.join(&name);
         if !self.files.contains_key(&name) {
-            let file = File::create_new(&path).map_err(io_error::at(&path, "make"))?;
+            let file = File::create_new(&path).map_err(io_error::at(&path, "create"))?;
             self.files.insert(name.clone(), file);
         }
         let Some(file) = self.files.get(&name) else { return Err(damaged()) };

@@ -29,7 +29,7 @@ use crate::dir::UPLOAD;
 use crate::io_error;
 
 /// How long an incomplete upload is kept for its client to resume.
-pub const KEPT: Duration = Duration::from_hours(24);
+pub const UPLOAD_RETENTION: Duration = Duration::from_hours(24);
 
 /// The part of an upload that one request carries.
 pub struct Part {
@@ -61,16 +61,16 @@ pub fn uploaded(staging: &Path) -> Result<Uploaded> {
 pub fn is_stale(staging: &Path) -> bool {
     let modified = |name| fs::metadata(staging.join(name)).and_then(|meta| meta.modified()).ok();
     let newest = modified(UPLOAD).max(modified(PART));
-    newest.is_none_or(|time| time.elapsed().is_ok_and(|age| age > KEPT))
+    newest.is_none_or(|time| time.elapsed().is_ok_and(|age| age > UPLOAD_RETENTION))
 }
 
 /// Checks that a part starts where the previous one ended. Changes nothing.
 pub fn check(staging: &Path, part: &Part) -> Result<()> {
-    there(staging, part).map(drop)
+    resume_point(staging, part).map(drop)
 }
 
 /// Returns the length of the upload that a part continues, and how much of it is durable.
-fn there(staging: &Path, part: &Part) -> Result<(u64, u64)> {
+fn resume_point(staging: &Path, part: &Part) -> Result<(u64, u64)> {
     if part.offset > part.total {
         let message = format!("offset {} is past the end at {}", part.offset, part.total);
         return Err(Error::invalid("Upload-Offset", message));
@@ -78,10 +78,10 @@ fn there(staging: &Path, part: &Part) -> Result<(u64, u64)> {
     if part.offset == 0 {
         return Ok((0, 0));
     }
-    let found = State::read(staging)?.ok_or_else(|| elsewhere(0, part.offset))?;
+    let found = State::read(staging)?.ok_or_else(|| offset_mismatch(0, part.offset))?;
     let length = found.length(staging)?;
     if length != part.offset {
-        return Err(elsewhere(length, part.offset));
+        return Err(offset_mismatch(length, part.offset));
     }
     if found.total != part.total {
         let message = format!("the upload started with a length of {} bytes", found.total);
@@ -100,12 +100,12 @@ pub fn open(
     limit: Bytes,
     at_end: impl FnOnce(Written) + Send + 'static,
 ) -> Result<Sink> {
-    let (length, durable) = there(staging, part)?;
+    let (length, durable) = resume_point(staging, part)?;
     let state = State { total: part.total, durable, boot: boot::id() };
     let path = staging.join(PART);
     let mut options = OpenOptions::new();
     let file = options.read(true).write(true).create(true).truncate(false).open(&path);
-    let file = file.map_err(io_error::at(&path, "make"))?;
+    let file = file.map_err(io_error::at(&path, "create"))?;
     file.set_len(length).map_err(io_error::at(&path, "write"))?;
     record(staging, UPLOAD, &state)?;
     let folder = staging.to_owned();
@@ -119,7 +119,7 @@ pub fn open(
         at_end(written);
         Ok(())
     });
-    Ok(Sink::go_on(&path, file, (length, kept), limit, Some(keep)))
+    Ok(Sink::resume(&path, file, (length, kept), limit, Some(keep)))
 }
 
 /// Why a part ended early.
@@ -153,9 +153,9 @@ pub async fn take(
 
 /// Completes an upload whose data has all been received.
 pub async fn finish(staging: &Path, sink: Sink, sha256: Option<&str>) -> Result<Uploaded> {
-    let arrival = sink.finish().await?;
-    accept(staging, &arrival, sha256)?;
-    Ok(Uploaded { offset: arrival.size, complete: true })
+    let received = sink.finish().await?;
+    accept(staging, &received, sha256)?;
+    Ok(Uploaded { offset: received.size, complete: true })
 }
 
 impl State {
@@ -173,13 +173,13 @@ impl State {
     fn length(&self, staging: &Path) -> Result<u64> {
         let path = staging.join(PART);
         let length = fs::metadata(&path).map_err(io_error::at(&path, "read"))?.len();
-        let here = boot::is_now(&self.boot);
-        Ok(if here { length } else { length.min(self.durable) })
+        let same_boot = boot::is_now(&self.boot);
+        Ok(if same_boot { length } else { length.min(self.durable) })
     }
 }
 
-fn elsewhere(here: u64, asked: u64) -> Error {
-    Error::conflict(format!("{here} bytes of the image have arrived, not {asked}"))
+fn offset_mismatch(received: u64, requested: u64) -> Error {
+    Error::conflict(format!("{received} bytes of the image have arrived, not {requested}"))
         .at("Upload-Offset")
         .hint("query the offset and resume from there")
 }

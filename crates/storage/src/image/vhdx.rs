@@ -107,7 +107,7 @@ struct Reader<'a> {
 impl Reader<'_> {
     fn bytes<const N: usize>(&self, at: u64) -> Result<[u8; N]> {
         if at.checked_add(N as u64).is_none_or(|end| end > self.length) {
-            return Err(damaged_header("it is cut short"));
+            return Err(damaged_header("it is truncated"));
         }
         let mut bytes = [0; N];
         read_at(self.file, &mut bytes, at).map_err(|error| io_error::unreadable(&error))?;

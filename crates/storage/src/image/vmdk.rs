@@ -29,7 +29,7 @@ const GRAIN_SECTORS_MAX: u64 = 1 << 16;
 const FOOTER: u64 = 3 * SECTOR;
 const FOOTER_MARKER: u32 = 3;
 
-const WHOLE: &str = "make a standalone image: qemu-img convert -f vmdk -O qcow2 OLD NEW";
+const CONVERT_HINT: &str = "make a standalone image: qemu-img convert -f vmdk -O qcow2 OLD NEW";
 
 /// Whether `head` starts a descriptor file, which lists the files of a disk. Comments and empty
 /// lines may come first, as in QEMU's `vmdk_probe`.
@@ -134,7 +134,7 @@ impl Header {
             return Err(damaged_header(&format!("compression {} is unknown", self.compression)));
         }
         if self.overhead > length / SECTOR {
-            return Err(damaged_header("it is cut short"));
+            return Err(damaged_header("it is truncated"));
         }
         Ok(())
     }
@@ -155,11 +155,11 @@ impl Header {
 /// Reads the footer of a stream, which overrides the header at its start.
 fn footer(file: &File, length: u64) -> Result<Header> {
     let at = length.checked_sub(FOOTER).filter(|_| length.is_multiple_of(SECTOR));
-    let at = at.ok_or_else(|| damaged_header("it is cut short"))?;
+    let at = at.ok_or_else(|| damaged_header("it is truncated"))?;
     let mut marker = [0; 16];
     read_at(file, &mut marker, at).map_err(|error| io_error::unreadable(&error))?;
     if marker[8..12] != [0; 4] || marker[12..] != FOOTER_MARKER.to_le_bytes() {
-        return Err(damaged_header("its footer is missing; it may be cut short"));
+        return Err(damaged_header("its footer is missing; it may be truncated"));
     }
     let footer = Header::read(file, at + SECTOR)?;
     if footer.directory == AT_END {
@@ -170,9 +170,12 @@ fn footer(file: &File, length: u64) -> Result<Header> {
 
 /// Validates the embedded descriptor, which lists the disk's extents.
 fn check_descriptor(file: &File, header: &Header) -> Result<()> {
-    let said = header.descriptor_size * SECTOR;
-    let mut bytes =
-        vec![0; usize::try_from(said.max(DESCRIPTOR)).map_err(|_| damaged_header("too large"))?];
+    let declared_size = header.descriptor_size * SECTOR;
+    let mut bytes = vec![
+        0;
+        usize::try_from(declared_size.max(DESCRIPTOR))
+            .map_err(|_| damaged_header("too large"))?
+    ];
     read_at(file, &mut bytes, SECTOR).map_err(|error| io_error::unreadable(&error))?;
     // Search the whole descriptor, as QEMU does; it does not parse lines for this key.
     let lower = bytes.to_ascii_lowercase();
@@ -197,9 +200,9 @@ impl Descriptor {
     fn parse(text: &str) -> Self {
         let mut found = Self::default();
         for line in text.lines().map(str::trim) {
-            let mut words = line.splitn(4, char::is_whitespace).map(str::to_owned);
-            let mut word = || words.next().unwrap_or_default();
-            let extent = [word(), word(), word(), word()];
+            let mut fields = line.splitn(4, char::is_whitespace).map(str::to_owned);
+            let mut field = || fields.next().unwrap_or_default();
+            let extent = [field(), field(), field(), field()];
             if ["RW", "RDONLY", "NOACCESS"]
                 .iter()
                 .any(|access| extent[0].eq_ignore_ascii_case(access))
@@ -243,11 +246,11 @@ impl Descriptor {
 }
 
 fn one_part() -> Error {
-    Error::invalid("spec.source", "the image is one part of a VMDK disk").hint(WHOLE)
+    Error::invalid("spec.source", "the image is one part of a VMDK disk").hint(CONVERT_HINT)
 }
 
 pub fn refused(what: &str) -> Error {
-    Error::invalid("spec.source", format!("the VMDK disk {what}")).hint(WHOLE)
+    Error::invalid("spec.source", format!("the VMDK disk {what}")).hint(CONVERT_HINT)
 }
 
 fn damaged_header(what: &str) -> Error {

@@ -24,11 +24,11 @@ const REFCOUNT_CLUSTERS: usize = 56;
 const AUTOCLEAR: u64 = 88;
 
 /// Discards the active state, without syncing. Refcounts must be rebuilt before any write.
-pub fn blank(path: &Path) -> Result<()> {
+pub fn discard_active(path: &Path) -> Result<()> {
     let file =
         File::options().read(true).write(true).open(path).map_err(io_error::at(path, "open"))?;
     let version = Header::read(&file)?.version;
-    let blank = || {
+    let zero_tables = || {
         let mut header = [0; REFCOUNT_CLUSTERS + 4];
         file.read_exact_at(&mut header, 0)?;
         let table = vec![0; u32_at(&header, L1_ENTRIES) as usize * 8];
@@ -38,5 +38,5 @@ pub fn blank(path: &Path) -> Result<()> {
         file.write_all_at(&table, u64_at(&header, REFCOUNT_TABLE))?;
         if version > 2 { file.write_all_at(&[0; 8], AUTOCLEAR) } else { Ok(()) }
     };
-    blank().map_err(io_error::at(path, "write"))
+    zero_tables().map_err(io_error::at(path, "write"))
 }

@@ -17,7 +17,7 @@ const ENTRY: usize = 40;
 
 /// Returns the bytes that a snapshot has allocated in this file, excluding backing files; `None` if
 /// there is no such snapshot.
-pub fn held(file: &File, name: &str) -> io::Result<Option<Bytes>> {
+pub fn snapshot_size(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     let mut header = [0; 72];
     file.read_exact_at(&mut header, 0)?;
     let bits = u32_at(&header, 20);
@@ -29,8 +29,8 @@ pub fn held(file: &File, name: &str) -> io::Result<Option<Bytes>> {
     let mut clusters = 0;
     for table in tables.into_iter().map(|entry| entry & OFFSET).filter(|at| *at != 0) {
         let entries = numbers(file, table, 1 << bits)?;
-        let held = |entry: &&u64| **entry & (OFFSET | COMPRESSED) != 0;
-        clusters += entries.iter().filter(held).count() as u64;
+        let allocated = |entry: &&u64| **entry & (OFFSET | COMPRESSED) != 0;
+        clusters += entries.iter().filter(allocated).count() as u64;
     }
     Ok(Some(Bytes(clusters << bits)))
 }
@@ -82,15 +82,15 @@ mod tests {
 
     use super::*;
 
-    fn run(program: &str, words: &[&str], disk: &Path) {
-        let done = Command::new(program).args(words).arg(disk).output().unwrap();
-        assert!(done.status.success(), "{program} {words:?}: {done:?}");
+    fn run(program: &str, args: &[&str], disk: &Path) {
+        let done = Command::new(program).args(args).arg(disk).output().unwrap();
+        assert!(done.status.success(), "{program} {args:?}: {done:?}");
     }
 
     #[test]
-    fn a_snapshot_holds_what_was_written_before_it() {
-        let home = tempfile::tempdir().unwrap();
-        let disk = home.path().join("disk");
+    fn snapshot_size_counts_earlier_writes() {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = dir.path().join("disk");
         let file = File::create_new(&disk).unwrap();
         super::super::create(&file, Bytes::gib(2), None).unwrap();
         let write = |what: &str| run("qemu-io", &["-f", "qcow2", "-c", what], &disk);
@@ -107,10 +107,10 @@ mod tests {
         write("discard 0 20M");
 
         let file = File::open(&disk).unwrap();
-        let held = |name: &str| held(&file, name).unwrap();
-        assert_eq!(held("empty"), Some(Bytes(0)));
-        assert_eq!(held("a-longer-name"), Some(Bytes((10 << 20) + (64 << 10))));
-        assert_eq!(held("last"), Some(Bytes((20 << 20) + (64 << 10))));
-        assert_eq!(held("las"), None);
+        let snapshot_size = |name: &str| snapshot_size(&file, name).unwrap();
+        assert_eq!(snapshot_size("empty"), Some(Bytes(0)));
+        assert_eq!(snapshot_size("a-longer-name"), Some(Bytes((10 << 20) + (64 << 10))));
+        assert_eq!(snapshot_size("last"), Some(Bytes((20 << 20) + (64 << 10))));
+        assert_eq!(snapshot_size("las"), None);
     }
 }

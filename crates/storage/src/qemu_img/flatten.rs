@@ -39,14 +39,14 @@ impl QemuImg {
         );
         args.extend([layers.into(), to.0.into()]);
         let args: Vec<&OsStr> = args.iter().map(OsString::as_os_str).collect();
-        let ended = self.run(&args, limits, &mut |_| ()).await?;
-        if io_error::is_no_space(&ended.stderr) {
+        let result = self.run(&args, limits, &mut |_| ()).await?;
+        if io_error::is_no_space(&result.stderr) {
             return Err(io_error::full(to.0));
         }
-        if from.snapshot.is_some() && ended.stderr.contains("Can't find snapshot") {
+        if from.snapshot.is_some() && result.stderr.contains("Can't find snapshot") {
             return Err(Error::conflict("the snapshot is not in this disk")
                 .hint("`novacron snapshot list` lists the snapshots"));
         }
-        ended.succeeded("convert")
+        result.succeeded("convert")
     }
 }

@@ -1,4 +1,4 @@
-//! Images of the catalogue: fetched from their publisher, with its checksum.
+//! Catalogue images: download and verification against the publisher's checksum.
 
 use novacron_model::{Code, Error};
 use novacron_storage::catalogue::Catalogue;
@@ -7,7 +7,7 @@ use sha2::{Digest, Sha512};
 use uuid::Uuid;
 
 use crate::image::{assert_untouched, content, importer, quiet, sha256};
-use crate::tool::{Place, noise, place};
+use crate::tool::{TestPool, fixture, noise};
 use crate::web::{State, Web};
 
 fn sha512(content: &[u8]) -> String {
@@ -15,10 +15,10 @@ fn sha512(content: &[u8]) -> String {
     Sha512::digest(content).iter().fold(String::new(), hex)
 }
 
-/// A catalogue with `a/1`, whose sums this server has.
-async fn catalogue(place: &Place, image: &Web, sums: String) -> Catalogue {
+/// A catalogue with the entry `a/1`, whose checksum file is served locally.
+async fn catalogue(fixture: &TestPool, image: &Web, sums: String) -> Catalogue {
     let sums = Web::start(State::new(sums.into_bytes())).await;
-    let path = place.dir.path().join("catalogue.toml");
+    let path = fixture.dir.path().join("catalogue.toml");
     let (url, sums) = (image.url("/image"), sums.url("/image"));
     let text =
         format!("format = 1\n[[image]]\nname = \"a/1\"\nurl = \"{url}\"\nsums = \"{sums}\"\n");
@@ -28,64 +28,64 @@ async fn catalogue(place: &Place, image: &Web, sums: String) -> Catalogue {
 
 #[tokio::test]
 async fn a_published_image_has_its_publishers_checksum() {
-    let place = place().await;
+    let fixture = fixture().await;
     let image = Web::start(State::new(noise(8192))).await;
     for sum in [sha256(&noise(8192)), sha512(&noise(8192))] {
-        let catalogue = catalogue(&place, &image, format!("{sum}  image\n")).await;
+        let catalogue = catalogue(&fixture, &image, format!("{sum}  image\n")).await;
         let published = catalogue.resolve("a/1").await.unwrap();
         let source = Source::Published(published);
-        let files = importer(&place).import(Uuid::now_v7(), source, None, &quiet).await.unwrap();
-        assert!(content(&place, &files) == noise(8192));
+        let files = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await.unwrap();
+        assert!(content(&fixture, &files) == noise(8192));
     }
 }
 
 #[tokio::test]
-async fn another_checksum_leaves_nothing() {
-    let place = place().await;
+async fn checksum_mismatch_leaves_no_files() {
+    let fixture = fixture().await;
     let image = Web::start(State::new(noise(8192))).await;
     for sum in [sha256(b"other"), sha512(b"other")] {
-        let catalogue = catalogue(&place, &image, format!("{sum}  image\n")).await;
+        let catalogue = catalogue(&fixture, &image, format!("{sum}  image\n")).await;
         let source = Source::Published(catalogue.resolve("a/1").await.unwrap());
-        let failed = importer(&place).import(Uuid::now_v7(), source, None, &quiet).await;
+        let failed = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await;
         let error = failed.unwrap_err();
-        assert!(error.message.contains("its publisher says"), "{error}");
-        assert_untouched(&place);
+        assert!(error.message.contains("its publisher lists"), "{error}");
+        assert_untouched(&fixture);
     }
-    let unnamed = catalogue(&place, &image, format!("{}  y.img\n", sha256(b""))).await;
+    let unnamed = catalogue(&fixture, &image, format!("{}  y.img\n", sha256(b""))).await;
     let error = unnamed.resolve("a/1").await.unwrap_err();
     assert!(error.message.contains("do not list a/1"), "{error}");
     assert_eq!(unnamed.resolve("a/2").await.unwrap_err().code, Code::NotFound);
 }
 
 #[tokio::test]
-async fn a_publisher_that_is_not_reached_is_told_with_the_way_out() {
-    let place = place().await;
+async fn unreachable_publisher_error_suggests_file_import() {
+    let fixture = fixture().await;
     let wanted =
         "cannot reach the source of a/1; import a file: novacron image import FILE --name a-1";
-    let gone = |error: Error| assert_eq!(error.message, wanted);
-    // nobody listens on a port that was just given back
+    let assert_unreachable = |error: Error| assert_eq!(error.message, wanted);
+    // Nothing listens on a port that was just released.
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let nowhere = format!("http://{}", listener.local_addr().unwrap());
     drop(listener);
-    let path = place.dir.path().join("c.json");
+    let path = fixture.dir.path().join("c.json");
     let text = format!(
         r#"{{"format": 1, "image": [{{"name": "a/1", "url": "{nowhere}/x", "sums": "{nowhere}/s"}}]}}"#
     );
     std::fs::write(&path, text).unwrap();
-    gone(Catalogue::at(path.to_str().unwrap()).resolve("a/1").await.unwrap_err());
-    gone(Catalogue::at(&nowhere).resolve("a/1").await.unwrap_err());
+    assert_unreachable(Catalogue::at(path.to_str().unwrap()).resolve("a/1").await.unwrap_err());
+    assert_unreachable(Catalogue::at(&nowhere).resolve("a/1").await.unwrap_err());
     let listed = Catalogue::at(&nowhere).entries().await.unwrap_err();
     assert!(listed.message.contains("127.0.0.1"), "{listed}");
-    // and one that has the sums, and then not the image
+    // The checksum is known, but the image is unreachable.
     let (name, sum) = ("a/1".to_owned(), Checksum::Sha256(sha256(b"")));
     let source = Source::Published(Published { name, url: format!("{nowhere}/x"), sum });
-    let failed = importer(&place).import(Uuid::now_v7(), source, None, &quiet).await;
-    gone(failed.unwrap_err());
-    assert_untouched(&place);
+    let failed = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await;
+    assert_unreachable(failed.unwrap_err());
+    assert_untouched(&fixture);
 }
 
 #[tokio::test]
-async fn a_mirror_has_the_catalogue() {
+async fn catalogue_is_read_from_mirror() {
     let text = format!(
         "format = 1\n[[image]]\nname = \"a/1\"\nurl = \"http://h/x\"\nsha256 = \"{}\"\n",
         sha256(b"")

@@ -1,4 +1,4 @@
-//! What cloud-init will read from the `cidata` disk.
+//! The content of the cloud-init `cidata` disk.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -55,7 +55,7 @@ fn a_disk_is_an_iso_with_label_and_both_kinds_of_names() {
 }
 
 #[test]
-fn defaults_tell_the_name_and_leave_the_rest() {
+fn defaults_set_only_instance_id_and_hostname() {
     let dir = tempfile::tempdir().unwrap();
     let disk = build(vm(), "web", &CloudInit::default(), None).unwrap();
     let meta = yaml(dir.path(), &disk, "meta-data");
@@ -68,7 +68,7 @@ fn defaults_tell_the_name_and_leave_the_rest() {
 }
 
 #[test]
-fn the_users_words_win_and_are_not_touched() {
+fn user_settings_take_precedence_and_are_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     let script = "#!/bin/sh\necho 'täglich' > /etc/motd\n";
     let settings = CloudInit {
@@ -94,14 +94,14 @@ fn the_users_words_win_and_are_not_touched() {
 }
 
 #[test]
-fn a_password_without_a_key_opens_ssh() {
+fn password_without_key_enables_ssh_password_login() {
     let dir = tempfile::tempdir().unwrap();
     let disk = build(vm(), "db", &CloudInit::default(), Some("hunter2")).unwrap();
     assert_eq!(yaml(dir.path(), &disk, "vendor-data")["ssh_pwauth"], true);
 }
 
 #[test]
-fn what_cloud_init_could_not_read_is_refused_with_its_field() {
+fn invalid_settings_are_rejected_with_field() {
     let with = |change: fn(&mut CloudInit)| {
         let mut settings = CloudInit::default();
         change(&mut settings);

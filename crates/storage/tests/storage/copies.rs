@@ -1,4 +1,4 @@
-//! Copies of volumes in a directory: over the same image, with clusters of their own.
+//! Volume copies in a directory pool: same backing image, separate clusters.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -6,19 +6,21 @@ use std::path::Path;
 
 use novacron_model::storage::volume::DiskFormat::{Qcow2, Raw};
 use novacron_model::units::Bytes;
-use novacron_storage::{Adopt, BackingImage, CopySource, DirPool, Pool, QemuImg, VolumeRequest};
+use novacron_storage::{
+    BackingImage, CopySource, DirPool, Pool, QemuImg, ReceiveMode, VolumeRequest,
+};
 use uuid::Uuid;
 
 use crate::pool::image;
 use crate::subprocess;
-use crate::tool::{Place, info, names, place, qemu_img, run};
+use crate::tool::{TestPool, fixture, info, names, qemu_img, run};
 
 const TAG: Uuid = Uuid::from_u128(0x0190_0000_0000_7000_8000_0000_0000_0001);
 
-/// A qcow2 volume of 8 MiB over the image of 3 MiB: 1 MiB of sevens at 1 MiB, zeros after it.
-async fn written(place: &Place, base: Option<BackingImage>) -> VolumeRequest {
+/// An 8 MiB qcow2 volume backed by `base`, with 1 MiB of sevens at 1 MiB, followed by zeros.
+async fn written(fixture: &TestPool, base: Option<BackingImage>) -> VolumeRequest {
     let wanted = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base };
-    let path = place.pool.ensure_volume(&wanted).await.unwrap();
+    let path = fixture.pool.ensure_volume(&wanted).await.unwrap();
     write(&path, &["write -P 7 1M 1M", "write -z 2M 512k"]);
     wanted
 }
@@ -29,89 +31,97 @@ fn write(path: &Path, commands: &[&str]) {
     run("qemu-io", &[&args[..], &[path.to_str().unwrap()]].concat());
 }
 
-async fn copy(place: &Place, of: &VolumeRequest, snapshot: Option<Uuid>) -> std::path::PathBuf {
+async fn copy(
+    fixture: &TestPool,
+    of: &VolumeRequest,
+    snapshot: Option<Uuid>,
+) -> std::path::PathBuf {
     let original = CopySource { uid: of.uid, snapshot };
     let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
-    place.pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap()
+    fixture.pool.ensure_copy(&wanted, &original, &mut |_| ()).await.unwrap()
 }
 
-/// What a guest sees.
-fn content(place: &Place, path: &Path) -> Vec<u8> {
-    let out = place.dir.path().join("out");
+/// The disk content as a guest reads it.
+fn content(fixture: &TestPool, path: &Path) -> Vec<u8> {
+    let out = fixture.dir.path().join("out");
     let (path, to) = (path.to_str().unwrap(), out.to_str().unwrap());
     qemu_img(&["convert", "-U", "-f", "qcow2", "-O", "raw", path, to]);
     fs::read(out).unwrap()
 }
 
 #[tokio::test]
-async fn a_copy_reads_as_its_original_and_holds_no_more_of_its_own() {
-    let place = place().await;
-    let (_, base) = image(&place.pool).await;
+async fn copy_has_same_content_and_shares_backing_image() {
+    let fixture = fixture().await;
+    let (_, base) = image(&fixture.pool).await;
     for base in [Some(base), None] {
-        let of = written(&place, base.clone()).await;
-        let from = place.pool.volume(of.uid, Qcow2).await.unwrap();
+        let of = written(&fixture, base.clone()).await;
+        let from = fixture.pool.volume(of.uid, Qcow2).await.unwrap();
         let before = fs::read(&from).unwrap();
-        let to = copy(&place, &of, None).await;
+        let to = copy(&fixture, &of, None).await;
         assert!(fs::read(&from).unwrap() == before, "the original's file has changed");
-        let expected = content(&place, &from);
-        assert!(content(&place, &to) == expected);
+        let expected = content(&fixture, &from);
+        assert!(content(&fixture, &to) == expected);
         assert_eq!(&expected[1 << 20..(1 << 20) + 4], [7; 4]);
         qemu_img(&["check", "-q", "-f", "qcow2", to.to_str().unwrap()]);
-        let told = |path: &Path| info(path, "qcow2")["backing-filename"].clone();
-        assert_eq!(told(&to), told(&from), "a relative path, so that pools can be moved");
+        let backing_name = |path: &Path| info(path, "qcow2")["backing-filename"].clone();
+        assert_eq!(
+            backing_name(&to),
+            backing_name(&from),
+            "a relative path, so that pools can be moved"
+        );
         let blocks = |path: &Path| fs::metadata(path).unwrap().blocks();
         assert!(blocks(&to) <= blocks(&from) + 1024, "{} {}", blocks(&to), blocks(&from));
         write(&to, &["write -P 9 0 2M"]);
-        place.pool.delete_volume(of.uid).await.unwrap();
-        assert_eq!(&content(&place, &to)[..4], [9; 4]);
+        fixture.pool.delete_volume(of.uid).await.unwrap();
+        assert_eq!(&content(&fixture, &to)[..4], [9; 4]);
     }
 }
 
 #[tokio::test]
 async fn a_snapshot_is_copied_while_a_guest_writes() {
-    let place = place().await;
-    let (_, base) = image(&place.pool).await;
-    let of = written(&place, Some(base)).await;
-    let from = place.pool.volume(of.uid, Qcow2).await.unwrap();
-    let expected = content(&place, &from);
+    let fixture = fixture().await;
+    let (_, base) = image(&fixture.pool).await;
+    let of = written(&fixture, Some(base)).await;
+    let from = fixture.pool.volume(of.uid, Qcow2).await.unwrap();
+    let expected = content(&fixture, &from);
     qemu_img(&["snapshot", "-c", &TAG.to_string(), from.to_str().unwrap()]);
     write(&from, &["write -P 8 0 4M"]);
-    // Whoever has it open for writing, as a guest has, holds a lock on it.
+    // Hold the write lock on the disk, as a guest does.
     let mut guest = std::process::Command::new("qemu-io");
     guest.args(["-f", "qcow2", from.to_str().unwrap()]).stdin(std::process::Stdio::piped());
     let mut guest = guest.stdout(std::process::Stdio::piped()).spawn().unwrap();
     let mut prompt = [0; 8];
     std::io::Read::read_exact(guest.stdout.as_mut().unwrap(), &mut prompt).unwrap();
-    let to = copy(&place, &of, Some(TAG)).await;
+    let to = copy(&fixture, &of, Some(TAG)).await;
     let present = CopySource { uid: of.uid, snapshot: None };
     let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of.clone() };
-    let refused = place.pool.ensure_copy(&wanted, &present, &mut |_| ()).await;
+    let refused = fixture.pool.ensure_copy(&wanted, &present, &mut |_| ()).await;
     let lost = CopySource { snapshot: Some(Uuid::now_v7()), ..present };
-    let unknown = place.pool.ensure_copy(&wanted, &lost, &mut |_| ()).await;
+    let unknown = fixture.pool.ensure_copy(&wanted, &lost, &mut |_| ()).await;
     drop(guest.stdin.take());
     guest.wait().unwrap();
-    assert!(refused.unwrap_err().message.contains("lock"), "the present content is being changed");
+    assert!(refused.unwrap_err().message.contains("lock"), "the volume is in use");
     assert!(unknown.is_err());
-    assert!(content(&place, &to) == expected);
+    assert!(content(&fixture, &to) == expected);
     assert!(info(&to, "qcow2").get("snapshots").is_none());
-    assert_eq!(names(&place.path.join("volumes")).len(), 2);
-    assert!(names(&place.path.join("incoming")).is_empty());
+    assert_eq!(names(&fixture.path.join("volumes")).len(), 2);
+    assert!(names(&fixture.path.join("incoming")).is_empty());
 }
 
 #[tokio::test]
-async fn a_copy_that_is_given_up_leaves_nothing() {
-    let place = place().await;
-    let of = written(&place, None).await;
+async fn cancelled_copy_leaves_no_files() {
+    let fixture = fixture().await;
+    let of = written(&fixture, None).await;
     let original = CopySource { uid: of.uid, snapshot: None };
     let wanted = VolumeRequest { uid: Uuid::now_v7(), ..of };
     let mut polls = 0;
-    // Let go after each number of steps, until it is done before.
+    // Cancel after 0, 1, 2, … polls, until the copy completes first.
     loop {
-        let mut deaf = |_| ();
-        let making = place.pool.ensure_copy(&wanted, &original, &mut deaf);
-        tokio::pin!(making);
+        let mut ignore_progress = |_| ();
+        let copying = fixture.pool.ensure_copy(&wanted, &original, &mut ignore_progress);
+        tokio::pin!(copying);
         let mut left = polls;
-        let done = std::future::poll_fn(|context| match making.as_mut().poll(context) {
+        let done = std::future::poll_fn(|context| match copying.as_mut().poll(context) {
             std::task::Poll::Ready(made) => std::task::Poll::Ready(Some(made)),
             std::task::Poll::Pending if left == 0 => std::task::Poll::Ready(None),
             std::task::Poll::Pending => {
@@ -124,13 +134,13 @@ async fn a_copy_that_is_given_up_leaves_nothing() {
             break;
         }
         polls += 1;
-        assert!(polls < 1000, "it never ends");
+        assert!(polls < 1000, "the copy never completes");
     }
     assert!(polls > 2, "{polls}");
 }
 
 #[test]
-fn where_blocks_can_be_shared_a_copy_takes_none() {
+fn reflink_copy_uses_no_space() {
     assert!(rustix::process::geteuid().is_root(), "this test mounts XFS: run it as root");
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk");
@@ -140,10 +150,10 @@ fn where_blocks_can_be_shared_a_copy_takes_none() {
 }
 
 #[tokio::test]
-#[ignore = "run by where_blocks_can_be_shared_a_copy_takes_none, on xfs"]
+#[ignore = "run by reflink_copy_uses_no_space, on xfs"]
 async fn inner_shared_blocks() {
-    let Some(mount) = subprocess::inner_place() else { return };
-    // A program that does not exist: nothing but the file system may copy.
+    let Some(mount) = subprocess::inner_dir() else { return };
+    // Use a missing `qemu-img`, so that only a reflink can succeed.
     let path = mount.join("pool");
     let pool = DirPool::open(&path, QemuImg::new("/none")).await.unwrap();
     for format in [Qcow2, Raw] {
@@ -163,7 +173,7 @@ async fn inner_shared_blocks() {
         pool.delete_volume(of.uid).await.unwrap();
         run("qemu-io", &[&read[..], &[to.to_str().unwrap()]].concat());
     }
-    // One with snapshots of its own is copied cluster by cluster: the copy is to have none.
+    // A volume with snapshots is copied cluster by cluster, so that the copy has none.
     let pool = DirPool::open(mount.join("other"), QemuImg::default()).await.unwrap();
     let of = VolumeRequest { uid: Uuid::now_v7(), format: Qcow2, size: Bytes::mib(8), base: None };
     let from = pool.ensure_volume(&of).await.unwrap();
@@ -175,21 +185,21 @@ async fn inner_shared_blocks() {
 }
 
 #[tokio::test]
-async fn of_a_file_that_was_written_while_it_was_read_the_snapshots_are_sound() {
-    let (here, there) = (place().await, place().await);
-    let wanted = written(&here, None).await;
-    let from = here.pool.volume(wanted.uid, Qcow2).await.unwrap();
+async fn snapshots_survive_transfer_of_volume_in_use() {
+    let (source, target) = (fixture().await, fixture().await);
+    let wanted = written(&source, None).await;
+    let from = source.pool.volume(wanted.uid, Qcow2).await.unwrap();
     qemu_img(&["snapshot", "-c", "before", from.to_str().unwrap()]);
-    let (before, length) = (content(&here, &from), fs::metadata(&from).unwrap().len());
-    // Its tables lead to clusters that the copy has missed.
+    let (before, length) = (content(&source, &from), fs::metadata(&from).unwrap().len());
+    // Simulate a torn read: the tables point to clusters that the copy lacks.
     write(&from, &["write -P 9 0 6M"]);
     fs::File::options().write(true).open(&from).unwrap().set_len(length + (1 << 20)).unwrap();
 
-    let file = here.pool.send_volume(wanted.uid, Qcow2).await.unwrap();
-    let to = there.pool.receive_volume(&wanted, file, Adopt::Snapshots).await.unwrap();
-    assert!(content(&there, &to).iter().all(|byte| *byte == 0));
+    let file = source.pool.send_volume(wanted.uid, Qcow2).await.unwrap();
+    let to = target.pool.receive_volume(&wanted, file, ReceiveMode::Snapshots).await.unwrap();
+    assert!(content(&target, &to).iter().all(|byte| *byte == 0));
     write(&to, &["write -P 5 0 8M"]);
     qemu_img(&["check", "-q", "-f", "qcow2", to.to_str().unwrap()]);
     qemu_img(&["snapshot", "-a", "before", to.to_str().unwrap()]);
-    assert!(content(&there, &to) == before);
+    assert!(content(&target, &to) == before);
 }

@@ -1,4 +1,4 @@
-//! `kill -9` at any moment: what has its final name is whole, the rest is swept.
+//! Crash safety: after `kill -9`, published files are complete and temporary files are removed.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader};
@@ -19,12 +19,12 @@ use crate::subprocess;
 use crate::tool::{names, noise, qemu_img};
 
 #[tokio::test]
-async fn what_has_its_name_after_a_kill_is_whole() {
-    let place = tempfile::tempdir().unwrap();
-    let path = place.path().join("pool");
+async fn published_files_are_complete_after_kill() {
+    let test_dir = tempfile::tempdir().unwrap();
+    let path = test_dir.path().join("pool");
     let (mut images, mut volumes) = (0, 0);
     for round in 0..12 {
-        work_until_killed(place.path(), Duration::from_millis(23 * round));
+        work_until_killed(test_dir.path(), Duration::from_millis(23 * round));
         let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
         (images, volumes) = check(&pool, &path).await;
     }
@@ -32,8 +32,8 @@ async fn what_has_its_name_after_a_kill_is_whole() {
 }
 
 /// Kills the inner test some time after its first volume.
-fn work_until_killed(place: &Path, after: Duration) {
-    let mut child = subprocess::command("crash::inner_busy_pool", place)
+fn work_until_killed(test_dir: &Path, after: Duration) {
+    let mut child = subprocess::command("crash::inner_busy_pool", test_dir)
         .stdout(Stdio::piped())
         .spawn()
         .unwrap();
@@ -44,7 +44,7 @@ fn work_until_killed(place: &Path, after: Duration) {
     child.wait().unwrap();
 }
 
-/// Counts images and volumes, all of which must be whole.
+/// Verifies and counts the images and volumes.
 async fn check(pool: &DirPool, path: &Path) -> (usize, usize) {
     let images = names(&path.join("images"));
     for name in &images {
@@ -66,7 +66,7 @@ async fn check(pool: &DirPool, path: &Path) -> (usize, usize) {
     }
     for name in names(&path.join("incoming")) {
         let files = names(&path.join("incoming").join(&name));
-        assert_eq!(files, ["arrival.json", "source"], "{name} was not swept");
+        assert_eq!(files, ["arrival.json", "source"], "{name} was not cleaned up");
         let image = name.parse().unwrap();
         let again = Importer::new(Arc::new(pool.clone()), QemuImg::default(), Limits::default());
         again.finish(image, &quiet).await.unwrap();
@@ -75,12 +75,12 @@ async fn check(pool: &DirPool, path: &Path) -> (usize, usize) {
 }
 
 #[tokio::test]
-#[ignore = "run by what_has_its_name_after_a_kill_is_whole, and killed"]
+#[ignore = "run by published_files_are_complete_after_kill, and killed"]
 async fn inner_busy_pool() {
-    let Some(place) = subprocess::inner_place() else { return };
-    let pool = Arc::new(DirPool::open(place.join("pool"), QemuImg::default()).await.unwrap());
+    let Some(test_dir) = subprocess::inner_dir() else { return };
+    let pool = Arc::new(DirPool::open(test_dir.join("pool"), QemuImg::default()).await.unwrap());
     let importer = Importer::new(pool.clone(), QemuImg::default(), Limits::default());
-    let (kept, _) = qcow2(&place, &[]);
+    let (kept, _) = qcow2(&test_dir, &[]);
     let mut base: Option<BackingImage> = None;
     for round in 0_u32.. {
         for format in [Qcow2, Raw] {
@@ -103,17 +103,17 @@ async fn inner_busy_pool() {
 }
 
 #[test]
-fn a_tool_ends_with_the_daemon_that_started_it() {
-    let place = tempfile::tempdir().unwrap();
-    let tool = place.path().join("tool");
-    let mut child = subprocess::command("crash::inner_long_tool", place.path()).spawn().unwrap();
+fn qemu_img_exits_with_daemon() {
+    let test_dir = tempfile::tempdir().unwrap();
+    let tool = test_dir.path().join("tool");
+    let mut child = subprocess::command("crash::inner_long_tool", test_dir.path()).spawn().unwrap();
     poll("the tool", || runs(&tool).then_some(()));
     child.kill().unwrap();
     child.wait().unwrap();
-    poll("the tool's end", || (!runs(&tool)).then_some(()));
+    poll("the tool to exit", || (!runs(&tool)).then_some(()));
 }
 
-/// Whether a process runs this script. One that has ended has no command line any more.
+/// Whether a process is running this script. An exited process has an empty command line.
 fn runs(script: &Path) -> bool {
     let script = script.to_str().unwrap();
     let processes = fs::read_dir("/proc").unwrap().flatten();
@@ -131,14 +131,14 @@ fn poll<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
         }
         std::thread::sleep(Duration::from_millis(5));
     }
-    panic!("waited in vain for {what}");
+    panic!("timed out waiting for {what}");
 }
 
 #[tokio::test]
-#[ignore = "run by a_tool_ends_with_the_daemon_that_started_it, and killed"]
+#[ignore = "run by qemu_img_exits_with_daemon, and killed"]
 async fn inner_long_tool() {
-    let Some(place) = subprocess::inner_place() else { return };
-    let script = place.join("tool");
+    let Some(test_dir) = subprocess::inner_dir() else { return };
+    let script = test_dir.join("tool");
     fs::write(&script, "#!/bin/sh\nwhile :; do sleep 1; done\n").unwrap();
     fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();
     QemuImg::new(script).version().await.unwrap();

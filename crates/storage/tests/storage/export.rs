@@ -1,4 +1,4 @@
-//! A volume written into one file: its content and nothing else, and nothing left beside it.
+//! Volume export: the file is standalone, and no temporary files remain.
 
 use std::fs::{self, Permissions};
 use std::io::{Read, Write};
@@ -17,11 +17,11 @@ use novacron_storage::{
 use uuid::Uuid;
 
 use crate::subprocess;
-use crate::tool::{info, names, noise, place, qemu_img, run};
+use crate::tool::{fixture, info, names, noise, qemu_img, run};
 
 const SIZE: usize = 4 << 20;
 
-/// A qcow2 volume over an image of noise, with the export of it.
+/// A qcow2 volume backed by an image of random data, and a request to export it.
 async fn volume(pool: &DirPool, into: DiskFormat) -> (std::path::PathBuf, ExportRequest) {
     let image = Uuid::now_v7();
     let work = pool.staging(image).join("work");
@@ -47,7 +47,7 @@ fn read(mut exported: Exported) -> Vec<u8> {
     content
 }
 
-/// Noise with one letter written over its beginning.
+/// Random data whose first 64 KiB are `letter`.
 fn noise_with(letter: u8) -> Vec<u8> {
     let mut content = noise(SIZE);
     content[..64 << 10].fill(letter);
@@ -64,14 +64,14 @@ impl Writer {
         Self(command.spawn().unwrap())
     }
 
-    /// Returns once it has been done.
-    fn does(&mut self, order: &str) {
-        writeln!(self.0.stdin.as_mut().unwrap(), "{order}").unwrap();
-        let mut said = String::new();
+    /// Runs a `qemu-io` command and waits for it to complete.
+    fn execute(&mut self, command: &str) {
+        writeln!(self.0.stdin.as_mut().unwrap(), "{command}").unwrap();
+        let mut text = String::new();
         let mut byte = [0];
-        while !said.contains("ops/sec") {
-            assert_eq!(self.0.stdout.as_mut().unwrap().read(&mut byte).unwrap(), 1, "{said}");
-            said.push(char::from(byte[0]));
+        while !text.contains("ops/sec") {
+            assert_eq!(self.0.stdout.as_mut().unwrap().read(&mut byte).unwrap(), 1, "{text}");
+            text.push(char::from(byte[0]));
         }
     }
 }
@@ -85,19 +85,19 @@ impl Drop for Writer {
 
 #[tokio::test]
 async fn an_exported_qcow2_disk_names_no_other_file() {
-    let place = place().await;
-    let (path, wanted) = volume(&place.pool, Qcow2).await;
+    let fixture = fixture().await;
+    let (path, wanted) = volume(&fixture.pool, Qcow2).await;
     run("qemu-io", &["-f", "qcow2", "-c", "write -P 0x61 0 64k", path.to_str().unwrap()]);
-    let exported = place.pool.export_volume(&wanted).await.unwrap();
-    assert!(names(&place.path.join("incoming")).is_empty());
-    let out = place.dir.path().join("out.qcow2");
+    let exported = fixture.pool.export_volume(&wanted).await.unwrap();
+    assert!(names(&fixture.path.join("incoming")).is_empty());
+    let out = fixture.dir.path().join("out.qcow2");
     fs::write(&out, read(exported)).unwrap();
-    let told = info(&out, "qcow2");
+    let metadata = info(&out, "qcow2");
     assert_eq!(
-        (told["virtual-size"].as_u64(), told.get("backing-filename")),
+        (metadata["virtual-size"].as_u64(), metadata.get("backing-filename")),
         (Some(4 << 20), None)
     );
-    let raw = place.dir.path().join("out.raw");
+    let raw = fixture.dir.path().join("out.raw");
     let (out, to) = (out.to_str().unwrap(), raw.to_str().unwrap());
     qemu_img(&["convert", "-f", "qcow2", "-O", "raw", out, to]);
     assert!(fs::read(raw).unwrap() == noise_with(b'a'));
@@ -105,37 +105,37 @@ async fn an_exported_qcow2_disk_names_no_other_file() {
 
 #[tokio::test]
 async fn a_snapshot_is_exported_while_a_guest_writes() {
-    let place = place().await;
-    let (path, wanted) = volume(&place.pool, Raw).await;
+    let fixture = fixture().await;
+    let (path, wanted) = volume(&fixture.pool, Raw).await;
     let (text, tag) = (path.to_str().unwrap(), Uuid::now_v7());
     run("qemu-io", &["-f", "qcow2", "-c", "write -P 0x61 0 64k", text]);
     qemu_img(&["snapshot", "-c", &tag.to_string(), text]);
-    // The disk grows after the snapshot: what it lacks then reads as zeros.
-    place.pool.grow_volume(wanted.volume, Qcow2, Bytes::mib(6)).await.unwrap();
+    // Grow the disk after the snapshot: the added range is exported as zeros.
+    fixture.pool.grow_volume(wanted.volume, Qcow2, Bytes::mib(6)).await.unwrap();
     let mut guest = Writer::on(&path);
-    guest.does("write -P 0x62 0 64k");
+    guest.execute("write -P 0x62 0 64k");
     let of_snapshot = ExportRequest { snapshot: Some(tag), ..wanted.clone() };
     for letter in [0x63, 0x64] {
-        let (exported, ()) = tokio::join!(place.pool.export_volume(&of_snapshot), async {
-            guest.does(&format!("write -P {letter} 0 4M"));
+        let (exported, ()) = tokio::join!(fixture.pool.export_volume(&of_snapshot), async {
+            guest.execute(&format!("write -P {letter} 0 4M"));
         });
         let content = read(exported.unwrap());
         assert!(content[..SIZE] == noise_with(b'a'));
         assert!(content.len() == 6 << 20 && content[SIZE..].iter().all(|byte| *byte == 0));
     }
     drop(guest);
-    assert_eq!(read(place.pool.export_volume(&wanted).await.unwrap())[0], 0x64);
+    assert_eq!(read(fixture.pool.export_volume(&wanted).await.unwrap())[0], 0x64);
     let other = ExportRequest { snapshot: Some(Uuid::now_v7()), ..wanted };
-    let error = place.pool.export_volume(&other).await.unwrap_err();
+    let error = fixture.pool.export_volume(&other).await.unwrap_err();
     assert_eq!(error.code, Code::Conflict, "{error}");
-    assert!(names(&place.path.join("incoming")).is_empty());
+    assert!(names(&fixture.path.join("incoming")).is_empty());
 }
 
 #[tokio::test]
-async fn an_export_that_is_given_up_leaves_nothing() {
+async fn cancelled_export_leaves_no_files() {
     let dir = tempfile::tempdir().unwrap();
     let slow = dir.path().join("slow");
-    // Writes into its last argument and does not end.
+    // A fake `qemu-img` that writes to its last argument and then hangs.
     let script = "#!/bin/sh\nfor to; do :; done\necho half > \"$to\"\nexec sleep 600\n";
     fs::write(&slow, script).unwrap();
     fs::set_permissions(&slow, Permissions::from_mode(0o755)).unwrap();
@@ -156,14 +156,14 @@ async fn an_export_that_is_given_up_leaves_nothing() {
 }
 
 #[test]
-fn an_export_without_room_says_so() {
+fn export_reports_full_disk() {
     subprocess::on_small_disk("export::inner_small_disk", 12);
 }
 
 #[tokio::test]
-#[ignore = "run by an_export_without_room_says_so, on a small disk"]
+#[ignore = "run by export_reports_full_disk, on a small disk"]
 async fn inner_small_disk() {
-    let Some(dir) = subprocess::inner_place() else { return };
+    let Some(dir) = subprocess::inner_dir() else { return };
     let path = dir.join("pool");
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
     let (_, wanted) = volume(&pool, Qcow2).await;
@@ -177,7 +177,7 @@ async fn inner_small_disk() {
 }
 
 #[tokio::test]
-async fn a_forged_header_brings_no_file_of_the_host_into_an_export() {
+async fn forged_header_cannot_export_host_files() {
     let dir = tempfile::tempdir().unwrap();
     let pool = DirPool::open(dir.path().join("pool"), QemuImg::default()).await.unwrap();
     let (path, wanted) = volume(&pool, Raw).await;

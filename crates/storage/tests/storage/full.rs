@@ -1,4 +1,4 @@
-//! A full disk is told as such, and nothing is left half made.
+//! A full disk is reported as `StorageFull` and leaves no partial files.
 
 use std::fs;
 use std::path::Path;
@@ -16,32 +16,32 @@ use crate::subprocess;
 use crate::tool::{names, noise, qemu_img, run};
 
 #[test]
-fn a_full_pool_is_told_as_such() {
+fn full_pool_returns_storage_full() {
     subprocess::on_small_disk("full::inner_full_pool", 8);
 }
 
 #[tokio::test]
-#[ignore = "run by a_full_pool_is_told_as_such, on a small disk"]
+#[ignore = "run by full_pool_returns_storage_full, on a small disk"]
 async fn inner_full_pool() {
-    let Some(place) = subprocess::inner_place() else { return };
-    let (path, elsewhere) = (place.join("pool"), tempfile::tempdir().unwrap());
+    let Some(test_dir) = subprocess::inner_dir() else { return };
+    let (path, elsewhere) = (test_dir.join("pool"), tempfile::tempdir().unwrap());
     let pool = Arc::new(DirPool::open(&path, QemuImg::default()).await.unwrap());
     let importer = Importer::new(pool.clone(), QemuImg::default(), Limits::default());
     let import = async |content: Vec<u8>| {
         importer.import(Uuid::now_v7(), upload(content), None, &quiet).await
     };
 
-    // It says beforehand that it is too long.
+    // An upload whose declared length does not fit.
     assert_full(import(noise(9 << 20)).await);
     assert_clean(&path);
-    // It does not.
+    // An upload without a declared length.
     let chunks = noise(9 << 20).chunks(64 << 10).map(|part| Ok(part.to_vec().into())).collect();
     let chunks: Vec<Result<bytes::Bytes>> = chunks;
     let content = Box::pin(futures::stream::iter(chunks));
     let source = novacron_storage::image::Source::Upload { length: None, content };
     assert_full(importer.import(Uuid::now_v7(), source, None, &quiet).await);
     assert_clean(&path);
-    // Beside others, in parts: they take what it was promised.
+    // A resumable upload whose space is taken by another writer after the check.
     let (uid, whole) = (Uuid::now_v7(), noise(5 << 20));
     let part = |offset: usize, end: usize| Part {
         offset: offset as u64,
@@ -58,7 +58,7 @@ async fn inner_full_pool() {
     assert_full(importer.receive_part(uid, rest, None, &quiet).await);
     assert_clean(&path);
     fs::remove_file(path.join("ballast")).unwrap();
-    // It arrives, and has no room to be converted.
+    // The source fits, but its converted copy does not.
     let (raw, vmdk) = (elsewhere.path().join("raw"), elsewhere.path().join("vmdk"));
     fs::write(&raw, noise(5 << 20)).unwrap();
     let paths = [raw.to_str().unwrap(), vmdk.to_str().unwrap()];
@@ -76,7 +76,7 @@ async fn inner_full_pool() {
     let overlay = VolumeRequest { format: Qcow2, ..copy.clone() };
     let path_of_overlay = pool.ensure_volume(&overlay).await.unwrap();
 
-    // It holds more of its own than a copy of it finds room for.
+    // The overlay has more data than there is space to copy.
     fs::remove_file(path.join("ballast")).unwrap();
     let written = ["-f", "qcow2", "-c", "write -P 7 0 2M", path_of_overlay.to_str().unwrap()];
     run("qemu-io", &written);
@@ -87,7 +87,7 @@ async fn inner_full_pool() {
     assert!(names(&path.join("incoming")).is_empty());
     assert_eq!(names(&path.join("volumes")).len(), 1);
 
-    // Not a byte is left: opening still works, making a volume does not, removing helps.
+    // On a completely full disk, opening works and creating a volume fails until space is freed.
     while fs::write(path.join("ballast2"), noise(2 << 20)).is_ok() {}
     drop((pool, importer));
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();
@@ -108,8 +108,8 @@ fn a_pool_opens_on_a_full_disk() {
 #[tokio::test]
 #[ignore = "run by a_pool_opens_on_a_full_disk, on a small disk"]
 async fn inner_new_pool() {
-    let Some(place) = subprocess::inner_place() else { return };
-    let path = place.join("pool");
+    let Some(test_dir) = subprocess::inner_dir() else { return };
+    let path = test_dir.join("pool");
     drop(DirPool::open(&path, QemuImg::default()).await.unwrap());
     let _ = fs::write(path.join("ballast"), noise(2 << 20));
     let pool = DirPool::open(&path, QemuImg::default()).await.unwrap();

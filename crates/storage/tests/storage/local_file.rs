@@ -1,4 +1,4 @@
-//! Files that a client hands over: what is stored is what would have been uploaded.
+//! Import from a file descriptor produces the same image as an upload.
 
 use std::fs::{self, File};
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use novacron_storage::{DirPool, QemuImg};
 use uuid::Uuid;
 
 use crate::image::{assert_untouched, cd, content, importer, qcow2, quiet, sha256, upload};
-use crate::tool::{Place, names, noise, place, qemu_img};
+use crate::tool::{TestPool, fixture, names, noise, qemu_img};
 
-fn handed(place: &Place, bytes: &[u8]) -> Source {
-    let path = place.dir.path().join("handed");
+fn local_file(fixture: &TestPool, bytes: &[u8]) -> Source {
+    let path = fixture.dir.path().join("handed");
     fs::write(&path, bytes).unwrap();
     Source::File(File::open(path).unwrap())
 }
 
-fn vmdk(place: &Place) -> Vec<u8> {
-    let (raw, vmdk) = (place.dir.path().join("raw"), place.dir.path().join("vmdk"));
+fn vmdk(fixture: &TestPool) -> Vec<u8> {
+    let (raw, vmdk) = (fixture.dir.path().join("raw"), fixture.dir.path().join("vmdk"));
     fs::write(&raw, noise(1 << 20)).unwrap();
     let paths = [raw.to_str().unwrap(), vmdk.to_str().unwrap()];
     qemu_img(&[&["convert", "-f", "raw", "-O", "vmdk"], &paths[..]].concat());
@@ -28,34 +28,37 @@ fn vmdk(place: &Place) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_file_becomes_the_image_that_its_upload_does() {
-    let place = place().await;
-    let importer = importer(&place);
+async fn local_file_and_upload_produce_same_image() {
+    let fixture = fixture().await;
+    let importer = importer(&fixture);
     let mut raw = noise((3 << 20) + 100);
     raw[70_000..1_500_000].fill(0);
-    for bytes in [raw, qcow2(place.dir.path(), &[]).0, vmdk(&place), cd(1 << 20)] {
+    for bytes in [raw, qcow2(fixture.dir.path(), &[]).0, vmdk(&fixture), cd(1 << 20)] {
         let image = Uuid::now_v7();
-        let ours = importer.import(image, handed(&place, &bytes), None, &quiet).await.unwrap();
-        let theirs = importer.import(Uuid::now_v7(), upload(&*bytes), None, &quiet).await.unwrap();
-        assert_eq!((ours.kind, ours.size), (theirs.kind, theirs.size));
-        assert_eq!(ours.virtual_size, theirs.virtual_size);
-        if ours.kind == ImageKind::Disk {
-            assert!(content(&place, &ours) == content(&place, &theirs));
+        let from_file =
+            importer.import(image, local_file(&fixture, &bytes), None, &quiet).await.unwrap();
+        let from_upload =
+            importer.import(Uuid::now_v7(), upload(&*bytes), None, &quiet).await.unwrap();
+        assert_eq!((from_file.kind, from_file.size), (from_upload.kind, from_upload.size));
+        assert_eq!(from_file.virtual_size, from_upload.virtual_size);
+        if from_file.kind == ImageKind::Disk {
+            assert!(content(&fixture, &from_file) == content(&fixture, &from_upload));
         } else {
-            assert!(fs::read(ours.iso.unwrap()).unwrap() == bytes);
+            assert!(fs::read(from_file.iso.unwrap()).unwrap() == bytes);
         }
         assert_eq!(importer.sum(image).await.unwrap(), sha256(&bytes));
-        assert!(names(&place.path.join("incoming")).is_empty());
+        assert!(names(&fixture.path.join("incoming")).is_empty());
     }
 }
 
 #[tokio::test]
-async fn the_sum_of_what_stays_can_be_asked_for_later_and_of_what_goes_is_known() {
-    let place = place().await;
-    let importer = importer(&place);
-    for (bytes, known) in [(noise(100_000), false), (vmdk(&place), true)] {
+async fn checksum_is_deferred_only_for_unconverted_source() {
+    let fixture = fixture().await;
+    let importer = importer(&fixture);
+    for (bytes, known) in [(noise(100_000), false), (vmdk(&fixture), true)] {
         let image = Uuid::now_v7();
-        let files = importer.import(image, handed(&place, &bytes), None, &quiet).await.unwrap();
+        let files =
+            importer.import(image, local_file(&fixture, &bytes), None, &quiet).await.unwrap();
         assert_eq!(files.sha256, if known { sha256(&bytes) } else { String::new() });
         assert_eq!(importer.sum(image).await.unwrap(), sha256(&bytes));
     }
@@ -64,83 +67,85 @@ async fn the_sum_of_what_stays_can_be_asked_for_later_and_of_what_goes_is_known(
 
 #[tokio::test]
 async fn a_checksum_is_verified_before_anything_is_made() {
-    let place = place().await;
-    let (importer, bytes) = (importer(&place), noise(9 << 20));
+    let fixture = fixture().await;
+    let (importer, bytes) = (importer(&fixture), noise(9 << 20));
     let wrong = "0".repeat(64);
-    let import = importer.import(Uuid::now_v7(), handed(&place, &bytes), Some(&wrong), &quiet);
+    let import =
+        importer.import(Uuid::now_v7(), local_file(&fixture, &bytes), Some(&wrong), &quiet);
     assert_eq!(import.await.unwrap_err().field.as_deref(), Some("spec.sha256"));
-    assert_untouched(&place);
+    assert_untouched(&fixture);
     let sum = sha256(&bytes);
-    let import = importer.import(Uuid::now_v7(), handed(&place, &bytes), Some(&sum), &quiet);
+    let import = importer.import(Uuid::now_v7(), local_file(&fixture, &bytes), Some(&sum), &quiet);
     assert_eq!(import.await.unwrap().sha256, sum);
 }
 
 #[tokio::test]
-async fn only_files_that_can_be_read_are_taken() {
-    let place = place().await;
-    let path = place.dir.path().join("fifo");
+async fn only_readable_regular_files_are_accepted() {
+    let fixture = fixture().await;
+    let path = fixture.dir.path().join("fifo");
     rustix::fs::mkfifoat(rustix::fs::CWD, &path, rustix::fs::Mode::RUSR | rustix::fs::Mode::WUSR)
         .unwrap();
-    let write_only = File::create(place.dir.path().join("write-only")).unwrap();
+    let write_only = File::create(fixture.dir.path().join("write-only")).unwrap();
     write_only.set_len(4096).unwrap();
     let fifo = File::options().read(true).write(true).open(&path).unwrap();
     let zero = File::open("/dev/zero").unwrap();
-    let folder = File::open(place.dir.path()).unwrap();
+    let folder = File::open(fixture.dir.path()).unwrap();
     let socket = std::os::unix::net::UnixStream::pair().unwrap().0;
     let socket = File::from(std::os::fd::OwnedFd::from(socket));
     for file in [fifo, zero, folder, socket, write_only] {
         let source = Source::File(file);
-        let refused = importer(&place).import(Uuid::now_v7(), source, None, &quiet).await;
+        let refused = importer(&fixture).import(Uuid::now_v7(), source, None, &quiet).await;
         assert_eq!(refused.unwrap_err().field.as_deref(), Some("spec.source"));
     }
-    let empty = importer(&place).import(Uuid::now_v7(), handed(&place, b""), None, &quiet).await;
+    let empty =
+        importer(&fixture).import(Uuid::now_v7(), local_file(&fixture, b""), None, &quiet).await;
     assert!(empty.unwrap_err().message.contains("empty"));
-    assert_untouched(&place);
+    assert_untouched(&fixture);
 }
 
 #[tokio::test]
-async fn a_copy_outlives_the_daemon_and_not_the_machine() {
-    let place = place().await;
+async fn local_copy_survives_daemon_restart_but_not_reboot() {
+    let fixture = fixture().await;
     let image = Uuid::now_v7();
-    let source = handed(&place, &noise(8192));
-    let arrival = importer(&place).receive(image, source, None, &quiet).await.unwrap();
-    assert!(!arrival.is_durable());
-    // Nobody is told that it is safe.
-    assert_eq!(importer(&place).uploaded(image).unwrap().offset, Bytes(0));
-    let place = restarted(place).await;
-    assert_eq!(importer(&place).arrived(image).unwrap(), Some(arrival));
+    let source = local_file(&fixture, &noise(8192));
+    let received = importer(&fixture).receive(image, source, None, &quiet).await.unwrap();
+    assert!(!received.is_durable());
+    // The data is not reported as uploaded, because it is not durable.
+    assert_eq!(importer(&fixture).uploaded(image).unwrap().offset, Bytes(0));
+    let fixture = restarted(fixture).await;
+    assert_eq!(importer(&fixture).received_source(image).unwrap(), Some(received));
 
-    let record = place.path.join("incoming").join(image.to_string()).join("arrival.json");
+    let record = fixture.path.join("incoming").join(image.to_string()).join("arrival.json");
     let kept = fs::read_to_string(&record).unwrap();
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     fs::write(&record, kept.replace(boot.trim(), "another")).unwrap();
-    let place = restarted(place).await;
-    assert_eq!(importer(&place).arrived(image).unwrap(), None);
-    assert_eq!(importer(&place).finish(image, &quiet).await.unwrap_err().code, Code::Conflict);
+    let fixture = restarted(fixture).await;
+    assert_eq!(importer(&fixture).received_source(image).unwrap(), None);
+    assert_eq!(importer(&fixture).finish(image, &quiet).await.unwrap_err().code, Code::Conflict);
 
     fs::write(&record, kept).unwrap();
-    let files = importer(&place).finish(image, &quiet).await.unwrap();
-    assert!(content(&place, &files) == noise(8192));
-    assert_eq!(ImageFiles::open(&*place.pool, image).await.unwrap(), Some(files));
+    let files = importer(&fixture).finish(image, &quiet).await.unwrap();
+    assert!(content(&fixture, &files) == noise(8192));
+    assert_eq!(ImageFiles::open(&*fixture.pool, image).await.unwrap(), Some(files));
 }
 
 #[tokio::test]
-async fn what_the_machine_forgot_is_removed() {
-    let place = place().await;
+async fn unsynced_copy_is_removed_after_reboot() {
+    let fixture = fixture().await;
     let image = Uuid::now_v7();
-    let source = handed(&place, &noise(8192));
-    importer(&place).receive(image, source, None, &quiet).await.unwrap();
-    let record = place.path.join("incoming").join(image.to_string()).join("arrival.json");
+    let source = local_file(&fixture, &noise(8192));
+    importer(&fixture).receive(image, source, None, &quiet).await.unwrap();
+    let record = fixture.path.join("incoming").join(image.to_string()).join("arrival.json");
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap();
     let text = fs::read_to_string(&record).unwrap().replace(boot.trim(), "another");
     fs::write(&record, text).unwrap();
-    importer(&place).drop_stale(image).unwrap();
-    assert_untouched(&place);
+    importer(&fixture).drop_stale(image).unwrap();
+    assert_untouched(&fixture);
 }
 
-async fn restarted(place: Place) -> Place {
-    let Place { pool, path, dir } = place;
+async fn restarted(fixture: TestPool) -> TestPool {
+    let TestPool { pool, path, dir } = fixture;
     drop(pool);
     let pool = Arc::new(DirPool::open(&path, QemuImg::default()).await.unwrap());
-    Place { pool, path, dir }
+    TestPool { pool, path, dir }
 }

@@ -1,4 +1,4 @@
-//! A pool that is a directory keeps what it is given, and only that.
+//! The pool contract on a directory pool, and behaviour that is specific to it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +12,7 @@ use novacron_storage::contract::Fixture;
 use novacron_storage::{BackingImage, DirPool, Pool, QemuImg, VolumeRequest};
 use uuid::Uuid;
 
-use crate::tool::{info, names, noise, place, qemu_img, run};
+use crate::tool::{fixture, info, names, noise, qemu_img, run};
 
 struct Directory(tempfile::TempDir);
 
@@ -48,11 +48,11 @@ pub async fn image(pool: &DirPool) -> (Uuid, BackingImage) {
 
 #[tokio::test]
 async fn an_overlay_reads_as_its_image_and_checks_clean() {
-    let place = place().await;
-    let (_, base) = image(&place.pool).await;
+    let fixture = fixture().await;
+    let (_, base) = image(&fixture.pool).await;
     for size in [Bytes(0), Bytes::gib(10), Bytes::gib(9 << 10), Bytes((3 << 20) + 512)] {
         let wanted = wanted(Qcow2, size, Some(base.clone()));
-        let path = place.pool.ensure_volume(&wanted).await.unwrap();
+        let path = fixture.pool.ensure_volume(&wanted).await.unwrap();
         let text = path.to_str().unwrap();
         qemu_img(&["check", "-f", "qcow2", text]);
         let info = info(&path, "qcow2");
@@ -61,7 +61,7 @@ async fn an_overlay_reads_as_its_image_and_checks_clean() {
         assert_eq!(info["backing-filename-format"], "qcow2");
         run("qemu-io", &["-f", "qcow2", "-c", "write -P 7 1M 4k", text]);
         qemu_img(&["check", "-f", "qcow2", text]);
-        let out = place.dir.path().join("out");
+        let out = fixture.dir.path().join("out");
         run("qemu-io", &["-f", "qcow2", "-c", "read -P 7 1M 4k", text]);
         if size == Bytes(0) {
             qemu_img(&["convert", "-f", "qcow2", "-O", "raw", text, out.to_str().unwrap()]);
@@ -74,65 +74,65 @@ async fn an_overlay_reads_as_its_image_and_checks_clean() {
 
 #[tokio::test]
 async fn a_pool_can_be_moved() {
-    let place = place().await;
-    let (_, base) = image(&place.pool).await;
-    let path = place.pool.ensure_volume(&wanted(Qcow2, Bytes(0), Some(base))).await.unwrap();
+    let fixture = fixture().await;
+    let (_, base) = image(&fixture.pool).await;
+    let path = fixture.pool.ensure_volume(&wanted(Qcow2, Bytes(0), Some(base))).await.unwrap();
     let name = path.file_name().unwrap();
-    drop(place.pool);
-    let moved = place.dir.path().join("elsewhere");
-    fs::rename(&place.path, &moved).unwrap();
+    drop(fixture.pool);
+    let moved = fixture.dir.path().join("elsewhere");
+    fs::rename(&fixture.path, &moved).unwrap();
     let path = moved.join("volumes").join(name);
     run("qemu-io", &["-f", "qcow2", "-r", "-c", "read 0 3M", path.to_str().unwrap()]);
 }
 
 #[tokio::test]
 async fn empty_volumes_have_their_size_and_take_no_space() {
-    let place = place().await;
+    let fixture = fixture().await;
     for format in [Qcow2, Raw] {
         let wanted = wanted(format, Bytes::gib(20), None);
-        let path = place.pool.ensure_volume(&wanted).await.unwrap();
+        let path = fixture.pool.ensure_volume(&wanted).await.unwrap();
         assert_eq!(info(&path, format.as_str())["virtual-size"], Bytes::gib(20).0);
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
-        let used = place.pool.volume_usage(wanted.uid).await.unwrap();
+        let used = fixture.pool.volume_usage(wanted.uid).await.unwrap();
         assert!(used < Bytes::mib(1), "{used}");
-        assert_eq!(place.pool.volume(wanted.uid, format).await.unwrap(), path);
+        assert_eq!(fixture.pool.volume(wanted.uid, format).await.unwrap(), path);
     }
 }
 
 #[tokio::test]
 async fn a_raw_volume_is_a_copy_that_may_be_larger() {
-    let place = place().await;
-    let (image, base) = image(&place.pool).await;
+    let fixture = fixture().await;
+    let (image, base) = image(&fixture.pool).await;
     let wanted = wanted(Raw, Bytes::mib(5), Some(base));
-    let path = place.pool.ensure_volume(&wanted).await.unwrap();
-    place.pool.delete_image(image).await.unwrap();
+    let path = fixture.pool.ensure_volume(&wanted).await.unwrap();
+    fixture.pool.delete_image(image).await.unwrap();
     let content = fs::read(path).unwrap();
     assert_eq!(content.len(), 5 << 20);
     assert!(content[..3 << 20] == noise(3 << 20));
 }
 
 #[tokio::test]
-async fn what_a_crash_has_left_is_swept_and_nothing_else() {
-    let place = place().await;
-    let (image, _) = image(&place.pool).await;
+async fn open_removes_only_crash_leftovers() {
+    let fixture = fixture().await;
+    let (image, _) = image(&fixture.pool).await;
     let volume = wanted(Qcow2, Bytes::gib(1), None);
-    place.pool.ensure_volume(&volume).await.unwrap();
-    let incoming = place.path.join("incoming");
+    fixture.pool.ensure_volume(&volume).await.unwrap();
+    let incoming = fixture.path.join("incoming");
     fs::write(incoming.join("volume-x.qcow2"), "half").unwrap();
-    let half = place.pool.staging(Uuid::now_v7());
+    let half = fixture.pool.staging(Uuid::now_v7());
     fs::create_dir(&half).unwrap();
     fs::write(half.join("source.part"), "half").unwrap();
-    let whole = place.pool.staging(Uuid::now_v7());
+    let whole = fixture.pool.staging(Uuid::now_v7());
     fs::create_dir_all(whole.join("work")).unwrap();
     fs::write(whole.join("source"), "whole").unwrap();
     fs::write(whole.join("arrival.json"), "{}").unwrap();
 
-    // While someone else has it open, anything may be in the making.
-    let second = DirPool::open(&place.path, QemuImg::default()).await.unwrap();
+    // While another process has the pool open, its staging files may be in use.
+    let second = DirPool::open(&fixture.path, QemuImg::default()).await.unwrap();
     assert_eq!(names(&incoming).len(), 3);
-    drop((second, place.pool));
+    drop((second, fixture.pool));
 
-    let pool = DirPool::open(&place.path, QemuImg::default()).await.unwrap();
+    let pool = DirPool::open(&fixture.path, QemuImg::default()).await.unwrap();
     assert_eq!(names(&incoming), [whole.file_name().unwrap().to_str().unwrap()]);
     assert_eq!(names(&whole), ["arrival.json", "source"]);
     assert!(pool.image(image).await.unwrap().is_some());
@@ -140,7 +140,7 @@ async fn what_a_crash_has_left_is_swept_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_directory_that_holds_other_things_is_no_pool() {
+async fn directory_with_foreign_files_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     fs::create_dir(dir.path().join("incoming")).unwrap();
     fs::write(dir.path().join("incoming/letter"), "dear").unwrap();
@@ -156,7 +156,7 @@ async fn a_directory_that_holds_other_things_is_no_pool() {
 }
 
 #[tokio::test]
-async fn a_directory_that_one_node_has_made_its_pool_is_no_others() {
+async fn local_pool_of_another_node_is_rejected() {
     let dir = tempfile::tempdir().unwrap();
     let open = async |node: &str| {
         DirPool::open_own(dir.path(), QemuImg::default(), Some(node.to_owned())).await
@@ -166,49 +166,52 @@ async fn a_directory_that_one_node_has_made_its_pool_is_no_others() {
     assert!(error.message.contains("is the pool of node \"a\""), "{error}");
     drop(open("a").await.unwrap());
 
-    // One of an earlier version does not say whose it is.
-    let old = place().await;
+    // A pool created by an earlier version has no owner.
+    let old = fixture().await;
     drop(old.pool);
     let opened = DirPool::open_own(&old.path, QemuImg::default(), Some("b".to_owned())).await;
     assert!(opened.is_ok());
 }
 
 #[tokio::test]
-async fn only_what_a_migration_has_brought_goes_with_it() {
-    let place = place().await;
-    let pool = &place.pool;
+async fn rollback_removes_only_volumes_the_migration_created() {
+    let fixture = fixture().await;
+    let pool = &fixture.pool;
     let [first, second] = [Uuid::now_v7(), Uuid::now_v7()];
     let own = wanted(Raw, Bytes::mib(1), None);
     pool.ensure_volume(&own).await.unwrap();
     let refused = pool.prepare_incoming(own.uid, first).await.unwrap_err();
     assert_eq!(refused.code, Code::Conflict);
     pool.discard_incoming(own.uid, first).await.unwrap();
-    assert!(pool.volume(own.uid, Raw).await.is_ok(), "it was there before");
+    assert!(pool.volume(own.uid, Raw).await.is_ok(), "a pre-existing volume is kept");
 
-    let come = wanted(Raw, Bytes::mib(1), None);
+    let migrated = wanted(Raw, Bytes::mib(1), None);
     for _ in 0..2 {
-        pool.prepare_incoming(come.uid, first).await.unwrap();
-        assert!(pool.volume(come.uid, Raw).await.is_err(), "an earlier try is in the way");
-        pool.ensure_volume(&come).await.unwrap();
+        pool.prepare_incoming(migrated.uid, first).await.unwrap();
+        assert!(
+            pool.volume(migrated.uid, Raw).await.is_err(),
+            "the earlier attempt's file is removed"
+        );
+        pool.ensure_volume(&migrated).await.unwrap();
     }
-    assert!(pool.prepare_incoming(come.uid, second).await.is_err());
-    pool.discard_incoming(come.uid, second).await.unwrap();
-    assert!(pool.volume(come.uid, Raw).await.is_ok());
-    pool.discard_incoming(come.uid, first).await.unwrap();
-    assert!(pool.volume(come.uid, Raw).await.is_err());
-    pool.prepare_incoming(come.uid, second).await.unwrap();
+    assert!(pool.prepare_incoming(migrated.uid, second).await.is_err());
+    pool.discard_incoming(migrated.uid, second).await.unwrap();
+    assert!(pool.volume(migrated.uid, Raw).await.is_ok());
+    pool.discard_incoming(migrated.uid, first).await.unwrap();
+    assert!(pool.volume(migrated.uid, Raw).await.is_err());
+    pool.prepare_incoming(migrated.uid, second).await.unwrap();
 }
 
 #[tokio::test]
-async fn images_are_read_only_and_go_whole() {
-    let place = place().await;
-    let (image, base) = image(&place.pool).await;
+async fn images_are_read_only_and_deleted_completely() {
+    let fixture = fixture().await;
+    let (image, base) = image(&fixture.pool).await;
     assert_eq!(fs::metadata(&base.path).unwrap().permissions().mode() & 0o222, 0);
-    place.pool.delete_image(image).await.unwrap();
-    place.pool.delete_image(image).await.unwrap();
-    assert_eq!(place.pool.image(image).await.unwrap(), None);
-    assert!(names(&place.path.join("images")).is_empty());
-    assert!(names(&place.path.join("incoming")).is_empty());
+    fixture.pool.delete_image(image).await.unwrap();
+    fixture.pool.delete_image(image).await.unwrap();
+    assert_eq!(fixture.pool.image(image).await.unwrap(), None);
+    assert!(names(&fixture.path.join("images")).is_empty());
+    assert!(names(&fixture.path.join("incoming")).is_empty());
 }
 
 #[tokio::test]

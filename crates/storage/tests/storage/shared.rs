@@ -14,7 +14,7 @@ use novacron_storage::{
 use uuid::Uuid;
 
 use crate::pool::image;
-use crate::tool::{info, names, noise, place};
+use crate::tool::{fixture, info, names, noise};
 
 const POOL: Uuid = Uuid::from_u128(7);
 
@@ -51,9 +51,10 @@ async fn only_the_marked_directory_is_the_pool() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path();
     let error = open(path, "a").await.unwrap_err();
-    let says = format!("{} is not the pool's directory: it has no marker of it", path.display());
-    assert_eq!(error.message, says);
-    assert_eq!(names(path), Vec::<String>::new(), "nothing is written into what may be another's");
+    let expected =
+        format!("{} is not the pool's directory: its marker file is missing", path.display());
+    assert_eq!(error.message, expected);
+    assert_eq!(names(path), Vec::<String>::new(), "an unmarked directory is not written to");
     let absent = path.join("absent");
     let error = open(&absent, "a").await.unwrap_err();
     assert_eq!(error.message, format!("there is no directory {}", absent.display()));
@@ -65,20 +66,20 @@ async fn only_the_marked_directory_is_the_pool() {
     let pool = open(path, "b").await.unwrap();
     assert!(pool.usage().await.is_ok());
     let other = SharedPoolMember { pool: Uuid::from_u128(8), node: "b".to_owned() };
-    let says = format!("{} belongs to another pool", path.display());
+    let expected = format!("{} belongs to another pool", path.display());
     for refused in [
         DirPool::open_shared(path, QemuImg::default(), other.clone()).await.map(drop),
         DirPool::mark(path.to_owned(), other).await,
         DirPool::open(path, QemuImg::default()).await.map(drop),
     ] {
-        assert_eq!(refused.unwrap_err().message, says);
+        assert_eq!(refused.unwrap_err().message, expected);
     }
 
     // The share is unmounted under an open pool.
     let aside = dir.path().with_extension("aside");
     fs::rename(path, &aside).unwrap();
     fs::create_dir(path).unwrap();
-    assert!(pool.usage().await.unwrap_err().message.contains("no marker"));
+    assert!(pool.usage().await.unwrap_err().message.contains("marker file is missing"));
     let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
     assert!(pool.ensure_volume(&wanted).await.is_err());
     assert_eq!(names(path), Vec::<String>::new());
@@ -88,14 +89,14 @@ async fn only_the_marked_directory_is_the_pool() {
 }
 
 #[tokio::test]
-async fn a_pool_of_one_nodes_own_is_not_shared_by_accident() {
-    let place = place().await;
-    let error = DirPool::mark(place.path.clone(), share("a")).await.unwrap_err();
+async fn local_pool_cannot_be_marked_shared() {
+    let fixture = fixture().await;
+    let error = DirPool::mark(fixture.path.clone(), share("a")).await.unwrap_err();
     assert!(error.message.ends_with("belongs to another pool"), "{error}");
 }
 
 #[tokio::test]
-async fn a_node_that_starts_sweeps_its_own_things_alone() {
+async fn node_cleans_only_its_own_staging_area() {
     let (dir, a, b) = two().await;
     for pool in [&a, &b] {
         let half = pool.staging(POOL);
@@ -105,14 +106,14 @@ async fn a_node_that_starts_sweeps_its_own_things_alone() {
     drop(b);
     let b = open(dir.path(), "b").await.unwrap();
     assert!(!b.staging(POOL).exists());
-    assert!(a.staging(POOL).join("source.part").exists(), "it may be in the making");
+    assert!(a.staging(POOL).join("source.part").exists(), "node a's staging files are kept");
 }
 
 #[tokio::test]
-async fn of_two_nodes_that_make_a_volume_the_first_counts() {
+async fn first_node_to_create_volume_wins() {
     let (_dir, a, b) = two().await;
     let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
-    // b is about to give its file the name, and a is faster.
+    // Node b is still staging when node a publishes the volume.
     let late = b.staging(Uuid::now_v7());
     fs::create_dir(&late).unwrap();
     let path = a.ensure_volume(&wanted).await.unwrap();
@@ -125,7 +126,7 @@ async fn of_two_nodes_that_make_a_volume_the_first_counts() {
 }
 
 #[tokio::test]
-async fn a_vm_does_not_open_its_disk_under_an_epoch_that_is_over() {
+async fn claim_with_stale_epoch_is_rejected() {
     let (dir, a, b) = two().await;
     let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
     a.ensure_volume(&wanted).await.unwrap();
@@ -134,7 +135,7 @@ async fn a_vm_does_not_open_its_disk_under_an_epoch_that_is_over() {
     for _ in 0..2 {
         a.claim(POOL, &of(1, 5)).await.unwrap();
     }
-    // It may come here, and goes on there when it does not.
+    // Checking a claim records nothing, so the current owner is unaffected.
     b.check_claim(POOL, &of(1, 6)).await.unwrap();
     a.claim(POOL, &of(1, 5)).await.unwrap();
     b.claim(POOL, &of(1, 6)).await.unwrap();
@@ -151,15 +152,15 @@ async fn a_vm_does_not_open_its_disk_under_an_epoch_that_is_over() {
     assert!(!folder.exists());
     b.claim(POOL, &of(2, 0)).await.unwrap();
 
-    let own = place().await;
+    let own = fixture().await;
     own.pool.claim(POOL, &of(1, 5)).await.unwrap();
-    assert!(!own.path.join("epochs").exists(), "nobody else could open it");
+    assert!(!own.path.join("epochs").exists(), "a local pool records no claims");
 }
 
 #[tokio::test]
-async fn a_disk_lies_over_an_image_only_where_all_nodes_have_it() {
+async fn shared_volume_is_backed_only_by_image_in_same_pool() {
     let (dir, a, b) = two().await;
-    let local = place().await;
+    let local = fixture().await;
     let (_, elsewhere) = image(&local.pool).await;
     let (_, here) = image(&a).await;
     let make = async |base: &BackingImage| {
@@ -184,18 +185,18 @@ async fn a_disk_lies_over_an_image_only_where_all_nodes_have_it() {
 }
 
 #[tokio::test]
-async fn a_deleted_pool_leaves_its_directory_to_others_once_it_is_empty() {
+async fn deleted_pool_releases_directory_once_empty() {
     let (dir, a, b) = two().await;
     let wanted = VolumeRequest { uid: POOL, format: Raw, size: Bytes::mib(1), base: None };
     a.ensure_volume(&wanted).await.unwrap();
     a.release_pool().await.unwrap();
     assert!(b.volume(wanted.uid, Raw).await.is_ok());
-    assert!(b.usage().await.is_ok(), "something lies there: it stays the pool's");
+    assert!(b.usage().await.is_ok(), "a pool with volumes keeps its marker");
     a.delete_volume(wanted.uid).await.unwrap();
     a.release_pool().await.unwrap();
     b.release_pool().await.unwrap();
     let other = SharedPoolMember { pool: Uuid::from_u128(8), node: "b".to_owned() };
     DirPool::mark(dir.path().to_owned(), other).await.unwrap();
     a.release_pool().await.unwrap();
-    assert!(dir.path().join("novacron-pool").exists(), "it is another's now");
+    assert!(dir.path().join("novacron-pool").exists(), "another pool's marker is kept");
 }

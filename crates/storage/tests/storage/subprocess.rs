@@ -3,24 +3,24 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Where the inner test works.
-const PLACE: &str = "NOVACRON_TEST_PLACE";
+/// The variable that holds the inner test's working directory.
+const TEST_DIR: &str = "NOVACRON_TEST_PLACE";
 
-/// The folder of an inner test. One that was started by hand has none and has nothing to do.
-pub fn inner_place() -> Option<std::path::PathBuf> {
-    std::env::var_os(PLACE).map(Into::into)
+/// The working directory of an inner test; `None` if the test was started manually.
+pub fn inner_dir() -> Option<std::path::PathBuf> {
+    std::env::var_os(TEST_DIR).map(Into::into)
 }
 
-/// A command that runs the ignored test `name` in `place`.
-pub fn command(name: &str, place: &Path) -> Command {
+/// A command that runs the ignored test `name` in `test_dir`.
+pub fn command(name: &str, test_dir: &Path) -> Command {
     let mut command = Command::new(std::env::current_exe().unwrap());
     command.args(["--exact", name, "--ignored", "--nocapture", "--test-threads=1"]);
-    command.env(PLACE, place).stdin(Stdio::null());
+    command.env(TEST_DIR, test_dir).stdin(Stdio::null());
     command
 }
 
-/// Runs the ignored test `name` on a disk of its own with so many MiB, as a user who may do that
-/// or, without root, in a user namespace.
+/// Runs the ignored test `name` on a private tmpfs of `mib` MiB. Without root, uses a user
+/// namespace.
 pub fn on_small_disk(name: &str, mib: u32) {
     mounted(name, &format!("-t tmpfs -o size={mib}m tmpfs"));
 }
@@ -40,9 +40,9 @@ fn mounted(name: &str, what: &str) {
     }
     let script = format!("mount {what} \"$0\" && exec \"$@\"");
     outer.args(["sh", "-c", &script]).arg(dir.path());
-    outer.arg(inner.get_program()).args(inner.get_args()).env(PLACE, dir.path());
+    outer.arg(inner.get_program()).args(inner.get_args()).env(TEST_DIR, dir.path());
     let output = outer.output().unwrap();
-    let said = String::from_utf8_lossy(&output.stdout).into_owned()
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned()
         + &String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("1 passed"), "{said}");
+    assert!(output.status.success() && printed.contains("1 passed"), "{printed}");
 }

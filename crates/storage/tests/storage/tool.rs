@@ -1,4 +1,4 @@
-//! Programs and places that several tests need.
+//! Fixtures and helpers shared by the tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,25 +7,25 @@ use std::sync::Arc;
 use novacron_storage::{DirPool, QemuImg};
 use tempfile::TempDir;
 
-/// A pool in a folder of its own, which goes with it.
-pub struct Place {
+/// A pool in a temporary directory.
+pub struct TestPool {
     pub pool: Arc<DirPool>,
     pub path: PathBuf,
     pub dir: TempDir,
 }
 
-pub async fn place() -> Place {
+pub async fn fixture() -> TestPool {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("pool");
     let pool = Arc::new(DirPool::open(&path, QemuImg::default()).await.unwrap());
-    Place { pool, path, dir }
+    TestPool { pool, path, dir }
 }
 
 /// Runs a program that must succeed, and returns what it prints.
 pub fn run(program: &str, args: &[&str]) -> String {
     let output = Command::new(program).args(args).output().unwrap();
-    let words = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {args:?}: {words}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{program} {args:?}: {stderr}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
@@ -48,7 +48,7 @@ pub fn names(dir: &Path) -> Vec<String> {
     names
 }
 
-/// Bytes that do not repeat.
+/// Deterministic pseudo-random bytes.
 pub fn noise(len: usize) -> Vec<u8> {
     let mut state = 0x9e37_79b9_7f4a_7c15_u64;
     let mut next = || {

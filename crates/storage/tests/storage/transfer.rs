@@ -1,4 +1,4 @@
-//! An image's files go from one pool into another whole, or not at all.
+//! Image transfer between pools is atomic.
 
 use std::fs;
 
@@ -12,24 +12,29 @@ use novacron_storage::image::ImageFiles;
 use uuid::Uuid;
 
 use crate::image::{assert_untouched, importer, quiet, sha256, upload};
-use crate::tool::{Place, names, noise, place};
+use crate::tool::{TestPool, fixture, names, noise};
 
 type Files = BoxStream<'static, Result<Chunk>>;
 
-/// A raw image with a hole in it, imported there.
-async fn imported(there: &Place) -> (Uuid, Vec<u8>) {
+/// Imports a raw image that has a hole.
+async fn imported(source: &TestPool) -> (Uuid, Vec<u8>) {
     let (image, mut content) = (Uuid::now_v7(), noise(3 << 20));
     content[1 << 20..2 << 20].fill(0);
-    importer(there).import(image, upload(content.clone()), None, &quiet).await.unwrap();
+    importer(source).import(image, upload(content.clone()), None, &quiet).await.unwrap();
     (image, content)
 }
 
-async fn adopt(here: &Place, image: Uuid, sha256: Option<&str>, files: Files) -> Result<()> {
-    importer(here).adopt(image, (sha256, Bytes::mib(3)), files, &quiet).await
+async fn receive_image(
+    target: &TestPool,
+    image: Uuid,
+    sha256: Option<&str>,
+    files: Files,
+) -> Result<()> {
+    importer(target).receive_image(image, (sha256, Bytes::mib(3)), files, &quiet).await
 }
 
-async fn chunks(there: &Place, image: Uuid) -> Vec<Chunk> {
-    let files = importer(there).ship(image).await.unwrap();
+async fn chunks(source: &TestPool, image: Uuid) -> Vec<Chunk> {
+    let files = importer(source).send_image(image).await.unwrap();
     files.map(|chunk| chunk.unwrap()).collect().await
 }
 
@@ -39,84 +44,88 @@ fn of(chunks: Vec<Chunk>) -> Files {
 
 #[tokio::test]
 async fn an_image_is_the_same_in_the_other_pool() {
-    let (there, here) = (place().await, place().await);
-    let (image, content) = imported(&there).await;
-    let files = importer(&there).ship(image).await.unwrap();
-    adopt(&here, image, Some(&sha256(&content)), files).await.unwrap();
-    let open = async |place: &Place| ImageFiles::open(&*place.pool, image).await.unwrap().unwrap();
-    let (old, new) = (open(&there).await, open(&here).await);
+    let (source, target) = (fixture().await, fixture().await);
+    let (image, content) = imported(&source).await;
+    let files = importer(&source).send_image(image).await.unwrap();
+    receive_image(&target, image, Some(&sha256(&content)), files).await.unwrap();
+    let open =
+        async |fixture: &TestPool| ImageFiles::open(&*fixture.pool, image).await.unwrap().unwrap();
+    let (old, new) = (open(&source).await, open(&target).await);
     assert_eq!(
         (new.kind, new.virtual_size, new.size),
         (ImageKind::Disk, old.virtual_size, old.size)
     );
     assert!(fs::read(new.disk.unwrap().path).unwrap() == content);
-    assert!(new.stored < Bytes::mib(3), "the hole takes no room: {}", new.stored);
-    assert_eq!(names(&here.path.join("incoming")), Vec::<String>::new());
-    // Once more changes nothing.
-    adopt(&here, image, None, of(Vec::new())).await.unwrap();
+    assert!(new.stored < Bytes::mib(3), "the hole uses no space: {}", new.stored);
+    assert_eq!(names(&target.path.join("incoming")), Vec::<String>::new());
+    // Receiving is idempotent.
+    receive_image(&target, image, None, of(Vec::new())).await.unwrap();
 }
 
 #[tokio::test]
-async fn what_is_damaged_or_cut_on_its_way_leaves_nothing() {
-    let (there, here) = (place().await, place().await);
-    let (image, _) = imported(&there).await;
-    let whole = chunks(&there, image).await;
-    for cut in [0, 1, whole.len() / 2, whole.len() - 1] {
-        let error = adopt(&here, image, None, of(whole[..cut].to_vec())).await.unwrap_err();
+async fn corrupted_or_truncated_transfer_leaves_no_files() {
+    let (source, target) = (fixture().await, fixture().await);
+    let (image, _) = imported(&source).await;
+    let all_chunks = chunks(&source, image).await;
+    for cut in [0, 1, all_chunks.len() / 2, all_chunks.len() - 1] {
+        let error =
+            receive_image(&target, image, None, of(all_chunks[..cut].to_vec())).await.unwrap_err();
         assert!(error.message.ends_with("ended early"), "{cut}: {error}");
-        assert_untouched(&here);
+        assert_untouched(&target);
     }
-    let mut damaged = whole.clone();
+    let mut damaged = all_chunks.clone();
     let mut piece = damaged[0].to_vec();
     *piece.last_mut().unwrap() ^= 1;
     damaged[0] = piece.into();
-    let error = adopt(&here, image, None, of(damaged)).await.unwrap_err();
+    let error = receive_image(&target, image, None, of(damaged)).await.unwrap_err();
     assert!(error.message.contains("damaged in transit"), "{error}");
-    assert_untouched(&here);
+    assert_untouched(&target);
     let lost = Error::unavailable("the connection broke: reset");
-    let files = stream::iter([Ok(whole[0].clone()), Err(lost.clone())]).boxed();
-    assert_eq!(adopt(&here, image, None, files).await, Err(lost));
-    assert_untouched(&here);
+    let files = stream::iter([Ok(all_chunks[0].clone()), Err(lost.clone())]).boxed();
+    assert_eq!(receive_image(&target, image, None, files).await, Err(lost));
+    assert_untouched(&target);
 }
 
-/// The sender's own disk has gone bad: the stream's sum cannot tell.
+/// The stream's checksum cannot detect corruption on the sender's disk.
 #[tokio::test]
-async fn a_file_that_is_not_what_was_imported_is_refused() {
-    let (there, here) = (place().await, place().await);
-    let (image, content) = imported(&there).await;
+async fn source_checksum_mismatch_is_rejected() {
+    let (source, target) = (fixture().await, fixture().await);
+    let (image, content) = imported(&source).await;
     let (good, other) = (sha256(&content), sha256(b"other"));
-    let files = importer(&there).ship(image).await.unwrap();
-    let error = adopt(&here, image, Some(&other), files).await.unwrap_err();
+    let files = importer(&source).send_image(image).await.unwrap();
+    let error = receive_image(&target, image, Some(&other), files).await.unwrap_err();
     assert!(error.message.contains(&good), "{error}");
-    assert_untouched(&here);
+    assert_untouched(&target);
 }
 
 #[tokio::test]
-async fn a_stream_leads_into_no_other_folder() {
-    let here = place().await;
+async fn file_names_cannot_escape_directory() {
+    let target = fixture().await;
     for name in ["../evil", "/evil", ".evil", ""] {
         let mut piece = vec![u8::try_from(name.len()).unwrap()];
         piece.extend(name.as_bytes());
         piece.extend([0; 12]);
-        assert!(adopt(&here, Uuid::now_v7(), None, of(vec![piece.into()])).await.is_err());
-        assert_untouched(&here);
+        assert!(
+            receive_image(&target, Uuid::now_v7(), None, of(vec![piece.into()])).await.is_err()
+        );
+        assert_untouched(&target);
     }
 }
 
 #[tokio::test]
-async fn a_copy_that_nobody_waits_for_leaves_nothing() {
-    let (there, here) = (place().await, place().await);
-    let (image, _) = imported(&there).await;
-    let first = chunks(&there, image).await.remove(0);
+async fn cancelled_transfer_leaves_no_files() {
+    let (source, target) = (fixture().await, fixture().await);
+    let (image, _) = imported(&source).await;
+    let first = chunks(&source, image).await.remove(0);
     let stalled = stream::iter([Ok(first)]).chain(stream::pending()).boxed();
-    let staging = here.pool.staging(image);
+    let staging = target.pool.staging(image);
     tokio::select! {
-        _ = adopt(&here, image, None, stalled) => panic!("it cannot end"),
+        _ = receive_image(&target, image, None, stalled) => panic!("a stalled transfer completed"),
         () = async {
             while !staging.join("work").exists() {
                 tokio::task::yield_now().await;
             }
         } => {}
     }
-    assert_untouched(&here);
+    assert_untouched(&target);
 }

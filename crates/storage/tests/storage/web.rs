@@ -1,4 +1,4 @@
-//! A web server that misbehaves as told.
+//! An HTTP server with configurable faults.
 
 use std::convert::Infallible;
 use std::net::SocketAddr;
@@ -28,7 +28,7 @@ pub struct State {
     /// Honours ranges.
     pub ranges: bool,
     pub etag: bool,
-    /// Serves this status as long as it is asked fewer times.
+    /// The number of initial requests that receive 503.
     pub busy: usize,
     /// The content changes after so many requests.
     pub change_at: Option<usize>,
@@ -62,8 +62,8 @@ impl Web {
             while let Ok((stream, _)) = listener.accept().await {
                 let server = server.clone();
                 let service = service_fn(move |request| {
-                    let answer = server.answer(&request);
-                    async move { Ok::<_, Infallible>(answer) }
+                    let response = server.respond(&request);
+                    async move { Ok::<_, Infallible>(response) }
                 });
                 let connection = hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service);
@@ -81,12 +81,12 @@ impl Web {
         self.state.requests.load(Ordering::SeqCst)
     }
 
-    /// Requests that were answered with a part.
+    /// The number of 206 responses.
     pub fn partial(&self) -> usize {
         self.state.partial.load(Ordering::SeqCst)
     }
 
-    fn answer(&self, request: &Request<Incoming>) -> Response<Body> {
+    fn respond(&self, request: &Request<Incoming>) -> Response<Body> {
         let state = &*self.state;
         let number = state.requests.fetch_add(1, Ordering::SeqCst);
         if number < state.busy {
@@ -140,7 +140,7 @@ fn body(content: &Bytes, cut: Option<usize>) -> Body {
         frames.push(Err(std::io::Error::other("cut")));
     }
     let paced = futures::stream::iter(frames).then(|frame| async {
-        // so that what was sent before a break is seen on the other side
+        // Pace the frames, so that the client receives the data sent before a break.
         tokio::time::sleep(std::time::Duration::from_millis(1)).await;
         frame
     });

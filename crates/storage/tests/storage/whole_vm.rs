@@ -1,4 +1,4 @@
-//! Whole VMs: what is packed comes out of an import again, and what lies is refused.
+//! Whole-VM bundles: round trip through pack and import, and rejection of invalid bundles.
 
 use futures::{StreamExt, TryStreamExt};
 use novacron_driver::Boot;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use crate::hostile::{self, FILE, assert_refused, refusal, tar};
 use crate::image::{importer, qcow2, quiet, upload};
-use crate::tool::{names, noise, place, qemu_img};
+use crate::tool::{fixture, names, noise, qemu_img};
 
 fn machine(disks: &Value) -> ImageMachine {
     let machine = json!({
@@ -37,9 +37,9 @@ async fn packed(packing: Packing) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn what_was_packed_comes_out_again() {
-    let place = place().await;
-    let (file, noise) = qcow2(place.dir.path(), &[]);
+async fn packed_vm_round_trips_through_import() {
+    let fixture = fixture().await;
+    let (file, noise) = qcow2(fixture.dir.path(), &[]);
     let raw = crate::tool::noise(3 << 20);
     let disks = json!([{"name": "data", "size": 7}, {"name": "root", "bus": "sata"}]);
     let kernel =
@@ -54,17 +54,17 @@ async fn what_was_packed_comes_out_again() {
     assert_eq!(machine_in(&content[..4096]).map(|machine| machine.cpus), Some(3));
 
     let image = Uuid::now_v7();
-    let files = importer(&place).import(image, upload(content), None, &quiet).await.unwrap();
+    let files = importer(&fixture).import(image, upload(content), None, &quiet).await.unwrap();
     assert_eq!((files.kind, files.os.as_str()), (ImageKind::Bundle, "Debian 12"));
     assert_eq!(files.virtual_size, Bytes::mib(1), "of the first disk");
-    let told = json!([
+    let actual_disks = json!([
         {"name": "data", "size": 1 << 20}, {"name": "root", "size": 3 << 20, "bus": "sata"}
     ]);
-    assert_eq!(files.machine, Some(machine(&told)), "with the sizes that the disks have");
+    assert_eq!(files.machine, Some(machine(&actual_disks)), "with the sizes that the disks have");
     assert!(
         matches!(&files.boot, Boot::Kernel { initrd: Some(_), cmdline, .. } if cmdline == "quiet")
     );
-    let out = place.dir.path().join("out");
+    let out = fixture.dir.path().join("out");
     for (name, content) in [("data", noise), ("root", crate::tool::noise(3 << 20))] {
         let disk = &files.disks[&novacron_model::Name::new(name).unwrap()];
         let (from, to) = (disk.path.to_str().unwrap(), out.to_str().unwrap());
@@ -72,20 +72,20 @@ async fn what_was_packed_comes_out_again() {
         assert!(std::fs::read(&out).unwrap() == content, "{name}");
     }
     assert_eq!(files.disk.as_ref(), files.disks.values().next());
-    assert_eq!(ImageFiles::open(&*place.pool, image).await.unwrap(), Some(files));
-    let dir = place.path.join("images").join(image.to_string());
+    assert_eq!(ImageFiles::open(&*fixture.pool, image).await.unwrap(), Some(files));
+    let dir = fixture.path.join("images").join(image.to_string());
     let held = ["disk-data.qcow2", "disk-root.raw", "image.json", "initrd", "kernel"];
     assert_eq!(names(&dir), held);
 }
 
 #[tokio::test]
-async fn a_vm_without_disks_and_kernel_is_one_too() {
-    let place = place().await;
+async fn vm_without_disks_or_kernel_is_imported() {
+    let fixture = fixture().await;
     let packing =
         Packing { os: String::new(), machine: machine(&json!([])), kernel: None, disks: vec![] };
     let content = packed(packing).await;
     let image = Uuid::now_v7();
-    let files = importer(&place).import(image, upload(content), None, &quiet).await.unwrap();
+    let files = importer(&fixture).import(image, upload(content), None, &quiet).await.unwrap();
     assert_eq!((files.disk, files.boot), (None, Boot::Firmware));
     assert!(files.machine.is_some());
 }
@@ -99,8 +99,8 @@ fn vm(change: impl FnOnce(&mut Value)) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn bundles_of_vms_with_tricks_are_refused() {
-    let place = place().await;
+async fn malicious_vm_bundles_are_rejected() {
+    let fixture = fixture().await;
     let manifest = ("image.toml", FILE, MANIFEST);
     let (plain, disk) = (vm(|_| ()), noise(4096));
     let (json, disk) = (("vm.json", FILE, plain.as_slice()), ("d", FILE, disk.as_slice()));
@@ -126,20 +126,20 @@ async fn bundles_of_vms_with_tricks_are_refused() {
         ("\"vm.json\" is missing", vec![manifest, disk]),
         ("not at all in", vec![manifest, json, disk, ("more", FILE, b"x")]),
     ];
-    for (words, entries) in cases {
-        assert_refused(&place, tar(&entries), words).await;
+    for (expected, entries) in cases {
+        assert_refused(&fixture, tar(&entries), expected).await;
     }
     let mut long = MANIFEST.to_vec();
     long.resize(65 << 10, b'\n');
-    assert_refused(&place, tar(&[("image.toml", FILE, &long)]), "first entry").await;
+    assert_refused(&fixture, tar(&[("image.toml", FILE, &long)]), "first entry").await;
     let long = vm(|vm| vm["notes"] = "x".repeat(3 << 20).into());
-    let error = refusal(&place, tar(&[manifest, ("vm.json", FILE, &long), disk])).await;
+    let error = refusal(&fixture, tar(&[manifest, ("vm.json", FILE, &long), disk])).await;
     assert_eq!(error.code, Code::TooLarge, "{error}");
 }
 
 #[tokio::test]
-async fn a_vm_that_is_none_is_refused_with_the_field() {
-    let place = place().await;
+async fn invalid_vm_json_is_rejected_with_field() {
+    let fixture = fixture().await;
     let manifest = ("image.toml", FILE, MANIFEST);
     let disk = noise(4096);
     let cases: Vec<(&str, Vec<u8>)> = vec![
@@ -156,7 +156,7 @@ async fn a_vm_that_is_none_is_refused_with_the_field() {
     ];
     for (field, vm) in cases {
         let error =
-            refusal(&place, tar(&[manifest, ("vm.json", FILE, &vm), ("d", FILE, &disk)])).await;
+            refusal(&fixture, tar(&[manifest, ("vm.json", FILE, &vm), ("d", FILE, &disk)])).await;
         assert_eq!((error.code, error.field.as_deref()), (Code::Invalid, Some(field)), "{error}");
     }
 }

@@ -1,14 +1,14 @@
-//! Several real nodes on one machine, each in a network namespace of its own: what a developer plays with
-//! (`cargo xtask cluster`), and the ground for journeys through bad days.
+//! Test environments. A [`Lab`] runs several real nodes on one machine, each in its own network
+//! namespace, for `cargo xtask cluster` and for end-to-end tests of failures.
 //!
 //! ```text
 //!  a: eth0 10.89.0.1 ──┐                 ┌── eth0 10.89.0.3 :c   (cut off)
 //!  b: eth0 10.89.0.2 ──┴─ bridge lan     └── bridge far
 //! ```
 //!
-//! Both bridges are in a namespace of their own, so nothing of the network shows on the machine itself.
-//! Nodes that are cut off together reach each other, and none of the rest. All that must be known to take
-//! a lab down again stands in its directory; whoever made it may have been killed.
+//! Both bridges are in a separate namespace, so the host's network is unaffected. Partitioned nodes
+//! reach each other but no other node. The lab's directory records everything needed to tear it
+//! down, even if the process that created it was killed.
 //!
 //! [`Postgres`] is a database server for such nodes. [`TestHost`] is an emulated machine with KVM.
 
@@ -28,15 +28,15 @@ use serde::{Deserialize, Serialize};
 
 use network::Network;
 pub use postgres::Postgres;
-pub use process::end_guests;
+pub use process::kill_guests;
 pub use test_host::{RootFs, TestHost, TestHostConfig};
 
-/// A loaded machine takes its time.
+/// Long enough for a heavily loaded machine.
 const TIMEOUT: Duration = Duration::from_mins(2);
 const PAUSE: Duration = Duration::from_millis(50);
 const NODES_MAX: usize = 20;
 
-/// Some nodes, in a directory that is theirs.
+/// A set of nodes whose files are in one directory.
 #[derive(Debug)]
 pub struct Lab {
     dir: PathBuf,
@@ -53,34 +53,34 @@ struct State {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Node {
-    /// Last part of its address.
+    /// The last octet of the node's address.
     number: usize,
-    /// Of its daemon, as it was started last.
+    /// The pid of the most recently started daemon.
     pid: Option<u32>,
     cut: bool,
 }
 
-/// How a node's daemon is.
+/// The state of a node's daemon.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Daemon {
-    Runs,
+    Running,
     Paused,
     Down,
 }
 
-/// One node, for people.
+/// The status of one node, for display.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct NodeStatus {
     pub name: String,
-    /// Of its API.
+    /// The API address.
     pub address: String,
     pub daemon: Daemon,
     pub cut: bool,
 }
 
 impl Lab {
-    /// An empty lab. `name` tells its namespaces from those of others. With `open`, the machine itself
-    /// reaches the nodes: one lab at a time can have that.
+    /// Creates an empty lab. `name` is the prefix of its namespaces. With `open`, the host can
+    /// reach the nodes; only one lab at a time may be open.
     pub fn create(dir: &Path, name: &str, program: &Path, open: bool) -> Result<Self> {
         if dir.join(STATE).exists() {
             return Err(Error::other(format!(
@@ -95,13 +95,13 @@ impl Lab {
             nodes: BTreeMap::new(),
         };
         let lab = Self { dir: dir.to_owned(), state };
-        // First, so that whatever is made can be removed.
+        // Save the state first, so that a partly created lab can be removed.
         lab.save()?;
         lab.state.network.make(open)?;
         Ok(lab)
     }
 
-    /// The lab that lies in a directory.
+    /// Opens an existing lab.
     pub fn open(dir: &Path) -> Result<Self> {
         let text = fs::read(dir.join(STATE));
         let text =
@@ -109,7 +109,7 @@ impl Lab {
         Ok(Self { dir: dir.to_owned(), state: serde_json::from_slice(&text)? })
     }
 
-    /// Starts so many nodes, `a`, `b` and so on, and lets them form a cluster.
+    /// Starts `count` nodes, named `a`, `b` and so on, and joins them into a cluster.
     pub fn form(&mut self, count: usize) -> Result<()> {
         let names: Vec<String> = ('a'..='z').take(count.min(NODES_MAX)).map(String::from).collect();
         for name in &names {
@@ -126,7 +126,7 @@ impl Lab {
         Ok(())
     }
 
-    /// A node with a namespace and a cable, and no daemon yet.
+    /// Adds a node's namespace and veth pair, without starting its daemon.
     pub fn add(&mut self, name: &str) -> Result<()> {
         let number = 1 + self.state.nodes.values().map(|node| node.number).max().unwrap_or(0);
         self.state.nodes.insert(name.to_owned(), Node { number, ..Node::default() });
@@ -134,10 +134,10 @@ impl Lab {
         self.state.network.add(name, number)
     }
 
-    /// Starts a node's daemon, or lets it go on after [`Lab::pause`].
+    /// Starts a node's daemon, or resumes it after [`Lab::pause`].
     pub fn start(&mut self, name: &str) -> Result<()> {
         match self.daemon(name)? {
-            Daemon::Runs => Ok(()),
+            Daemon::Running => Ok(()),
             Daemon::Paused => self.signal(name, rustix::process::Signal::CONT),
             Daemon::Down => self.start_with(name, &[]),
         }
@@ -147,7 +147,7 @@ impl Lab {
     pub fn start_with(&mut self, name: &str, more: &[String]) -> Result<()> {
         let address = Network::address(self.node(name)?.number);
         let mut command = self.exec(name)?;
-        // By its data directory it is known later.
+        // The data directory on the command line identifies the process later.
         command.arg(&self.state.program).arg("server").arg("--data-dir").arg(self.data(name));
         command.args(["--name", name]);
         command.args(["--listen", &format!("{address}:7600")]);
@@ -156,7 +156,7 @@ impl Lab {
         self.change(name, |node| node.pid = Some(pid))
     }
 
-    /// Waits until a node answers.
+    /// Waits until a node's API responds.
     pub fn ready(&self, name: &str) -> Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         while self.run(name, &["project", "list"]).is_err() {
@@ -164,19 +164,19 @@ impl Lab {
                 let log = fs::read_to_string(self.log(name)).unwrap_or_default();
                 let end: Vec<&str> = log.lines().rev().take(5).collect();
                 let end = end.into_iter().rev().collect::<Vec<_>>().join("\n");
-                return Err(Error::other(format!("node \"{name}\" does not answer:\n{end}")));
+                return Err(Error::other(format!("node \"{name}\" is not responding:\n{end}")));
             }
             std::thread::sleep(PAUSE);
         }
         Ok(())
     }
 
-    /// Stops a node's daemon where it stands; [`Lab::start`] lets it go on. Its guests run.
+    /// Suspends a node's daemon with SIGSTOP until [`Lab::start`]. Its guests keep running.
     pub fn pause(&self, name: &str) -> Result<()> {
         self.signal(name, rustix::process::Signal::STOP)
     }
 
-    /// Ends a node's daemon as a crash would. Its guests run.
+    /// Kills a node's daemon with SIGKILL. Its guests keep running.
     pub fn kill(&self, name: &str) -> Result<()> {
         self.signal(name, rustix::process::Signal::KILL)?;
         while self.daemon(name)? != Daemon::Down {
@@ -185,7 +185,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Cuts nodes off from the others, but not from each other.
+    /// Partitions these nodes from the others. They still reach each other.
     pub fn cut(&mut self, names: &[&str]) -> Result<()> {
         for name in names {
             self.node(name)?;
@@ -197,7 +197,7 @@ impl Lab {
         Ok(())
     }
 
-    /// All nodes reach each other again.
+    /// Removes the network partition.
     pub fn heal(&mut self) -> Result<()> {
         let cut = self.state.nodes.iter().filter(|(_, node)| node.cut);
         for name in cut.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
@@ -207,7 +207,7 @@ impl Lab {
         Ok(())
     }
 
-    /// A command inside a node's namespace that is yet to run; `novacron` there speaks to that node.
+    /// Builds a command that runs in a node's namespace, where `novacron` connects to that node.
     pub fn exec(&self, name: &str) -> Result<Command> {
         self.node(name)?;
         let mut command = self.state.network.inside(name);
@@ -218,30 +218,30 @@ impl Lab {
         Ok(command)
     }
 
-    /// Runs the command line against a node, which must succeed; returns what it printed.
+    /// Runs a CLI command against a node and returns its output. Fails if the command does.
     pub fn run(&self, name: &str, args: &[&str]) -> Result<String> {
         let mut command = Command::new(&self.state.program);
         command.arg("--data-dir").arg(self.data(name)).args(args).env_remove("NOVACRON_SOCKET");
-        process::succeed(&mut command).map(|said| said.trim_end().to_owned())
+        process::run_checked(&mut command).map(|text| text.trim_end().to_owned())
     }
 
-    /// What stands where.
-    pub fn look(&self) -> Result<Vec<Seen>> {
-        let seen = |(name, node): (&String, &Node)| {
+    /// Returns the status of every node.
+    pub fn status(&self) -> Result<Vec<NodeStatus>> {
+        let node_status = |(name, node): (&String, &Node)| {
             let (name, address) = (name.clone(), format!("{}:7600", Network::address(node.number)));
-            Ok(Seen { daemon: self.daemon(&name)?, name, address, cut: node.cut })
+            Ok(NodeStatus { daemon: self.daemon(&name)?, name, address, cut: node.cut })
         };
-        self.state.nodes.iter().map(seen).collect()
+        self.state.nodes.iter().map(node_status).collect()
     }
 
-    /// Ends all daemons and guests and removes everything that the lab has made.
+    /// Kills all daemons and guests, and removes the lab's namespaces and files.
     pub fn down(self) -> Result<()> {
         for name in self.state.nodes.keys() {
             if self.daemon(name)? != Daemon::Down {
                 self.kill(name)?;
             }
         }
-        end_guests(&self.dir);
+        kill_guests(&self.dir);
         self.state.network.remove(self.state.nodes.keys());
         fs::remove_dir_all(&self.dir)
     }
@@ -251,12 +251,12 @@ impl Lab {
         self.dir.join(name)
     }
 
-    /// What a node's daemon has said.
+    /// The log file of a node's daemon.
     pub fn log(&self, name: &str) -> PathBuf {
         self.dir.join(format!("{name}.log"))
     }
 
-    /// Process id of a node's daemon, as it was started last.
+    /// The pid of a node's most recently started daemon.
     pub fn pid(&self, name: &str) -> Result<u32> {
         let never = || Error::other(format!("node \"{name}\" was never started"));
         self.node(name)?.pid.ok_or_else(never)
@@ -264,14 +264,14 @@ impl Lab {
 
     pub fn daemon(&self, name: &str) -> Result<Daemon> {
         let data = self.data(name);
-        Ok(self.node(name)?.pid.map_or(Daemon::Down, |pid| process::look(pid, &data)))
+        Ok(self.node(name)?.pid.map_or(Daemon::Down, |pid| process::daemon_state(pid, &data)))
     }
 
     fn signal(&self, name: &str, signal: rustix::process::Signal) -> Result<()> {
         let pid = self
             .node(name)?
             .pid
-            .filter(|pid| process::look(*pid, &self.data(name)) != Daemon::Down);
+            .filter(|pid| process::daemon_state(*pid, &self.data(name)) != Daemon::Down);
         let pid =
             pid.ok_or_else(|| Error::other(format!("the daemon of node \"{name}\" is down")))?;
         process::signal(pid, signal)

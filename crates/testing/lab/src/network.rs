@@ -1,16 +1,16 @@
-//! The namespaces, and the cables between them.
+//! The lab's network namespaces, bridges and veth pairs.
 
 use std::io::Result;
 use std::process::{Command, Stdio};
 
 use serde::{Deserialize, Serialize};
 
-use crate::process::succeed;
+use crate::process::run_checked;
 
-/// Bridges in the hub: where nodes are, and where those are that were cut off.
+/// The bridges in the hub namespace: one for connected nodes, one for partitioned nodes.
 const LAN: &str = "lan";
 const FAR: &str = "far";
-/// The machine's own end of its cable, where it has one.
+/// The host's end of its veth pair, in an open lab.
 const HOST: &str = "novacron-lab";
 const HOST_NUMBER: usize = 254;
 
@@ -24,12 +24,12 @@ impl Network {
         Self { name: name.to_owned() }
     }
 
-    /// The same in every lab, for no lab sees another.
+    /// A node's address. Labs are isolated, so they all use the same range.
     pub fn address(number: usize) -> String {
         format!("10.89.0.{number}")
     }
 
-    /// Makes the hub.
+    /// Creates the hub namespace and its bridges.
     pub fn make(&self, open: bool) -> Result<()> {
         let hub = self.hub();
         ip(&["netns", "add", &hub])?;
@@ -47,39 +47,41 @@ impl Network {
         Ok(())
     }
 
-    /// A namespace for a node, with a cable into the hub.
+    /// Creates a node's namespace and connects it to the hub.
     pub fn add(&self, node: &str, number: usize) -> Result<()> {
-        let (space, hub, port) = (self.space(node), self.hub(), port(node));
-        ip(&["netns", "add", &space])?;
-        ip(&["-n", &space, "link", "set", "lo", "up"])?;
-        let cable = ["link", "add", "eth0", "type", "veth", "peer", "name", &port, "netns", &hub];
-        ip(&[&["-n", space.as_str()], &cable[..]].concat())?;
+        let (namespace, hub, port) = (self.namespace(node), self.hub(), port(node));
+        ip(&["netns", "add", &namespace])?;
+        ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
+        let veth = ["link", "add", "eth0", "type", "veth", "peer", "name", &port, "netns", &hub];
+        ip(&[&["-n", namespace.as_str()], &veth[..]].concat())?;
         let address = format!("{}/24", Self::address(number));
-        ip(&["-n", &space, "address", "add", &address, "dev", "eth0"])?;
-        ip(&["-n", &space, "link", "set", "eth0", "up"])?;
+        ip(&["-n", &namespace, "address", "add", &address, "dev", "eth0"])?;
+        ip(&["-n", &namespace, "link", "set", "eth0", "up"])?;
         self.plug(node, false)
     }
 
-    /// Puts a node's cable into the bridge of those that were cut off, or back.
+    /// Attaches a node to the partition bridge if `far`, otherwise to the main bridge.
     pub fn plug(&self, node: &str, far: bool) -> Result<()> {
         let bridge = if far { FAR } else { LAN };
         ip(&["-n", &self.hub(), "link", "set", &port(node), "master", bridge, "up"])
     }
 
-    /// Becomes any program in a node's namespace.
+    /// Returns a command that runs its arguments in a node's namespace.
     pub fn inside(&self, node: &str) -> Command {
         let mut command = Command::new("ip");
-        command.args(["netns", "exec", &self.space(node)]);
+        command.args(["netns", "exec", &self.namespace(node)]);
         command
     }
 
-    /// Removes what is there; cables go with their namespaces.
+    /// Deletes the namespaces, which also deletes their veth pairs.
     pub fn remove<'a>(&self, nodes: impl Iterator<Item = &'a String>) {
-        let spaces = nodes.map(|node| self.space(node)).chain([self.hub()]);
-        for space in spaces {
-            // One that was never made is as good as gone.
-            let _ =
-                Command::new("ip").args(["netns", "delete", &space]).stderr(Stdio::null()).status();
+        let namespaces = nodes.map(|node| self.namespace(node)).chain([self.hub()]);
+        for namespace in namespaces {
+            // The namespace may never have been created.
+            let _ = Command::new("ip")
+                .args(["netns", "delete", &namespace])
+                .stderr(Stdio::null())
+                .status();
         }
     }
 
@@ -87,16 +89,16 @@ impl Network {
         format!("{}-hub", self.name)
     }
 
-    fn space(&self, node: &str) -> String {
+    fn namespace(&self, node: &str) -> String {
         format!("{}-node-{node}", self.name)
     }
 }
 
-/// A node's end in the hub.
+/// The name of a node's veth end in the hub.
 fn port(node: &str) -> String {
     format!("to-{node}")
 }
 
-fn ip(words: &[&str]) -> Result<()> {
-    succeed(Command::new("ip").args(words)).map(drop)
+fn ip(args: &[&str]) -> Result<()> {
+    run_checked(Command::new("ip").args(args)).map(drop)
 }

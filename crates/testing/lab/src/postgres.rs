@@ -1,4 +1,4 @@
-//! A real PostgreSQL server, as Debian packages it, on a socket in a folder of its own.
+//! A PostgreSQL server from Debian's package, listening on a socket in a temporary directory.
 
 use std::io::{Error, Result};
 use std::os::unix::fs::chown;
@@ -8,14 +8,15 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::process::succeed;
+use crate::process::run_checked;
 
-/// Ended when it is dropped.
+/// A running server, which is stopped on drop.
 #[derive(Debug)]
 pub struct Postgres {
     folder: TempDir,
     programs: PathBuf,
-    /// It refuses to run as root: then it runs as its own user and group.
+    /// The `postgres` uid and gid if this process is root, because the server refuses to run as
+    /// root.
     user: Option<(u32, u32)>,
 }
 
@@ -30,42 +31,43 @@ impl Postgres {
             chown(server.folder.path(), Some(user), Some(group))?;
             server.user = Some((user, group));
         }
-        succeed(server.command("initdb").args(["-U", "postgres", "-A", "trust", "--no-sync"]))?;
+        run_checked(server.command("initdb").args(["-U", "postgres", "-A", "trust", "--no-sync"]))?;
         server.run()?;
         Ok(server)
     }
 
-    /// Returns once it takes connections.
+    /// Starts the server and returns once it accepts connections.
     pub fn run(&self) -> Result<()> {
         let options = format!("-k {} -c listen_addresses=", self.folder.path().display());
-        succeed(self.command("pg_ctl").args(["start", "-l", "log", "-o", &options])).map(drop)
+        run_checked(self.command("pg_ctl").args(["start", "-l", "log", "-o", &options])).map(drop)
     }
 
-    /// As a crash would: nothing is written or finished.
+    /// Stops the server without a checkpoint, as a crash would.
     pub fn kill(&self) -> Result<()> {
-        succeed(self.command("pg_ctl").args(["stop", "-m", "immediate"])).map(drop)
+        run_checked(self.command("pg_ctl").args(["stop", "-m", "immediate"])).map(drop)
     }
 
     pub fn url(&self) -> String {
         format!("postgres://postgres@localhost/postgres?host={}", self.folder.path().display())
     }
 
-    /// What a statement answers, without headings.
+    /// Runs a statement and returns its rows, without headers.
     pub fn sql(&self, statement: &str) -> Result<String> {
-        Ok(succeed(self.command("psql").args(["-XAtc", statement]))?.trim().to_owned())
+        Ok(run_checked(self.command("psql").args(["-XAtc", statement]))?.trim().to_owned())
     }
 
-    /// Keeps a dump of all that it holds.
+    /// Dumps the database for [`Self::restore`].
     pub fn dump(&self) -> Result<()> {
-        succeed(self.command("pg_dump").args(["--clean", "-f", "dump.sql"])).map(drop)
+        run_checked(self.command("pg_dump").args(["--clean", "-f", "dump.sql"])).map(drop)
     }
 
-    /// Goes back to the last dump.
+    /// Restores the last dump.
     pub fn restore(&self) -> Result<()> {
-        succeed(self.command("psql").args(["-Xv", "ON_ERROR_STOP=1", "-f", "dump.sql"])).map(drop)
+        run_checked(self.command("psql").args(["-Xv", "ON_ERROR_STOP=1", "-f", "dump.sql"]))
+            .map(drop)
     }
 
-    /// One of PostgreSQL's programs, which finds this server by itself.
+    /// Builds a command for a PostgreSQL program, configured for this server.
     pub fn command(&self, program: &str) -> Command {
         let (mut command, folder) = (Command::new(self.programs.join(program)), self.folder.path());
         if let Some((user, group)) = self.user {
@@ -85,5 +87,5 @@ impl Drop for Postgres {
 }
 
 fn id(which: &str) -> Result<u32> {
-    succeed(Command::new("id").args([which, "postgres"]))?.trim().parse().map_err(Error::other)
+    run_checked(Command::new("id").args([which, "postgres"]))?.trim().parse().map_err(Error::other)
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::process::succeed;
+use crate::process::run_checked;
 use qemu::Qemu;
 
 /// The root file system of a test host.
@@ -83,7 +83,7 @@ impl TestHost {
         if let RootFs::Disk(image) = &host.config.root {
             let mut create = Command::new("qemu-img");
             create.args(["create", "-q", "-f", "qcow2", "-F", "qcow2", "-b"]);
-            succeed(create.arg(image.canonicalize()?).arg(host.dir.path().join(qemu::DISK)))?;
+            run_checked(create.arg(image.canonicalize()?).arg(host.dir.path().join(qemu::DISK)))?;
         }
         host.power_on()?;
         Ok(host)

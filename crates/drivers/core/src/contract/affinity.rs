@@ -4,33 +4,33 @@
 use novacron_model::compute::vm::NumaPolicy;
 use novacron_model::{Bytes, CpuSet};
 
-use super::{Fixture, end, history_with, start};
+use super::{Fixture, cleanup, start, wait_for_serial};
 use crate::{CpuAffinity, GuestCell, Machine};
 
-pub async fn a_guests_threads_have_their_cpus(fixture: &dyn Fixture) {
+pub async fn vcpu_threads_are_pinned(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     let Some(affinity) = driver.affinity() else { return };
     let last = u32::from(std::thread::available_parallelism().is_ok_and(|cpus| cpus.get() > 1));
     let [first, last] = [0, last].map(CpuSet::one);
-    let crossed = CpuAffinity { cpus: vec![last.clone(), first.clone()], rest: first.clone() };
-    let machine = Machine { cpus: 2, seats: Some(crossed.clone()), ..fixture.machine() };
+    let crossed = CpuAffinity { vcpus: vec![last.clone(), first.clone()], emulator: first.clone() };
+    let machine = Machine { cpus: 2, affinity: Some(crossed.clone()), ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
-    let seated = affinity.vcpu_affinity(&handle).await.expect("a live guest tells");
-    assert_eq!(seated, crossed.cpus, "from its start");
+    let actual = affinity.vcpu_affinity(&handle).await.expect("the vCPU affinity");
+    assert_eq!(actual, crossed.vcpus, "pinned from the start");
     drop(driver);
     let driver = fixture.driver().await;
-    let affinity = driver.affinity().expect("the same power");
-    let straight = CpuAffinity { cpus: vec![first, last.clone()], rest: last };
+    let affinity = driver.affinity().expect("the affinity capability");
+    let straight = CpuAffinity { vcpus: vec![first, last.clone()], emulator: last };
     for _ in 0..2 {
-        affinity.set_affinity(&handle, &straight).await.expect("an adopted guest can be moved");
-        let seated = affinity.vcpu_affinity(&handle).await.expect("a live guest tells");
-        assert_eq!(seated, straight.cpus);
+        affinity.set_affinity(&handle, &straight).await.expect("an adopted guest can be pinned");
+        let actual = affinity.vcpu_affinity(&handle).await.expect("the vCPU affinity");
+        assert_eq!(actual, straight.vcpus);
     }
-    end(&*driver, &handle).await;
-    affinity.set_affinity(&handle, &straight).await.expect_err("moved what is gone");
+    cleanup(&*driver, &handle).await;
+    affinity.set_affinity(&handle, &straight).await.expect_err("pinned an absent guest");
 }
 
-pub async fn a_guests_memory_has_its_cells(fixture: &dyn Fixture) {
+pub async fn guest_boots_with_each_numa_policy(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
     if driver.affinity().is_none() {
         return;
@@ -45,7 +45,7 @@ pub async fn a_guests_memory_has_its_cells(fixture: &dyn Fixture) {
     for cells in layouts {
         let machine = Machine { cpus: 2, cells, ..fixture.machine() };
         let handle = start(&*driver, &machine).await;
-        history_with(&*driver, machine.uid, "guest is up", 1).await;
-        end(&*driver, &handle).await;
+        wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
+        cleanup(&*driver, &handle).await;
     }
 }

@@ -5,7 +5,7 @@ use futures::stream::StreamExt;
 use novacron_model::Code;
 use novacron_model::compute::vm::NicModel;
 
-use super::{Fixture, TIMEOUT, end, observe, phase, start};
+use super::{Fixture, TIMEOUT, cleanup, observe, start, wait_for_phase};
 use crate::{Bridges, Handle, Machine, NicLink, NicPort, Phase};
 
 const BRIDGE: &str = "br-contract";
@@ -22,55 +22,61 @@ fn machine(fixture: &dyn Fixture) -> Machine {
     Machine { nics, ..fixture.machine() }
 }
 
-async fn plugs(bridges: &dyn Bridges, handle: &Handle, machine: &Machine) -> Vec<NicLink> {
-    bridges.plugs(handle, &machine.nics).await.expect("NICs can be looked at")
+async fn nic_links(bridges: &dyn Bridges, handle: &Handle, machine: &Machine) -> Vec<NicLink> {
+    bridges.nic_links(handle, &machine.nics).await.expect("the NIC states")
 }
 
-pub async fn a_missing_bridge_is_named(fixture: &dyn Fixture) {
-    fixture.bridge(BRIDGE, false).await;
+pub async fn missing_bridge_error_names_the_bridge(fixture: &dyn Fixture) {
+    fixture.set_bridge(BRIDGE, false).await;
     let driver = fixture.driver().await;
     let Some(bridges) = driver.bridges() else { return };
     let error = bridges.check(BRIDGE).await.expect_err("there is no such bridge");
     assert_eq!(error.code, Code::Conflict, "{error}");
     assert_eq!(error.message, format!("bridge \"{BRIDGE}\" does not exist"));
     let machine = machine(fixture);
-    assert_eq!(driver.ensure(&machine).await.expect_err("started nowhere").message, error.message);
+    assert_eq!(
+        driver.ensure(&machine).await.expect_err("started without its bridge").message,
+        error.message
+    );
     assert_eq!(driver.find(machine.uid).await, Ok(None));
     // A failed attempt leaves nothing behind that blocks the next one.
-    fixture.bridge(BRIDGE, true).await;
-    bridges.check(BRIDGE).await.expect("the bridge is there");
+    fixture.set_bridge(BRIDGE, true).await;
+    bridges.check(BRIDGE).await.expect("the bridge exists");
     let handle = start(&*driver, &machine).await;
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }
 
-pub async fn a_nic_follows_its_bridge(fixture: &dyn Fixture) {
-    fixture.bridge(BRIDGE, true).await;
+pub async fn nic_reattaches_to_recreated_bridge(fixture: &dyn Fixture) {
+    fixture.set_bridge(BRIDGE, true).await;
     let driver = fixture.driver().await;
     let Some(bridges) = driver.bridges() else { return };
     let machine = machine(fixture);
     let handle = start(&*driver, &machine).await;
-    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
+    assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Attached]);
 
     let mut changes = bridges.changes();
-    fixture.bridge(BRIDGE, false).await;
+    fixture.set_bridge(BRIDGE, false).await;
     let hint = tokio::time::timeout(TIMEOUT, changes.next()).await;
-    assert_eq!(hint.expect("a hint that the bridge has gone"), Some(()));
-    let gone = format!("bridge \"{BRIDGE}\" does not exist");
-    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::Cut(gone)]);
-    assert!(bridges.plug(&handle, &machine.nics).await.is_err());
+    assert_eq!(hint.expect("a hint that the bridge was removed"), Some(()));
+    let reason = format!("bridge \"{BRIDGE}\" does not exist");
+    assert_eq!(
+        nic_links(bridges, &handle, &machine).await,
+        [NicLink::Attached, NicLink::Unavailable(reason)]
+    );
+    assert!(bridges.attach_nics(&handle, &machine.nics).await.is_err());
     assert_eq!(observe(&*driver, &handle).await.phase, Phase::Running);
 
-    fixture.bridge(BRIDGE, true).await;
-    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::Out]);
+    fixture.set_bridge(BRIDGE, true).await;
+    assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Detached]);
     for _ in 0..2 {
-        bridges.plug(&handle, &machine.nics).await.expect("the bridge is back");
+        bridges.attach_nics(&handle, &machine.nics).await.expect("the bridge was recreated");
     }
-    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
-    end(&*driver, &handle).await;
+    assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Attached]);
+    cleanup(&*driver, &handle).await;
 }
 
 pub async fn an_adopted_guest_keeps_its_nics(fixture: &dyn Fixture) {
-    fixture.bridge(BRIDGE, true).await;
+    fixture.set_bridge(BRIDGE, true).await;
     let driver = fixture.driver().await;
     if driver.bridges().is_none() {
         return;
@@ -79,15 +85,15 @@ pub async fn an_adopted_guest_keeps_its_nics(fixture: &dyn Fixture) {
     let handle = start(&*driver, &machine).await;
     drop(driver);
     let driver = fixture.driver().await;
-    let bridges = driver.bridges().expect("the same rights");
-    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
-    fixture.bridge(BRIDGE, false).await;
-    fixture.bridge(BRIDGE, true).await;
-    bridges.plug(&handle, &machine.nics).await.expect("adopted NICs can be plugged in");
-    assert_eq!(plugs(bridges, &handle, &machine).await, [NicLink::In, NicLink::In]);
+    let bridges = driver.bridges().expect("the bridges capability");
+    assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Attached]);
+    fixture.set_bridge(BRIDGE, false).await;
+    fixture.set_bridge(BRIDGE, true).await;
+    bridges.attach_nics(&handle, &machine.nics).await.expect("adopted NICs can be attached");
+    assert_eq!(nic_links(bridges, &handle, &machine).await, [NicLink::Attached, NicLink::Attached]);
     fixture.kill(&handle);
-    phase(&*driver, &handle, Phase::Absent).await;
+    wait_for_phase(&*driver, &handle, Phase::Absent).await;
     // The killed process leaves nothing behind that blocks a restart.
     let handle = start(&*driver, &machine).await;
-    end(&*driver, &handle).await;
+    cleanup(&*driver, &handle).await;
 }

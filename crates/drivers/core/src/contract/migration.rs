@@ -13,59 +13,62 @@ use super::super::{
     Handle, Hypervisor, Machine, Migration, MigrationParams, Mirror, Phase, Streams, TransferState,
 };
 use super::{
-    Fixture, control, end, eventually, history_with, observe, open, phase, read_until, serial,
-    start,
+    Fixture, cleanup, control, eventually, observe, open, read_until, serial, start,
+    wait_for_phase, wait_for_serial,
 };
 
-pub async fn a_guest_has_the_cpu_that_was_named_or_is_not_started(fixture: &dyn Fixture) {
+pub async fn guest_starts_only_with_supported_cpu_model(fixture: &dyn Fixture) {
     let driver = fixture.driver().await;
-    let most = driver.capabilities().cpu.clone().expect("it is known what a CPU can have");
-    assert!(most.level > 1, "{most}");
-    let machine = Machine { cpu: Some(most.clone()), ..fixture.machine() };
+    let max_cpu = driver.capabilities().cpu.clone().expect("the host's CPU features are known");
+    assert!(max_cpu.level > 1, "{max_cpu}");
+    let machine = Machine { cpu: Some(max_cpu.clone()), ..fixture.machine() };
     let handle = start(&*driver, &machine).await;
-    history_with(&*driver, machine.uid, "guest is up", 1).await;
-    end(&*driver, &handle).await;
-    let more = most.all().into_iter().chain(["amx-tile"]);
-    let more = Machine { cpu: Some(Cpu::new(&most.vendor, more)), ..fixture.machine() };
-    let error = driver.ensure(&more).await.expect_err("nobody has that");
+    wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
+    cleanup(&*driver, &handle).await;
+    let unsupported = max_cpu.all().into_iter().chain(["amx-tile"]);
+    let unsupported =
+        Machine { cpu: Some(Cpu::new(&max_cpu.vendor, unsupported)), ..fixture.machine() };
+    let error =
+        driver.ensure(&unsupported).await.expect_err("started with an unsupported CPU feature");
     assert!(error.to_string().contains("amx-tile"), "{error}");
 }
 
-pub async fn a_guest_goes_on_where_its_memory_went(fixture: &dyn Fixture) {
-    let (source, there) = (fixture.driver().await, fixture.elsewhere());
-    let target = there.driver().await;
+pub async fn migrated_guest_resumes_on_target(fixture: &dyn Fixture) {
+    let (source, target_host) = (fixture.driver().await, fixture.other_host());
+    let target = target_host.driver().await;
     let cpu = source.capabilities().cpu.clone();
     let machine = Machine { cpu, ..fixture.machine() };
     let handle = start(&*source, &machine).await;
-    let history = history_with(&*source, machine.uid, "guest is up", 1).await;
-    let changes = power(&*source).changes(&handle, Bytes(0)).await.expect("it can be watched");
-    assert!(changes <= machine.memory, "{changes}");
-    let waiting = waits(&*target, &machine).await;
+    let history = wait_for_serial(&*source, machine.uid, "guest is up", 1).await;
+    let dirty_rate =
+        migration(&*source).measure_dirty_rate(&handle, Bytes(0)).await.expect("the dirty rate");
+    assert!(dirty_rate <= machine.memory, "{dirty_rate}");
+    let waiting = start_incoming(&*target, &machine).await;
     let id = Uuid::now_v7();
-    carry(&*source, &handle, &*target, &waiting, id).await;
+    migrate_memory(&*source, &handle, &*target, &waiting, id).await;
     // Neither side runs, whatever the daemons do: the control plane decides which one resumes.
-    phase(&*source, &handle, Phase::Sent).await;
-    phase(&*target, &waiting, Phase::Paused).await;
-    let transfer = observe(&*source, &handle).await.transfer.expect("it was sent");
+    wait_for_phase(&*source, &handle, Phase::Migrated).await;
+    wait_for_phase(&*target, &waiting, Phase::Paused).await;
+    let transfer = observe(&*source, &handle).await.transfer.expect("the migration progress");
     assert_eq!((transfer.id, transfer.state), (id, TransferState::Done));
     assert!(transfer.passage.bytes.0 > 0, "{:?}", transfer.passage);
     let refused = control(&*source).resume(&handle).await.expect_err("resumed on both sides");
     assert_eq!(refused.code, Code::Conflict, "{refused}");
-    serial(&*target).prepend_log(machine.uid, history.as_bytes()).await.expect("recall");
+    serial(&*target).prepend_log(machine.uid, history.as_bytes()).await.expect("prepend_log");
     source.destroy(&handle).await.expect("destroy");
-    control(&*target).resume(&waiting).await.expect("it has all");
-    phase(&*target, &waiting, Phase::Running).await;
-    let mut line = open(serial(&*target), &waiting).await;
-    line.write_all(b"abc").await.expect("the line is open");
-    read_until(&mut line, "abc").await;
-    let after = history_with(&*target, machine.uid, "abc", 1).await;
+    control(&*target).resume(&waiting).await.expect("the target resumes");
+    wait_for_phase(&*target, &waiting, Phase::Running).await;
+    let mut console = open(serial(&*target), &waiting).await;
+    console.write_all(b"abc").await.expect("the console is open");
+    read_until(&mut console, "abc").await;
+    let after = wait_for_serial(&*target, machine.uid, "abc", 1).await;
     assert!(after.starts_with(&history), "{after:?}");
-    end(&*target, &waiting).await;
+    cleanup(&*target, &waiting).await;
 }
 
-pub async fn a_guest_that_comes_back_can_go_again(fixture: &dyn Fixture) {
-    let (source, there) = (fixture.driver().await, fixture.elsewhere());
-    let target = there.driver().await;
+pub async fn guest_migrates_again_after_rollback(fixture: &dyn Fixture) {
+    let (source, target_host) = (fixture.driver().await, fixture.other_host());
+    let target = target_host.driver().await;
     let machine = fixture.machine();
     let handle = start(&*source, &machine).await;
     for paused in [true, false] {
@@ -75,26 +78,28 @@ pub async fn a_guest_that_comes_back_can_go_again(fixture: &dyn Fixture) {
             control(&*source).resume(&handle).await.expect("resume");
         }
         for _ in 0..2 {
-            let waiting = waits(&*target, &machine).await;
-            carry(&*source, &handle, &*target, &waiting, Uuid::now_v7()).await;
-            phase(&*source, &handle, Phase::Sent).await;
+            let waiting = start_incoming(&*target, &machine).await;
+            migrate_memory(&*source, &handle, &*target, &waiting, Uuid::now_v7()).await;
+            wait_for_phase(&*source, &handle, Phase::Migrated).await;
             target.destroy(&waiting).await.expect("destroy");
             for _ in 0..2 {
-                power(&*source).roll_back(&handle, paused).await.expect("nobody else has it");
+                migration(&*source).roll_back(&handle, paused).await.expect("roll_back");
             }
             let wanted = if paused { Phase::Paused } else { Phase::Running };
-            phase(&*source, &handle, wanted).await;
+            wait_for_phase(&*source, &handle, wanted).await;
         }
     }
     // A broken stream leaves the source guest unchanged and terminates the target process.
-    let waiting = waits(&*target, &machine).await;
-    let out = power(&*source).send(&handle, &sending(Uuid::now_v7())).await.expect("send");
-    power(&*target).receive(&waiting, MigrationMethod::default()).await.expect("receive");
-    let mut into = power(&*target).connect_incoming(&waiting).await.expect("it listens");
-    into.write_all(b"QEVM").await.expect("the way in is open");
+    let waiting = start_incoming(&*target, &machine).await;
+    let out =
+        migration(&*source).send(&handle, &migration_params(Uuid::now_v7())).await.expect("send");
+    migration(&*target).receive(&waiting, MigrationMethod::default()).await.expect("receive");
+    let mut into =
+        migration(&*target).connect_incoming(&waiting).await.expect("the target is listening");
+    into.write_all(b"QEVM").await.expect("the incoming stream is open");
     drop((out, into));
-    eventually("the end of the process that waited", || async {
-        let live = target.find(waiting.uid).await.expect("a look");
+    eventually("exit of the target process", || async {
+        let live = target.find(waiting.uid).await.expect("find");
         live.is_none().then_some(())
     })
     .await;
@@ -103,68 +108,70 @@ pub async fn a_guest_that_comes_back_can_go_again(fixture: &dyn Fixture) {
         matches!(transfer.state, TransferState::Failed(_)).then_some(())
     })
     .await;
-    phase(&*source, &handle, Phase::Running).await;
-    end(&*source, &handle).await;
+    wait_for_phase(&*source, &handle, Phase::Running).await;
+    cleanup(&*source, &handle).await;
 }
 
-pub async fn a_disk_comes_along_with_its_guest(fixture: &dyn Fixture) {
-    let (source, there) = (fixture.driver().await, fixture.elsewhere());
-    let target = there.driver().await;
+pub async fn storage_migration_copies_disk(fixture: &dyn Fixture) {
+    let (source, target_host) = (fixture.driver().await, fixture.other_host());
+    let target = target_host.driver().await;
     let machine = fixture.machine();
     let handle = start(&*source, &machine).await;
-    history_with(&*source, machine.uid, "guest is up", 1).await;
-    let away = Machine { drives: vec![there.empty(&machine.drives[0])], ..machine.clone() };
-    let (here, into) = (&machine.drives[0].path, away.drives[0].path.clone());
+    wait_for_serial(&*source, machine.uid, "guest is up", 1).await;
+    let target_machine =
+        Machine { drives: vec![target_host.empty_disk(&machine.drives[0])], ..machine.clone() };
+    let (source_path, into) = (&machine.drives[0].path, target_machine.drives[0].path.clone());
 
     // On the first attempt the connection breaks during the disk copy; the source keeps its disk.
-    let waiting = waits(&*target, &away).await;
-    let mirror = async |id| power(&*source).mirror(&handle, id, here).await.expect("mirror");
-    let lent = power(&*target).export_disk(&waiting, &into).await.expect("lend");
-    drop((mirror(Uuid::now_v7()).await, lent));
+    let waiting = start_incoming(&*target, &target_machine).await;
+    let mirror =
+        async |id| migration(&*source).mirror(&handle, id, source_path).await.expect("mirror");
+    let export = migration(&*target).export_disk(&waiting, &into).await.expect("export_disk");
+    drop((mirror(Uuid::now_v7()).await, export));
     target.destroy(&waiting).await.expect("destroy");
-    power(&*source).roll_back(&handle, false).await.expect("nobody else has it");
-    let transfer = observe(&*source, &handle).await.transfer.expect("it was to be sent");
+    migration(&*source).roll_back(&handle, false).await.expect("roll_back");
+    let transfer = observe(&*source, &handle).await.transfer.expect("the migration progress");
     assert_eq!(transfer.mirrors, 0, "{transfer:?}");
-    phase(&*source, &handle, Phase::Running).await;
+    wait_for_phase(&*source, &handle, Phase::Running).await;
 
-    there.empty(&machine.drives[0]);
-    let waiting = waits(&*target, &away).await;
+    target_host.empty_disk(&machine.drives[0]);
+    let waiting = start_incoming(&*target, &target_machine).await;
     let id = Uuid::now_v7();
-    let mut lent = power(&*target).export_disk(&waiting, &into).await.expect("lend");
-    let Mirror { mut line, begun } = mirror(id).await;
-    let carried = async {
-        let _ = copy_bidirectional(&mut line, &mut lent).await;
+    let mut export = migration(&*target).export_disk(&waiting, &into).await.expect("export_disk");
+    let Mirror { mut stream, started } = mirror(id).await;
+    let relayed = async {
+        let _ = copy_bidirectional(&mut stream, &mut export).await;
     };
-    let goes = async {
-        begun.await.expect("both sides have begun");
-        eventually("disks that are alike", || async {
+    let migrate = async {
+        started.await.expect("the mirror starts");
+        eventually("disks in sync", || async {
             let transfer = observe(&*source, &handle).await.transfer?;
-            (transfer.state == TransferState::Disks { alike: true }).then_some(())
+            (transfer.state == TransferState::Disks { in_sync: true }).then_some(())
         })
         .await;
-        carry(&*source, &handle, &*target, &waiting, id).await;
+        migrate_memory(&*source, &handle, &*target, &waiting, id).await;
     };
-    tokio::join!(carried, goes);
-    phase(&*source, &handle, Phase::Sent).await;
+    tokio::join!(relayed, migrate);
+    wait_for_phase(&*source, &handle, Phase::Migrated).await;
     source.destroy(&handle).await.expect("destroy");
-    control(&*target).resume(&waiting).await.expect("it has all");
-    phase(&*target, &waiting, Phase::Running).await;
+    control(&*target).resume(&waiting).await.expect("the target resumes");
+    wait_for_phase(&*target, &waiting, Phase::Running).await;
     // The guest boots from the migrated disk.
     control(&*target).reset(&waiting).await.expect("reset");
-    history_with(&*target, machine.uid, "guest is up", 1).await;
-    end(&*target, &waiting).await;
+    wait_for_serial(&*target, machine.uid, "guest is up", 1).await;
+    cleanup(&*target, &waiting).await;
 }
 
 /// Starts the same machine with its next epoch, waiting for an incoming migration.
-pub(super) async fn waits(target: &dyn Hypervisor, machine: &Machine) -> Handle {
+pub(super) async fn start_incoming(target: &dyn Hypervisor, machine: &Machine) -> Handle {
     let machine = Machine { epoch: machine.epoch + 1, incoming: true, ..machine.clone() };
     let handle = start(target, &machine).await;
-    assert_eq!(observe(target, &handle).await.phase, Phase::Arriving);
+    assert_eq!(observe(target, &handle).await.phase, Phase::Incoming);
     handle
 }
 
 /// Relays the whole migration stream, as the daemons do.
-async fn carry(
+async fn migrate_memory(
     source: &dyn Hypervisor,
     from: &Handle,
     target: &dyn Hypervisor,
@@ -172,27 +179,37 @@ async fn carry(
     id: Uuid,
 ) {
     let method = MigrationMethod { post_copy: false, channels: 3, compressed: true };
-    power(target).receive(to, method).await.expect("receive");
-    let streams =
-        power(source).send(from, &MigrationParams { method, ..sending(id) }).await.expect("send");
-    relay(streams, (target, to), &AtomicBool::new(true), phase(source, from, Phase::Sent)).await;
+    migration(target).receive(to, method).await.expect("receive");
+    let streams = migration(source)
+        .send(from, &MigrationParams { method, ..migration_params(id) })
+        .await
+        .expect("send");
+    relay(
+        streams,
+        (target, to),
+        &AtomicBool::new(true),
+        wait_for_phase(source, from, Phase::Migrated),
+    )
+    .await;
 }
 
 /// Relays the streams to the target until `work` completes, then breaks them. The target's
-/// responses are dropped while `answers` is false.
+/// responses are dropped while `forward_responses` is false.
 pub(super) async fn relay(
     streams: Streams,
     (target, to): (&dyn Hypervisor, &Handle),
-    answers: &AtomicBool,
+    forward_responses: &AtomicBool,
     work: impl Future,
 ) {
-    let pairs = streams
-        .then(|out| async { (out, power(target).connect_incoming(to).await.expect("it listens")) });
-    let carried = pairs.for_each_concurrent(None, |(out, into)| async {
+    let pairs = streams.then(|out| async {
+        (out, migration(target).connect_incoming(to).await.expect("the target is listening"))
+    });
+    let relayed = pairs.for_each_concurrent(None, |(out, into)| async {
         let ((mut from_out, mut to_out), (mut from_into, mut to_into)) = (split(out), split(into));
         let back = async {
             while let Ok(byte) = from_into.read_u8().await {
-                if answers.load(Ordering::Relaxed) && to_out.write_u8(byte).await.is_err() {
+                if forward_responses.load(Ordering::Relaxed) && to_out.write_u8(byte).await.is_err()
+                {
                     return;
                 }
             }
@@ -202,16 +219,16 @@ pub(super) async fn relay(
     });
     tokio::select! {
         _ = work => {}
-        () = carried.then(|()| std::future::pending()) => {}
+        () = relayed.then(|()| std::future::pending()) => {}
     }
 }
 
-pub(super) fn sending(id: Uuid) -> MigrationParams {
-    let [pause, longest_pause] = [20, 300].map(Duration::from_millis);
+pub(super) fn migration_params(id: Uuid) -> MigrationParams {
+    let [downtime, max_downtime] = [20, 300].map(Duration::from_millis);
     let method = MigrationMethod::default();
-    MigrationParams { id, pause, longest_pause, slow_down: true, method, bandwidth: None }
+    MigrationParams { id, downtime, max_downtime, auto_converge: true, method, bandwidth: None }
 }
 
-pub(super) fn power(driver: &dyn Hypervisor) -> &dyn Migration {
-    driver.migration().expect("power migration")
+pub(super) fn migration(driver: &dyn Hypervisor) -> &dyn Migration {
+    driver.migration().expect("the migration capability")
 }

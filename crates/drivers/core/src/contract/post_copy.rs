@@ -8,10 +8,10 @@ use tokio::io::AsyncWriteExt;
 use uuid::Uuid;
 
 use super::super::{Handle, Hypervisor, MigrationParams, Phase, Streams, TransferState};
-use super::migration::{power, relay, sending, waits};
+use super::migration::{migration, migration_params, relay, start_incoming};
 use super::{
-    Fixture, control, end, eventually, history_with, observe, open, phase, read_until, serial,
-    start,
+    Fixture, cleanup, control, eventually, observe, open, read_until, serial, start,
+    wait_for_phase, wait_for_serial,
 };
 
 /// Bytes per second; low enough that the guest's memory takes several seconds to transfer.
@@ -25,75 +25,84 @@ struct Pair {
     to: Handle,
 }
 
-pub async fn a_guest_runs_before_its_memory_is_there_and_outlives_a_broken_stream(
-    fixture: &dyn Fixture,
-) {
-    let there = fixture.elsewhere();
-    let (Pair { source, from, target, to }, streams) = split(fixture, &*there).await;
-    let goes_on = async {
-        assert!(phase(&*target, &to, Phase::Paused).await.partial);
-        control(&*target).resume(&to).await.expect("it has enough");
+pub async fn post_copy_recovers_from_broken_stream(fixture: &dyn Fixture) {
+    let target_host = fixture.other_host();
+    let (Pair { source, from, target, to }, streams) =
+        start_post_copy(fixture, &*target_host).await;
+    let resume = async {
+        assert!(wait_for_phase(&*target, &to, Phase::Paused).await.partial);
+        control(&*target).resume(&to).await.expect("the target resumes");
     };
-    let answers = AtomicBool::new(true);
-    relay(streams, (&*target, &to), &answers, goes_on).await;
+    let forward_responses = AtomicBool::new(true);
+    relay(streams, (&*target, &to), &forward_responses, resume).await;
     // Both daemons stop along with the stream.
     drop((source, target));
-    let (source, target) = (fixture.driver().await, there.driver().await);
-    reaches(&*source, &from, |state| *state == TransferState::PostCopy { broken: true }).await;
+    let (source, target) = (fixture.driver().await, target_host.driver().await);
+    wait_for_transfer(&*source, &from, |state| *state == TransferState::PostCopy { broken: true })
+        .await;
     assert!(observe(&*target, &to).await.partial);
 
-    let late = target.post_copy().expect("power post_copy");
-    eventually("a target that listens", || async { late.recover_post_copy(&to).await.ok() }).await;
-    let streams = power(&*source).resume_post_copy(&from).await.expect("it waits for that");
-    let done = reaches(&*source, &from, |state| *state == TransferState::Done);
-    relay(streams, (&*target, &to), &answers, done).await;
+    let post_copy = target.post_copy().expect("the post-copy capability");
+    eventually("a target that listens", || async { post_copy.recover_post_copy(&to).await.ok() })
+        .await;
+    let streams = migration(&*source).resume_post_copy(&from).await.expect("resume_post_copy");
+    let done = wait_for_transfer(&*source, &from, |state| *state == TransferState::Done);
+    relay(streams, (&*target, &to), &forward_responses, done).await;
     source.destroy(&from).await.expect("destroy");
-    assert!(!phase(&*target, &to, Phase::Running).await.partial);
-    let mut line = open(serial(&*target), &to).await;
-    line.write_all(b"abc").await.expect("the line is open");
-    read_until(&mut line, "abc").await;
-    end(&*target, &to).await;
+    assert!(!wait_for_phase(&*target, &to, Phase::Running).await.partial);
+    let mut console = open(serial(&*target), &to).await;
+    console.write_all(b"abc").await.expect("the console is open");
+    read_until(&mut console, "abc").await;
+    cleanup(&*target, &to).await;
 }
 
-pub async fn a_source_never_goes_on_after_a_post_copy(fixture: &dyn Fixture) {
-    let there = fixture.elsewhere();
-    let (Pair { source, from, target, to }, streams) = split(fixture, &*there).await;
+pub async fn source_never_resumes_after_post_copy(fixture: &dyn Fixture) {
+    let target_host = fixture.other_host();
+    let (Pair { source, from, target, to }, streams) =
+        start_post_copy(fixture, &*target_host).await;
     // The target receives all memory, but its acknowledgement never reaches the source.
-    let answers = AtomicBool::new(true);
-    let whole = async {
-        phase(&*target, &to, Phase::Paused).await;
-        answers.store(false, Ordering::Relaxed);
-        eventually("a whole guest", || async {
+    let forward_responses = AtomicBool::new(true);
+    let complete = async {
+        wait_for_phase(&*target, &to, Phase::Paused).await;
+        forward_responses.store(false, Ordering::Relaxed);
+        eventually("complete memory on the target", || async {
             (!observe(&*target, &to).await.partial).then_some(())
         })
         .await;
     };
-    relay(streams, (&*target, &to), &answers, whole).await;
-    reaches(&*source, &from, |state| *state != TransferState::PostCopy { broken: false }).await;
+    relay(streams, (&*target, &to), &forward_responses, complete).await;
+    wait_for_transfer(&*source, &from, |state| *state != TransferState::PostCopy { broken: false })
+        .await;
     let resumed = control(&*source).resume(&from).await;
-    for refused in [resumed, power(&*source).roll_back(&from, false).await] {
-        assert_eq!(refused.expect_err("it runs on both sides").code, Code::Conflict);
+    for refused in [resumed, migration(&*source).roll_back(&from, false).await] {
+        assert_eq!(refused.expect_err("resumed on both sides").code, Code::Conflict);
     }
-    assert_eq!(observe(&*source, &from).await.phase, Phase::Serving);
+    assert_eq!(observe(&*source, &from).await.phase, Phase::PostCopySource);
     source.destroy(&from).await.expect("destroy");
-    end(&*target, &to).await;
+    cleanup(&*target, &to).await;
 }
 
 /// Starts a post-copy migration and returns its streams, which are not relayed yet.
-async fn split(here: &dyn Fixture, there: &dyn Fixture) -> (Pair, Streams) {
-    let (source, target, machine) = (here.driver().await, there.driver().await, here.machine());
+async fn start_post_copy(source_host: &dyn Fixture, target_host: &dyn Fixture) -> (Pair, Streams) {
+    let (source, target, machine) =
+        (source_host.driver().await, target_host.driver().await, source_host.machine());
     let from = start(&*source, &machine).await;
-    history_with(&*source, machine.uid, "guest is up", 1).await;
-    let to = waits(&*target, &machine).await;
+    wait_for_serial(&*source, machine.uid, "guest is up", 1).await;
+    let to = start_incoming(&*target, &machine).await;
     let method = MigrationMethod { post_copy: true, ..MigrationMethod::default() };
-    power(&*target).receive(&to, method).await.expect("receive");
-    let sending = MigrationParams { method, bandwidth: Some(SLOW), ..sending(Uuid::now_v7()) };
-    let streams = power(&*source).send(&from, &sending).await.expect("send");
-    power(&*source).split(&from).await.expect("it is being sent");
+    migration(&*target).receive(&to, method).await.expect("receive");
+    let params =
+        MigrationParams { method, bandwidth: Some(SLOW), ..migration_params(Uuid::now_v7()) };
+    let streams = migration(&*source).send(&from, &params).await.expect("send");
+    migration(&*source).start_post_copy(&from).await.expect("start_post_copy");
     (Pair { source, from, target, to }, streams)
 }
 
-async fn reaches(driver: &dyn Hypervisor, handle: &Handle, wanted: fn(&TransferState) -> bool) {
+async fn wait_for_transfer(
+    driver: &dyn Hypervisor,
+    handle: &Handle,
+    wanted: fn(&TransferState) -> bool,
+) {
     let reached =
         || async { observe(driver, handle).await.transfer.filter(|it| wanted(&it.state)) };
     eventually("the transfer's next state", reached).await;

@@ -17,7 +17,7 @@ fn machine() -> Machine {
         cpu: None,
         memory: Bytes::mib(512),
         cells: Vec::new(),
-        seats: None,
+        affinity: None,
         boot: Boot::Firmware,
         drives: Vec::new(),
         cdroms: Vec::new(),
@@ -43,12 +43,12 @@ fn drive(path: &str, backing: Option<(&str, DiskFormat)>) -> Drive {
     }
 }
 
-fn words(machine: &Machine) -> Vec<String> {
-    words_with(machine, &BTreeMap::new())
+fn args(machine: &Machine) -> Vec<String> {
+    args_with(machine, &BTreeMap::new())
 }
 
-fn words_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
-    let place = LaunchContext {
+fn args_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
+    let context = LaunchContext {
         accelerator: Accelerator::Tcg,
         user: None,
         pid_file: Path::new("/data/run/7/pid"),
@@ -60,22 +60,22 @@ fn words_with(machine: &Machine, taps: &BTreeMap<usize, Tap>) -> Vec<String> {
         tpm: None,
         taps,
     };
-    let words = arguments(machine, &place).unwrap();
-    words.into_iter().map(|word| word.into_string().unwrap()).collect()
+    let args = arguments(machine, &context).unwrap();
+    args.into_iter().map(|arg| arg.into_string().unwrap()).collect()
 }
 
-fn json_of(words: &[String], option: &str) -> Vec<Value> {
-    let pairs = words.windows(2).filter(|pair| pair[0] == option);
+fn json_of(args: &[String], option: &str) -> Vec<Value> {
+    let pairs = args.windows(2).filter(|pair| pair[0] == option);
     pairs.filter_map(|pair| serde_json::from_str(&pair[1]).ok()).collect()
 }
 
 #[test]
-fn a_hostile_name_stays_a_name() {
+fn commas_in_name_are_escaped() {
     let mut machine = machine();
     machine.name = "a,process=x,debug-threads=on\n".to_owned();
-    let words = words(&machine);
+    let args = args(&machine);
     assert!(
-        words.contains(
+        args.contains(
             &"guest=a,,process=x,,debug-threads=on?,process=vm-a,,process=x,,debug-threads=on?"
                 .to_owned()
         )
@@ -83,24 +83,24 @@ fn a_hostile_name_stays_a_name() {
 }
 
 #[test]
-fn a_hostile_path_stays_a_path() {
+fn special_characters_in_path_are_escaped() {
     let path = "/data/a,format=raw\",\"x\":\"/b c";
     let mut machine = machine();
     machine.drives = vec![drive(path, None)];
-    let blocks = json_of(&words(&machine), "-blockdev");
+    let blocks = json_of(&args(&machine), "-blockdev");
     assert_eq!(blocks[0]["file"]["filename"], path);
     assert_eq!(blocks[0]["driver"], "qcow2");
 }
 
 #[test]
-fn no_layer_is_left_to_probing() {
+fn every_layer_has_explicit_format() {
     let mut machine = machine();
     machine.drives = vec![
         drive("/a", None),
         drive("/b", Some(("/image", DiskFormat::Qcow2))),
         drive("/c", Some(("/image", DiskFormat::Raw))),
     ];
-    let blocks = json_of(&words(&machine), "-blockdev");
+    let blocks = json_of(&args(&machine), "-blockdev");
     assert!(blocks[0]["backing"].is_null() && blocks[0].get("backing").is_some());
     assert_eq!(blocks[1]["backing"]["driver"], "qcow2");
     assert_eq!(blocks[1]["backing"]["read-only"], true);
@@ -109,34 +109,34 @@ fn no_layer_is_left_to_probing() {
 }
 
 #[test]
-fn a_kernel_of_an_emulated_machine_trusts_its_timers() {
+fn tcg_kernel_gets_no_timer_check() {
     let mut machine = machine();
     let cmdline = "console=ttyS0".to_owned();
     machine.boot = Boot::Kernel { kernel: "/kernel".into(), initrd: None, cmdline };
-    let words = words(&machine);
-    let append = words.iter().position(|word| word == "-append").unwrap();
-    assert_eq!(words[append + 1], "console=ttyS0 no_timer_check");
+    let args = args(&machine);
+    let append = args.iter().position(|arg| arg == "-append").unwrap();
+    assert_eq!(args[append + 1], "console=ttyS0 no_timer_check");
 }
 
 #[test]
 fn many_disks_move_to_one_scsi_controller() {
     let mut machine = machine();
     machine.drives = (0..20).map(|n| drive(&format!("/{n}"), None)).collect();
-    let devices = json_of(&words(&machine), "-device");
+    let devices = json_of(&args(&machine), "-device");
     let count = |driver: &str| devices.iter().filter(|device| device["driver"] == driver).count();
     assert_eq!((count("virtio-blk-pci"), count("virtio-scsi-pci"), count("scsi-hd")), (12, 1, 8));
 }
 
 #[test]
 fn spare_ports_have_chassis_numbers_of_their_own() {
-    let devices = json_of(&words(&machine()), "-device");
+    let devices = json_of(&args(&machine()), "-device");
     let mut chassis: Vec<i64> = devices.iter().filter_map(|d| d["chassis"].as_i64()).collect();
     chassis.dedup();
     assert_eq!(chassis.len(), SPARE_PORTS);
 }
 
 #[test]
-fn forwards_are_written_as_slirp_reads_them() {
+fn port_forwards_use_slirp_syntax() {
     let mut machine = machine();
     machine.nics = vec![NicPort {
         mac: [2, 0, 0, 0xab, 0, 1],
@@ -149,13 +149,13 @@ fn forwards_are_written_as_slirp_reads_them() {
             protocol: Protocol::Udp,
         }],
     }];
-    let words = words(&machine);
-    let netdev = &json_of(&words, "-netdev")[0];
+    let args = args(&machine);
+    let netdev = &json_of(&args, "-netdev")[0];
     assert_eq!(netdev["hostfwd"][0]["str"], "udp:127.0.0.1:8080-:80");
-    let devices = json_of(&words, "-device");
+    let devices = json_of(&args, "-device");
     assert!(devices.iter().any(|device| device["mac"] == "02:00:00:ab:00:01"));
     machine.nics[0].forwards[0].address = "::1".parse().unwrap();
-    let place = LaunchContext {
+    let context = LaunchContext {
         accelerator: Accelerator::Kvm,
         user: None,
         pid_file: Path::new("/p"),
@@ -167,12 +167,12 @@ fn forwards_are_written_as_slirp_reads_them() {
         tpm: None,
         taps: &BTreeMap::new(),
     };
-    let error = arguments(&machine, &place).unwrap_err();
+    let error = arguments(&machine, &context).unwrap_err();
     assert_eq!(error.code, novacron_model::Code::Unsupported);
 }
 
 #[test]
-fn a_windows_machine_has_what_windows_knows() {
+fn windows_machine_gets_sata_and_local_time() {
     let mut machine = machine();
     machine.preset = Preset::Windows;
     machine.drives =
@@ -182,9 +182,9 @@ fn a_windows_machine_has_what_windows_knows() {
         CdromDrive { name: "cd0".to_owned(), medium, boot_index: 6 },
         CdromDrive { name: "cd1".to_owned(), medium: None, boot_index: 7 },
     ];
-    let words = words(&machine);
-    assert!(words.windows(2).any(|pair| pair == ["-rtc", "base=localtime"]));
-    let devices = json_of(&words, "-device");
+    let args = args(&machine);
+    assert!(args.windows(2).any(|pair| pair == ["-rtc", "base=localtime"]));
+    let devices = json_of(&args, "-device");
     let ports: Vec<_> = devices
         .iter()
         .filter(|device| ["ide-hd", "ide-cd"].iter().any(|driver| device["driver"] == *driver))
@@ -194,17 +194,17 @@ fn a_windows_machine_has_what_windows_knows() {
     let controller = devices.iter().position(|device| device["id"] == "sata1").unwrap();
     let empty = devices.iter().position(|device| device["id"] == "cdrom-cd1").unwrap();
     assert!(controller < empty && devices[empty].get("drive").is_none(), "{devices:?}");
-    let blocks = json_of(&words, "-blockdev");
+    let blocks = json_of(&args, "-blockdev");
     let medium = blocks.iter().find(|block| block["node-name"] == "medium-cd0").unwrap();
     assert_eq!((&medium["driver"], &medium["read-only"]), (&json!("raw"), &json!(true)));
 }
 
 #[test]
-fn secure_firmware_guards_its_variables() {
+fn secure_boot_protects_uefi_variables() {
     let mut machine = machine();
     machine.firmware = Firmware::UefiSecure;
     let files = FirmwareFiles { code: "/code.fd".into(), variables: "/vars.fd".into() };
-    let place = LaunchContext {
+    let context = LaunchContext {
         accelerator: Accelerator::Tcg,
         user: None,
         pid_file: Path::new("/p"),
@@ -216,18 +216,18 @@ fn secure_firmware_guards_its_variables() {
         tpm: Some(9),
         taps: &BTreeMap::new(),
     };
-    let words = arguments(&machine, &place).unwrap();
-    let words: Vec<_> = words.into_iter().map(|word| word.into_string().unwrap()).collect();
+    let args = arguments(&machine, &context).unwrap();
+    let args: Vec<_> = args.into_iter().map(|arg| arg.into_string().unwrap()).collect();
     let kind = "q35,usb=off,pflash0=firmware,pflash1=variables,smm=on".to_owned();
-    assert!(words.contains(&kind), "{words:?}");
-    assert!(words.contains(&"driver=cfi.pflash01,property=secure,value=on".to_owned()));
-    assert!(words.contains(&"socket,id=tpm,fd=9".to_owned()));
-    let flash = json_of(&words, "-blockdev");
+    assert!(args.contains(&kind), "{args:?}");
+    assert!(args.contains(&"driver=cfi.pflash01,property=secure,value=on".to_owned()));
+    assert!(args.contains(&"socket,id=tpm,fd=9".to_owned()));
+    let flash = json_of(&args, "-blockdev");
     assert_eq!((&flash[0]["read-only"], &flash[1]["read-only"]), (&json!(true), &json!(false)));
 }
 
 #[test]
-fn a_nic_on_a_bridge_gets_its_tap_and_what_mtu_it_has() {
+fn bridged_nic_gets_tap_and_mtu() {
     let mut machine = machine();
     let nic = |model| NicPort {
         mac: [2, 0, 0, 0, 0, 1],
@@ -238,20 +238,20 @@ fn a_nic_on_a_bridge_gets_its_tap_and_what_mtu_it_has() {
     machine.nics = vec![nic(NicModel::Virtio), nic(NicModel::E1000e), nic(NicModel::Virtio)];
     let tap = |mtu| Tap { fd: std::fs::File::open("/dev/null").unwrap().into(), mtu };
     let taps = BTreeMap::from([(0, tap(9000)), (1, tap(9000)), (2, tap(1500))]);
-    let words = words_with(&machine, &taps);
-    let netdevs = json_of(&words, "-netdev");
+    let args = args_with(&machine, &taps);
+    let netdevs = json_of(&args, "-netdev");
     assert_eq!(
         netdevs[0],
         json!({"type": "tap", "id": "net0", "fd": taps[&0].fd.as_raw_fd().to_string()})
     );
-    let devices = json_of(&words, "-device");
+    let devices = json_of(&args, "-device");
     let nics: Vec<_> = devices.iter().filter(|device| device["mac"].is_string()).collect();
     let mtus: Vec<_> = nics.iter().map(|nic| nic["host_mtu"].as_u64()).collect();
     assert_eq!(mtus, [Some(9000), None, None]);
 }
 
 #[test]
-fn memory_comes_from_the_cells_that_were_given() {
+fn memory_is_bound_to_host_numa_cells() {
     let cell = |from: &[u32], policy| GuestCell {
         cpus: 1,
         memory: Bytes::mib(256),
@@ -259,17 +259,17 @@ fn memory_comes_from_the_cells_that_were_given() {
         policy,
     };
     let mut machine = machine();
-    assert!(!words(&machine).contains(&"-numa".to_owned()));
+    assert!(!args(&machine).contains(&"-numa".to_owned()));
     machine.cells = vec![cell(&[0, 1], NumaPolicy::Interleave)];
-    let line = words(&machine);
-    let memory = &json_of(&line, "-object")[0];
+    let cmdline = args(&machine);
+    let memory = &json_of(&cmdline, "-object")[0];
     assert_eq!((&memory["id"], &memory["policy"]), (&json!("pc.ram"), &json!("interleave")));
     assert_eq!((&memory["host-nodes"], &memory["size"]), (&json!([0, 1]), &json!(256 << 20)));
-    assert!(line.contains(&"memory-backend=pc.ram".to_owned()));
+    assert!(cmdline.contains(&"memory-backend=pc.ram".to_owned()));
     machine.cells = [0, 1].map(|host| cell(&[host], NumaPolicy::Strict)).to_vec();
-    let line = words(&machine);
+    let cmdline = args(&machine);
     for node in ["node,nodeid=0,memdev=cell0,cpus=0-0", "node,nodeid=1,memdev=cell1,cpus=1-1"] {
-        assert!(line.contains(&node.to_owned()), "{line:?}");
+        assert!(cmdline.contains(&node.to_owned()), "{cmdline:?}");
     }
-    assert_eq!(json_of(&line, "-object")[1]["policy"], "bind");
+    assert_eq!(json_of(&cmdline, "-object")[1]["policy"], "bind");
 }

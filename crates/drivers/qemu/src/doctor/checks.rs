@@ -132,7 +132,7 @@ pub fn data_dir(path: &Path, writable: bool, free: Bytes) -> Finding {
     ok(what, sentence)
 }
 
-pub fn rights(root: bool) -> Finding {
+pub fn privileges(root: bool) -> Finding {
     let what = "rights";
     if root {
         return ok(
@@ -213,7 +213,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_found_in_what_programs_print() {
+    fn versions_are_parsed_from_program_output() {
         let debian = "QEMU emulator version 7.2.15 (Debian 1:7.2+dfsg-7+deb12u13)";
         assert_eq!(numbers(debian), Some((7, 2)));
         assert_eq!(numbers("qemu-img version 10.0.2 (x)"), Some((10, 0)));
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_qemu_is_installed_from_where_its_tools_came() {
+    fn install_hint_uses_backports_if_qemu_img_does() {
         let todo = |tools: &str| qemu(None, Some(tools)).todo.unwrap();
         assert!(todo("qemu-img version 10.0.2").contains("-t bookworm-backports"));
         assert!(!todo("qemu-img version 7.2.15").contains("backports"));
@@ -233,7 +233,7 @@ mod tests {
     }
 
     #[test]
-    fn a_closed_kvm_device_is_a_matter_of_groups() {
+    fn kvm_permission_error_suggests_kvm_group() {
         let closed = "cannot open /dev/kvm (Permission denied (os error 13))";
         let finding = |root| acceleration((Accelerator::Tcg, closed.into()), root);
         assert!(finding(false).todo.unwrap().contains("usermod"));
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn little_space_warns_and_none_fails() {
+    fn low_disk_space_warns_or_fails() {
         let verdict = |free| data_dir(Path::new("/x"), true, free).verdict;
         assert_eq!(verdict(Bytes::gib(30)), Verdict::Ok);
         assert_eq!(verdict(Bytes::gib(5)), Verdict::Warn);
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_not_right_says_what_to_do() {
+    fn every_problem_has_a_suggested_fix() {
         let address: SocketAddr = "127.0.0.1:7600".parse().unwrap();
         let kinds = [
             ErrorKind::AddrInUse,
@@ -263,7 +263,7 @@ mod tests {
         findings.extend([
             qemu_img(None),
             firmware(None),
-            rights(false),
+            privileges(false),
             sandbox(false),
             bridges(Some("x")),
         ]);

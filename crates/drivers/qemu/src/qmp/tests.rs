@@ -16,8 +16,8 @@ async fn peer(stream: UnixStream, script: impl Fn(&str, u64) -> Vec<u8>) {
         let command: Value = serde_json::from_str(&line).unwrap();
         let name = command["execute"].as_str().unwrap();
         let id = command["id"].as_u64().unwrap();
-        let answer = if name == "qmp_capabilities" { ok(id) } else { script(name, id) };
-        if write.write_all(&answer).await.is_err() {
+        let response = if name == "qmp_capabilities" { ok(id) } else { script(name, id) };
+        if write.write_all(&response).await.is_err() {
             return;
         }
     }
@@ -30,19 +30,19 @@ fn ok(id: u64) -> Vec<u8> {
 async fn connect(
     script: impl Fn(&str, u64) -> Vec<u8> + Send + Sync + 'static,
 ) -> (Qmp, broadcast::Receiver<Event>) {
-    let (ours, theirs) = UnixStream::pair().unwrap();
-    tokio::spawn(peer(theirs, script));
-    Qmp::connect(ours).await.unwrap()
+    let (local, remote) = UnixStream::pair().unwrap();
+    tokio::spawn(peer(remote, script));
+    Qmp::connect(local).await.unwrap()
 }
 
 #[tokio::test]
-async fn noise_and_unknown_things_do_not_break_a_call() {
+async fn invalid_lines_and_unknown_fields_are_ignored() {
     let (qmp, mut events) = connect(|_, id| {
-        let mut said = b"\n{}\nnull\n\xff\xfe\n{\"return\": 1}\n{\"id\": 99999, \"return\": 2}\n\
+        let mut output = b"\n{}\nnull\n\xff\xfe\n{\"return\": 1}\n{\"id\": 99999, \"return\": 2}\n\
             {\"id\": \"x\", \"error\": 3}\n{\"event\": \"NEWER\", \"data\": {\"a\": [1]}, \"x\": 1}\n"
             .to_vec();
-        said.extend(format!("{{\"return\": {{\"new\": 7}}, \"id\": {id}, \"y\": 0}}\n").bytes());
-        said
+        output.extend(format!("{{\"return\": {{\"new\": 7}}, \"id\": {id}, \"y\": 0}}\n").bytes());
+        output
     })
     .await;
     assert_eq!(qmp.call("query-status", Value::Null).await.unwrap()["new"], 7);
@@ -51,7 +51,7 @@ async fn noise_and_unknown_things_do_not_break_a_call() {
 }
 
 #[tokio::test]
-async fn answers_find_their_calls_whatever_the_order() {
+async fn responses_are_matched_by_id() {
     let (qmp, _events) = connect(|name, id| match name {
         // Answered only together with the second call.
         "first" => Vec::new(),
@@ -68,7 +68,7 @@ async fn answers_find_their_calls_whatever_the_order() {
 }
 
 #[tokio::test]
-async fn a_refusal_keeps_the_words_of_qemu() {
+async fn error_keeps_qemu_message() {
     let (qmp, _events) = connect(|_, id| {
         format!("{{\"error\": {{\"class\": \"New\", \"desc\": \"no disk\"}}, \"id\": {id}}}\n")
             .into_bytes()
@@ -79,28 +79,28 @@ async fn a_refusal_keeps_the_words_of_qemu() {
 }
 
 #[tokio::test]
-async fn a_call_ends_when_the_connection_does() {
-    let (ours, theirs) = UnixStream::pair().unwrap();
-    let task = tokio::spawn(peer(theirs, |_, _| Vec::new()));
-    let (qmp, _events) = Qmp::connect(ours).await.unwrap();
+async fn call_fails_when_connection_closes() {
+    let (local, remote) = UnixStream::pair().unwrap();
+    let task = tokio::spawn(peer(remote, |_, _| Vec::new()));
+    let (qmp, _events) = Qmp::connect(local).await.unwrap();
     let call = qmp.call("query-status", Value::Null);
     let (result, ()) = tokio::join!(call, async { task.abort() });
     assert!(matches!(result, Err(QmpError::Closed)), "{result:?}");
 }
 
 #[tokio::test]
-async fn a_silent_peer_is_given_up() {
-    let (ours, theirs) = UnixStream::pair().unwrap();
-    tokio::spawn(peer(theirs, |_, _| Vec::new()));
-    let (mut qmp, _events) = Qmp::connect(ours).await.unwrap();
-    qmp.patience = Duration::from_millis(50);
+async fn call_to_unresponsive_peer_times_out() {
+    let (local, remote) = UnixStream::pair().unwrap();
+    tokio::spawn(peer(remote, |_, _| Vec::new()));
+    let (mut qmp, _events) = Qmp::connect(local).await.unwrap();
+    qmp.time_limit = Duration::from_millis(50);
     let result = qmp.call("query-status", Value::Null).await;
     assert!(matches!(result, Err(QmpError::Timeout { .. })), "{result:?}");
     assert!(lock(&qmp.pending).is_empty());
 }
 
 #[tokio::test]
-async fn an_endless_line_ends_the_connection() {
+async fn oversized_line_closes_connection() {
     let (qmp, _events) = connect(|_, _| vec![b'x'; LINE_MAX + 2]).await;
     let result = qmp.call("query-status", Value::Null).await;
     assert!(matches!(result, Err(QmpError::Closed)), "{result:?}");
@@ -108,12 +108,12 @@ async fn an_endless_line_ends_the_connection() {
 
 proptest! {
     #[test]
-    fn no_line_is_more_than_noise(line in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_do_not_panic(line in proptest::collection::vec(any::<u8>(), 0..200)) {
         let _ = wire::read(&line);
     }
 
     #[test]
-    fn no_json_is_more_than_noise(
+    fn arbitrary_json_does_not_panic(
         key in "QMP|event|id|return|error|data",
         value in "null|1|-1|1e99|\"\"|\\[\\]|\\{\\}|\\{\"desc\": 1\\}|18446744073709551616",
     ) {

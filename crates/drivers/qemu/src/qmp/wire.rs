@@ -14,12 +14,12 @@ pub(in super::super) struct Event {
 pub(super) enum Message {
     Greeting,
     Event(Event),
-    Answer {
+    Response {
         id: u64,
         /// The value, or QEMU's description of its error.
-        answer: Result<Value, String>,
+        response: Result<Value, String>,
     },
-    Noise,
+    Invalid,
 }
 
 /// Removes the first complete line from the buffer and returns it without the newline.
@@ -32,7 +32,7 @@ pub(in super::super) fn take_line(buffer: &mut BytesMut) -> Option<BytesMut> {
 
 pub(super) fn read(line: &[u8]) -> Message {
     let Ok(Value::Object(mut fields)) = serde_json::from_slice(line) else {
-        return Message::Noise;
+        return Message::Invalid;
     };
     if fields.contains_key("QMP") {
         return Message::Greeting;
@@ -41,15 +41,15 @@ pub(super) fn read(line: &[u8]) -> Message {
         let data = fields.remove("data").unwrap_or(Value::Null);
         return Message::Event(Event { name, data });
     }
-    let Some(id) = fields.get("id").and_then(Value::as_u64) else { return Message::Noise };
+    let Some(id) = fields.get("id").and_then(Value::as_u64) else { return Message::Invalid };
     if let Some(value) = fields.remove("return") {
-        return Message::Answer { id, answer: Ok(value) };
+        return Message::Response { id, response: Ok(value) };
     }
     match fields.remove("error") {
         Some(error) => {
             let text = error["desc"].as_str().unwrap_or("no reason given").to_owned();
-            Message::Answer { id, answer: Err(text) }
+            Message::Response { id, response: Err(text) }
         }
-        None => Message::Noise,
+        None => Message::Invalid,
     }
 }

@@ -1,4 +1,4 @@
-//! The doctor on this very machine.
+//! Runs the doctor's checks on the test machine.
 
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -15,7 +15,7 @@ fn config() -> Config {
 }
 
 #[tokio::test]
-async fn a_machine_that_runs_these_tests_has_qemu() {
+async fn installed_qemu_is_detected() {
     let findings = examine(&config()).await;
     for what in ["QEMU", "qemu-img"] {
         let finding = findings.iter().find(|finding| finding.what == what).unwrap();

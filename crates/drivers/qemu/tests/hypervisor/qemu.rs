@@ -18,7 +18,7 @@ use uuid::Uuid;
 const BOOT_SECTOR: &[u8] = include_bytes!("bootsector/bootsector.bin");
 const DISK: u64 = 64 << 20;
 
-/// A data directory; what still runs in it is killed at the end.
+/// A temporary data directory. Its guests are killed on drop.
 pub struct Qemu {
     _dir: tempfile::TempDir,
     pub data: PathBuf,
@@ -29,7 +29,7 @@ impl Qemu {
         Self::at("")
     }
 
-    /// With a data directory of this name below the temporary one.
+    /// Uses this subdirectory of the temporary directory as the data directory.
     pub fn at(below: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let data = dir.path().join(below);
@@ -41,7 +41,7 @@ impl Qemu {
         QemuHypervisor::new(self.config()).await.unwrap()
     }
 
-    /// `NOVACRON_TEST_QEMU` names another QEMU than the one in `PATH`.
+    /// `NOVACRON_TEST_QEMU` overrides the QEMU binary in `PATH`.
     pub fn config(&self) -> QemuConfig {
         let mut config = QemuConfig::new(&self.data);
         if let Some(binary) = std::env::var_os("NOVACRON_TEST_QEMU") {
@@ -61,7 +61,7 @@ impl Qemu {
             cpu: None,
             memory: Bytes::mib(64),
             cells: Vec::new(),
-            seats: None,
+            affinity: None,
             boot: Boot::Firmware,
             drives: vec![boot_disk(&pool.join(format!("{uid}.qcow2")))],
             cdroms: Vec::new(),
@@ -117,22 +117,22 @@ impl Fixture for Qemu {
         kill_process(pid(handle.pid), Signal::KILL).unwrap();
     }
 
-    async fn bridge(&self, name: &str, there: bool) {
+    async fn set_bridge(&self, name: &str, exists: bool) {
         assert!(rustix::process::geteuid().is_root(), "this test creates bridges: run it as root");
         namespace();
         let known = std::path::Path::new("/proc/sys/net/ipv4/conf").join(name).exists();
-        match (known, there) {
+        match (known, exists) {
             (false, true) => ip(&["link", "add", name, "type", "bridge"]),
             (true, false) => ip(&["link", "delete", name]),
             _ => {}
         }
     }
 
-    fn elsewhere(&self) -> Box<dyn Fixture> {
+    fn other_host(&self) -> Box<dyn Fixture> {
         Box::new(Self::new())
     }
 
-    fn empty(&self, drive: &Drive) -> Drive {
+    fn empty_disk(&self, drive: &Drive) -> Drive {
         let path = self.data.join("empty.qcow2");
         let (create, size) = (["create", "-q", "-f", "qcow2"], DISK.to_string());
         run(Command::new("qemu-img").args(create).arg(&path).arg(size));
@@ -140,17 +140,17 @@ impl Fixture for Qemu {
     }
 }
 
-fn ip(words: &[&str]) {
-    run(Command::new("ip").args(words));
+fn ip(args: &[&str]) {
+    run(Command::new("ip").args(args));
 }
 
-/// Takes this thread, with what it starts from now on, into a network of its own, once.
+/// Moves this thread and its future children into a new network namespace. Idempotent.
 fn namespace() {
     thread_local!(static INSIDE: Cell<bool> = const { Cell::new(false) });
     if INSIDE.replace(true) {
         return;
     }
-    // SAFETY: changes no memory and no descriptors; only what this thread calls the network.
+    // SAFETY: changes only this thread's network namespace, no memory or descriptors.
     unsafe { rustix::thread::unshare_unsafe(rustix::thread::UnshareFlags::NEWNET) }.unwrap();
 }
 

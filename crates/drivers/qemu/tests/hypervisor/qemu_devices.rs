@@ -1,4 +1,4 @@
-//! Devices that come to a real guest and leave it, and what it sees of them.
+//! Device hotplug, as seen from inside a real guest.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -12,24 +12,24 @@ use novacron_model::storage::volume::IoLimits;
 use novacron_model::units::Bytes;
 
 use super::qemu::Qemu;
-use super::qemu_guests::{agent_news, free_port, greeting, micro, run_in};
+use super::qemu_guests::{free_port, micro, read_banner, run_in, wait_for_agent};
 
-/// A micro guest with one data disk, its agent up.
-struct Scene {
+/// A running micro guest whose guest agent responds.
+struct RunningGuest {
     qemu: Qemu,
     machine: Machine,
     driver: Box<dyn novacron_driver::Hypervisor>,
     handle: Handle,
 }
 
-impl Scene {
+impl RunningGuest {
     async fn start(change: impl FnOnce(&Qemu, &mut Machine)) -> Self {
         let (qemu, mut machine) = micro();
         change(&qemu, &mut machine);
         let driver = qemu.driver().await;
         let handle = contract::start(&*driver, &machine).await;
-        contract::history_with(&*driver, machine.uid, "micro guest is up", 1).await;
-        agent_news(&*driver, &handle).await;
+        contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+        wait_for_agent(&*driver, &handle).await;
         Self { qemu, machine, driver, handle }
     }
 
@@ -51,7 +51,7 @@ impl Scene {
         self.shell("for d in /sys/block/vd*; do cat $d/serial; echo; done | sort | xargs").await
     }
 
-    async fn sees(&self, disks: &str) {
+    async fn wait_for_disks(&self, disks: &str) {
         contract::eventually(disks, async || {
             let seen = self.disks().await;
             (seen == disks).then_some(())
@@ -59,8 +59,8 @@ impl Scene {
         .await;
     }
 
-    async fn end(self) {
-        contract::end(&*self.driver, &self.handle).await;
+    async fn cleanup(self) {
+        contract::cleanup(&*self.driver, &self.handle).await;
     }
 }
 
@@ -69,52 +69,52 @@ fn drive(qemu: &Qemu, serial: &str) -> Drive {
 }
 
 #[tokio::test]
-async fn a_running_guest_gets_disks_and_lets_them_go() {
+async fn running_guest_attaches_and_detaches_disks() {
     let with_two = |qemu: &Qemu, machine: &mut Machine| {
         let second = Drive { boot_index: 2, ..drive(qemu, "second") };
         machine.drives = vec![Drive { boot_index: 1, ..drive(qemu, "first") }, second];
     };
-    let scene = Scene::start(with_two).await;
-    let data = drive(&scene.qemu, "data");
-    scene.hotplug().attach(&scene.handle, &data).await.unwrap();
-    scene.sees("data first second").await;
-    let wrote = scene.shell("echo kept | dd of=/dev/$(basename $(dirname $(grep -l data /sys/block/vd*/serial))) conv=fsync && echo yes").await;
+    let guest = RunningGuest::start(with_two).await;
+    let data = drive(&guest.qemu, "data");
+    guest.hotplug().attach(&guest.handle, &data).await.unwrap();
+    guest.wait_for_disks("data first second").await;
+    let wrote = guest.shell("echo kept | dd of=/dev/$(basename $(dirname $(grep -l data /sys/block/vd*/serial))) conv=fsync && echo yes").await;
     assert_eq!(wrote, "yes");
-    // Those that it was started with, but for the first.
-    for gone in [&data.path, &scene.machine.drives[1].path] {
-        scene.hotplug().detach(&scene.handle, gone).await.unwrap();
-        scene.hotplug().detach(&scene.handle, gone).await.unwrap();
+    // Disks that were present at boot can be detached too, except the first.
+    for path in [&data.path, &guest.machine.drives[1].path] {
+        guest.hotplug().detach(&guest.handle, path).await.unwrap();
+        guest.hotplug().detach(&guest.handle, path).await.unwrap();
     }
-    scene.sees("first").await;
-    assert!(starts_with(&data.path, b"kept").await, "what was written is in the file");
-    let fixed = scene.hotplug().detach(&scene.handle, &scene.machine.drives[0].path).await;
+    guest.wait_for_disks("first").await;
+    assert!(starts_with(&data.path, b"kept").await, "the write reached the file");
+    let fixed = guest.hotplug().detach(&guest.handle, &guest.machine.drives[0].path).await;
     assert_eq!(fixed.unwrap_err().code, Code::Unsupported);
-    // Its place is free again.
+    // The hotplug slot is free again.
     for serial in ["a", "b", "c", "d"] {
-        scene.hotplug().attach(&scene.handle, &drive(&scene.qemu, serial)).await.unwrap();
+        guest.hotplug().attach(&guest.handle, &drive(&guest.qemu, serial)).await.unwrap();
     }
-    scene.sees("a b c d first").await;
-    let fifth = scene.hotplug().attach(&scene.handle, &drive(&scene.qemu, "e")).await;
+    guest.wait_for_disks("a b c d first").await;
+    let fifth = guest.hotplug().attach(&guest.handle, &drive(&guest.qemu, "e")).await;
     let refused = fifth.unwrap_err();
     assert!(refused.code == Code::Conflict && refused.message.contains("slots"), "{refused}");
-    scene.end().await;
+    guest.cleanup().await;
 }
 
-async fn starts_with(disk: &Path, words: &[u8]) -> bool {
+async fn starts_with(disk: &Path, prefix: &[u8]) -> bool {
     let read = tokio::process::Command::new("qemu-img")
         .args(["dd", "-f", "qcow2", "-O", "raw", "bs=512", "count=1"])
         .arg(format!("if={}", disk.display()))
         .arg(format!("of={}.head", disk.display()))
         .status();
     assert!(read.await.unwrap().success());
-    std::fs::read(format!("{}.head", disk.display())).unwrap().starts_with(words)
+    std::fs::read(format!("{}.head", disk.display())).unwrap().starts_with(prefix)
 }
 
 #[tokio::test]
-async fn a_guest_that_does_not_listen_keeps_its_disk() {
+async fn detach_times_out_if_guest_ignores_unplug() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
-    // A boot sector knows no power management.
+    // The boot sector guest ignores ACPI unplug requests.
     let handle = contract::start(&*driver, &qemu.machine()).await;
     let data = drive(&qemu, "data");
     let hotplug = driver.hotplug().unwrap();
@@ -124,32 +124,32 @@ async fn a_guest_that_does_not_listen_keeps_its_disk() {
         assert_eq!(kept.code, Code::Timeout, "{kept}");
     }
     let grown = driver.online_resize().unwrap().grow(&handle, &data.path, Bytes(0)).await;
-    assert!(grown.unwrap().is_some(), "it has the disk");
-    contract::end(&*driver, &handle).await;
+    assert!(grown.unwrap().is_some(), "the disk is still attached");
+    contract::cleanup(&*driver, &handle).await;
 }
 
 #[tokio::test]
-async fn a_limited_disk_is_slow() {
+async fn io_limit_throttles_disk() {
     let with_limit = |qemu: &Qemu, machine: &mut Machine| {
         let limits = IoLimits { iops: Some(20), bandwidth: None };
         machine.drives = vec![Drive { boot_index: 1, limits, ..drive(qemu, "first") }];
     };
-    let scene = Scene::start(with_limit).await;
+    let guest = RunningGuest::start(with_limit).await;
     let write = "dd if=/dev/zero of=/dev/vda bs=4k count=80 oflag=direct 2>/dev/null && echo yes";
     let began = Instant::now();
-    assert_eq!(scene.shell(write).await, "yes");
+    assert_eq!(guest.shell(write).await, "yes");
     assert!(began.elapsed() > Duration::from_secs(2), "{:?} for 80 writes", began.elapsed());
-    let path = &scene.machine.drives[0].path;
-    scene.hotplug().limit(&scene.handle, path, IoLimits::default()).await.unwrap();
+    let path = &guest.machine.drives[0].path;
+    guest.hotplug().limit(&guest.handle, path, IoLimits::default()).await.unwrap();
     let many = "dd if=/dev/zero of=/dev/vda bs=4k count=1000 oflag=direct && echo yes";
     let began = Instant::now();
-    assert_eq!(scene.shell(many).await, "yes");
+    assert_eq!(guest.shell(many).await, "yes");
     assert!(began.elapsed() < Duration::from_secs(40), "20 a second would take 50 s");
-    scene.end().await;
+    guest.cleanup().await;
 }
 
 #[tokio::test]
-async fn forwards_of_a_running_guest_change_whole_or_not_at_all() {
+async fn port_forward_change_is_atomic() {
     let forward = |host| Forward {
         address: "127.0.0.1".parse().unwrap(),
         host,
@@ -160,25 +160,25 @@ async fn forwards_of_a_running_guest_change_whole_or_not_at_all() {
     let with_first = |_: &Qemu, machine: &mut Machine| {
         machine.nics[0].forwards = vec![forward(first)];
     };
-    let scene = Scene::start(with_first).await;
-    contract::eventually("ssh", async || greeting(first).await).await;
+    let guest = RunningGuest::start(with_first).await;
+    contract::eventually("ssh", async || read_banner(first).await).await;
     let (old, new) = ([forward(first)], [forward(second)]);
-    scene.hotplug().change_forwards(&scene.handle, 0, &old, &new).await.unwrap();
-    contract::eventually("ssh behind the other port", async || greeting(second).await).await;
+    guest.hotplug().change_forwards(&guest.handle, 0, &old, &new).await.unwrap();
+    contract::eventually("ssh behind the other port", async || read_banner(second).await).await;
     TcpListener::bind(("127.0.0.1", first)).expect("the first port is free again");
-    // A port that a stranger holds takes nothing away.
-    let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
-    let taken = [forward(first), forward(stranger.local_addr().unwrap().port())];
+    // A conflict with another program's port leaves the existing forwards unchanged.
+    let other_listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let taken = [forward(first), forward(other_listener.local_addr().unwrap().port())];
     let listener = listening(second);
-    let refused = scene.hotplug().change_forwards(&scene.handle, 0, &new, &taken).await;
+    let refused = guest.hotplug().change_forwards(&guest.handle, 0, &new, &taken).await;
     assert_eq!(refused.unwrap_err().code, Code::Conflict);
-    assert!(listener.is_some() && listener == listening(second), "it was given up meanwhile");
-    contract::eventually("ssh as before", async || greeting(second).await).await;
+    assert!(listener.is_some() && listener == listening(second), "the listener was reopened");
+    contract::eventually("ssh as before", async || read_banner(second).await).await;
     TcpListener::bind(("127.0.0.1", first)).expect("the first port is still free");
-    scene.end().await;
+    guest.cleanup().await;
 }
 
-/// The inode of the socket that listens on a port of loopback: another one once it was closed.
+/// The inode of the socket that listens on a loopback port. It changes if the socket is reopened.
 fn listening(port: u16) -> Option<String> {
     let sockets = std::fs::read_to_string("/proc/net/tcp").unwrap();
     let local = format!("0100007F:{port:04X}");
@@ -195,25 +195,25 @@ fn has_open(handle: &Handle, path: &Path) -> bool {
 }
 
 #[tokio::test]
-async fn a_medium_that_cannot_be_read_leaves_the_old_one_in_its_drive() {
+async fn unreadable_medium_leaves_old_medium_inserted() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let medium = drive(&qemu, "medium").path;
-    let lies = |medium: &Path| CdromDrive {
+    let cdrom_with = |medium: &Path| CdromDrive {
         name: "cd0".to_owned(),
         medium: Some(medium.to_owned()),
         boot_index: 2,
     };
-    let machine = Machine { cdroms: vec![lies(&medium)], ..qemu.machine() };
+    let machine = Machine { cdroms: vec![cdrom_with(&medium)], ..qemu.machine() };
     let handle = contract::start(&*driver, &machine).await;
     let hotplug = driver.hotplug().unwrap();
     let absent = medium.with_extension("absent");
     for _ in 0..2 {
-        assert!(hotplug.change_medium(&handle, &lies(&absent)).await.is_err());
-        assert!(has_open(&handle, &medium), "the guest has it still");
+        assert!(hotplug.change_medium(&handle, &cdrom_with(&absent)).await.is_err());
+        assert!(has_open(&handle, &medium), "the old medium is still open");
     }
     let other = drive(&qemu, "other").path;
-    hotplug.change_medium(&handle, &lies(&other)).await.unwrap();
+    hotplug.change_medium(&handle, &cdrom_with(&other)).await.unwrap();
     assert!(has_open(&handle, &other) && !has_open(&handle, &medium));
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }

@@ -1,5 +1,5 @@
-//! What only real QEMU processes can show: hostile names and paths, full disks, floods, taken
-//! ports, and what a guest's process looks like from outside.
+//! Fault tests that need real QEMU processes: hostile names and paths, full disks, serial floods,
+//! port conflicts and process isolation.
 
 use std::fs;
 use std::net::TcpListener;
@@ -23,14 +23,14 @@ use super::qemu::{Qemu, run};
 
 #[tokio::test]
 async fn long_and_hostile_paths_and_names_work() {
-    // Longer than a socket's path may be, with everything that option parsers split at.
+    // Exceeds the socket path limit, and contains the separators of all option parsers.
     let below = format!("a,b=c \"'\\%s;$(x)/{}/ö", "d".repeat(150));
     let qemu = Qemu::at(&below);
     let driver = qemu.driver().await;
     let machine =
         Machine { name: "n,process=x \"',readonly=on\n%s\u{7f}".to_owned(), ..qemu.machine() };
     let handle = contract::start(&*driver, &machine).await;
-    contract::history_with(&*driver, machine.uid, "guest is up", 1).await;
+    contract::wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     type_line(&*driver, &handle, "abc", "abc").await;
     let mut screen = driver.screen().unwrap().open(&handle).await.unwrap();
     contract::read_until(&mut screen, "RFB").await;
@@ -40,12 +40,12 @@ async fn long_and_hostile_paths_and_names_work() {
     drop(driver);
     let driver = qemu.driver().await;
     assert_eq!(driver.find(machine.uid).await, Ok(Some(handle.clone())));
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
     driver.snapshots().unwrap().restore(&machine.drives, tag).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_guest_is_cut_off_from_the_daemon() {
+async fn guest_process_is_isolated_from_daemon() {
     let qemu = Qemu::new();
     // A descriptor that the daemon has inherited without knowing.
     let leaked = fs::File::open("/etc/hostname").unwrap();
@@ -72,11 +72,11 @@ async fn a_guest_is_cut_off_from_the_daemon() {
     assert!(limits.lines().any(|line| line.starts_with("Max core file size        0")), "{limits}");
     let run_dir = qemu.data.join("run").join(machine.uid.to_string());
     assert_eq!(fs::metadata(run_dir).unwrap().permissions().mode() & 0o777, 0o700);
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
 #[tokio::test]
-async fn guests_of_root_are_neither_root_nor_each_other() {
+async fn guests_run_as_distinct_unprivileged_users() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let mut users = Vec::new();
@@ -90,13 +90,13 @@ async fn guests_of_root_are_neither_root_nor_each_other() {
         let all = ["Uid:", "Gid:", "Groups:"].map(ids).concat();
         assert!(all.split_whitespace().all(|id| id != "0"), "{status}");
         users.push(ids("Uid:").to_owned());
-        contract::end(&*driver, &handle).await;
+        contract::cleanup(&*driver, &handle).await;
     }
     assert_eq!(users[0] != users[1], rustix::process::geteuid().is_root());
 }
 
 #[tokio::test]
-async fn memory_is_not_led_to_a_socket_that_a_guest_names() {
+async fn symlinked_migration_socket_is_rejected() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let machine = Machine { incoming: true, ..qemu.machine() };
@@ -108,17 +108,17 @@ async fn memory_is_not_led_to_a_socket_that_a_guest_names() {
     std::os::unix::fs::symlink(api, own).unwrap();
     let refused = driver.migration().unwrap().connect_incoming(&handle).await.err().unwrap();
     assert_eq!(refused.code, Code::Conflict);
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
-/// NovaCron's groups, in the trees by which service managers kill.
+/// NovaCron's cgroups in the hierarchies that service managers use to kill processes.
 fn novacron_cgroups() -> Vec<PathBuf> {
     let trees = ["systemd", "unified", ""].map(|tree| Path::new("/sys/fs/cgroup").join(tree));
     let groups = trees.map(|tree| tree.join("novacron"));
     groups.into_iter().filter(|group| group.join("cgroup.procs").exists()).collect()
 }
 
-/// Waits until the guest is in a group of its own in each tree.
+/// Waits until the guest has its own cgroup in each hierarchy.
 async fn in_own_cgroups(handle: &Handle) {
     contract::eventually("cgroups of the guest's own", || async {
         let groups = novacron_cgroups();
@@ -133,19 +133,19 @@ async fn in_own_cgroups(handle: &Handle) {
 }
 
 #[tokio::test]
-async fn a_guest_has_a_cgroup_of_its_own_where_it_can() {
+async fn guest_gets_own_cgroup_if_available() {
     let qemu = Qemu::new();
     let driver = qemu.hypervisor().await;
     let machine = qemu.machine();
     let handle = contract::start(&driver, &machine).await;
     if novacron_cgroups().is_empty() {
         assert!(driver.remarks().iter().any(|remark| remark.contains("cgroup")));
-        contract::end(&driver, &handle).await;
+        contract::cleanup(&driver, &handle).await;
         return;
     }
     in_own_cgroups(&handle).await;
     drop(driver);
-    // As daemons leave it that die between the start and the first tree, or between two trees.
+    // Simulate a daemon that died before it had moved the guest in every hierarchy.
     let groups = novacron_cgroups();
     for left in 1..=groups.len() {
         for group in groups.iter().rev().take(left) {
@@ -155,29 +155,29 @@ async fn a_guest_has_a_cgroup_of_its_own_where_it_can() {
         assert_eq!(driver.find(machine.uid).await.unwrap(), Some(handle.clone()));
         in_own_cgroups(&handle).await;
     }
-    contract::end(&qemu.hypervisor().await, &handle).await;
+    contract::cleanup(&qemu.hypervisor().await, &handle).await;
 }
 
 #[tokio::test]
-async fn a_full_disk_halts_the_guest_until_there_is_room() {
+async fn full_disk_pauses_guest_until_space_is_freed() {
     let pool = SmallPool::mount("6m");
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let machine = Qemu::machine_in(pool.path());
     let mut events = driver.events();
     let handle = contract::start(&*driver, &machine).await;
-    contract::history_with(&*driver, machine.uid, "guest is up", 1).await;
+    contract::wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     open(&*driver, &handle).await.write_all(b"w").await.unwrap();
-    contract::event(&mut events, machine.uid, "BLOCK_IO_ERROR").await;
-    let full = contract::phase(&*driver, &handle, Phase::PausedOnIoError).await;
+    contract::wait_for_event(&mut events, machine.uid, "BLOCK_IO_ERROR").await;
+    let full = contract::wait_for_phase(&*driver, &handle, Phase::PausedOnIoError).await;
     assert!(full.reason.unwrap().contains("full"));
-    // A user's pause is something else, and a resume without room ends in the same place.
+    // The guest cannot be paused by a user, and pauses again if resumed while the disk is full.
     let control = driver.control().unwrap();
     assert_eq!(control.pause(&handle).await.unwrap_err().code, Code::Conflict);
     control.resume(&handle).await.unwrap();
-    contract::event(&mut events, machine.uid, "BLOCK_IO_ERROR").await;
-    contract::phase(&*driver, &handle, Phase::PausedOnIoError).await;
-    // Also a new daemon knows why it is halted.
+    contract::wait_for_event(&mut events, machine.uid, "BLOCK_IO_ERROR").await;
+    contract::wait_for_phase(&*driver, &handle, Phase::PausedOnIoError).await;
+    // A restarted daemon also reports the reason.
     drop(driver);
     let driver = qemu.driver().await;
     let seen = contract::observe(&*driver, &handle).await;
@@ -185,23 +185,23 @@ async fn a_full_disk_halts_the_guest_until_there_is_room() {
     assert!(seen.reason.unwrap().contains("full"));
     pool.grow("64m");
     driver.control().unwrap().resume(&handle).await.unwrap();
-    contract::history_with(&*driver, machine.uid, "done", 1).await;
-    contract::end(&*driver, &handle).await;
+    contract::wait_for_serial(&*driver, machine.uid, "done", 1).await;
+    contract::cleanup(&*driver, &handle).await;
     run(Command::new("qemu-img").args(["check", "-q"]).arg(&machine.drives[0].path));
 }
 
 #[tokio::test]
-async fn a_serial_flood_fills_no_disk_and_holds_nothing_up() {
+async fn serial_flood_is_bounded_and_does_not_block_guest() {
     const HISTORY: u64 = 64 << 10;
     let qemu = Qemu::new();
     let config = QemuConfig { serial_history: HISTORY, ..qemu.config() };
     let driver = QemuHypervisor::new(config.clone()).await.unwrap();
     let machine = qemu.machine();
     let handle = contract::start(&driver, &machine).await;
-    contract::history_with(&driver, machine.uid, "guest is up", 1).await;
+    contract::wait_for_serial(&driver, machine.uid, "guest is up", 1).await;
     open(&driver, &handle).await.write_all(b"f").await.unwrap();
     drop(driver);
-    // With no daemon the log grows to its limit and no further, while the guest goes on.
+    // Without a daemon the log stops growing at its limit, and the guest keeps running.
     let run_dir = qemu.data.join("run").join(machine.uid.to_string());
     let live = run_dir.join("serial.live");
     let limit = contract::eventually("end of the log's growth", async || {
@@ -216,7 +216,7 @@ async fn a_serial_flood_fills_no_disk_and_holds_nothing_up() {
     })
     .await;
     assert_eq!(fs::metadata(&live).unwrap().blocks() * 512, limit, "it grew past its limit");
-    // A new daemon makes room; the line shows what is printed now.
+    // A new daemon trims the log, and the console shows current output.
     let driver = QemuHypervisor::new(config).await.unwrap();
     assert_eq!(contract::observe(&driver, &handle).await.phase, Phase::Running);
     contract::eventually("a trimmed log", async || {
@@ -228,11 +228,11 @@ async fn a_serial_flood_fills_no_disk_and_holds_nothing_up() {
     let tail = driver.serial().unwrap().tail(machine.uid, u64::MAX).await.unwrap();
     assert!(tail.len() as u64 <= 5 * HISTORY, "{}", tail.len());
     assert!(tail.ends_with(b"xxxx"));
-    contract::end(&driver, &handle).await;
+    contract::cleanup(&driver, &handle).await;
 }
 
 #[tokio::test]
-async fn a_taken_port_is_named_and_nothing_is_left_behind() {
+async fn port_conflict_is_reported_and_cleaned_up() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -255,7 +255,7 @@ async fn a_taken_port_is_named_and_nothing_is_left_behind() {
     assert_eq!(driver.find(machine.uid).await, Ok(None));
     drop(taken);
     let handle = contract::start(&*driver, &machine).await;
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
 #[tokio::test]
@@ -268,11 +268,11 @@ async fn a_disk_in_use_is_not_opened_twice() {
     let error = driver.ensure(&second).await.unwrap_err();
     assert_eq!(error.code, Code::Conflict);
     assert!(error.message.contains("in use by another process"), "{error}");
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
 #[tokio::test]
-async fn a_machine_beyond_the_node_says_so() {
+async fn start_errors_explain_missing_memory_or_disk() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let machine = Machine { memory: Bytes(1 << 46), ..qemu.machine() };
@@ -287,7 +287,7 @@ async fn a_machine_beyond_the_node_says_so() {
 }
 
 #[tokio::test]
-async fn a_disk_that_names_a_file_for_its_data_starts_no_guest() {
+async fn disk_with_external_data_file_is_rejected() {
     let qemu = Qemu::new();
     let machine = qemu.machine();
     let disk = &machine.drives[0].path;
@@ -306,16 +306,16 @@ async fn a_start_that_fails_leaves_no_tpm_behind() {
     let disk = machine.drives[0].path.clone();
     machine.drives[0].path = qemu.data.join("missing.qcow2");
     driver.ensure(&machine).await.unwrap_err();
-    assert_eq!(tpms(&qemu.data), 0, "nobody ever spoke with it");
+    assert_eq!(tpms(&qemu.data), 0, "the unused swtpm was stopped");
     machine.drives[0].path = disk;
     let handle = contract::start(&*driver, &machine).await;
     assert_eq!(tpms(&qemu.data), 1);
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
     driver.forget(machine.uid).await.unwrap();
     assert_eq!(tpms(&qemu.data), 0);
 }
 
-/// Processes of swtpm with their state below `data`.
+/// Counts the swtpm processes whose state is under `data`.
 fn tpms(data: &std::path::Path) -> usize {
     let all = std::fs::read_dir("/proc").unwrap().flatten();
     let lines = all.filter_map(|entry| std::fs::read(entry.path().join("cmdline")).ok());
@@ -324,24 +324,24 @@ fn tpms(data: &std::path::Path) -> usize {
 }
 
 #[tokio::test]
-async fn a_hung_process_is_destroyed_all_the_same() {
+async fn hung_process_is_destroyed() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &qemu.machine()).await;
     signal(handle.pid, Signal::STOP);
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
     assert_eq!(contract::observe(&*driver, &handle).await.phase, Phase::Absent);
 }
 
 #[tokio::test]
-async fn a_pid_given_to_another_process_is_not_adopted() {
+async fn reused_pid_is_not_adopted() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let machine = qemu.machine();
     let handle = contract::start(&*driver, &machine).await;
     drop(driver);
     signal(handle.pid, Signal::KILL);
-    // The daemon was away; meanwhile the number went to this very process.
+    // Simulate pid reuse while the daemon was stopped: the pid now belongs to this test.
     let run_dir = qemu.data.join("run").join(machine.uid.to_string());
     fs::write(run_dir.join("pid"), std::process::id().to_string()).unwrap();
     let driver = qemu.driver().await;
@@ -352,7 +352,7 @@ async fn a_pid_given_to_another_process_is_not_adopted() {
     assert_eq!(seen.reason.as_deref(), Some("QEMU exited with an unknown status"));
     driver.destroy(&same_pid).await.unwrap();
     let handle = contract::start(&*driver, &machine).await;
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
 #[tokio::test]
@@ -365,35 +365,35 @@ async fn without_qemu_the_driver_says_what_to_install() {
 }
 
 #[tokio::test]
-async fn a_guest_without_an_agent_is_told_at_once() {
+async fn missing_guest_agent_is_reported_immediately() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &qemu.machine()).await;
     let error = driver.guest_agent().unwrap().info(&handle).await.unwrap_err();
     assert_eq!(error.code, Code::Unavailable);
     assert!(error.hint.unwrap().contains("qemu-guest-agent"));
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
 #[tokio::test]
-async fn a_restored_snapshot_holds_what_was_there() {
+async fn restored_snapshot_has_original_content() {
     let qemu = Qemu::new();
     let driver = qemu.driver().await;
     let machine = qemu.machine();
     let handle = contract::start(&*driver, &machine).await;
-    contract::history_with(&*driver, machine.uid, "guest is up", 1).await;
+    contract::wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
     let (before, after) = (Uuid::now_v7(), Uuid::now_v7());
     let snapshots = driver.snapshots().unwrap();
     snapshots.take(Some(&handle), &machine.drives, before).await.unwrap();
     open(&*driver, &handle).await.write_all(b"w").await.unwrap();
-    contract::history_with(&*driver, machine.uid, "done", 1).await;
+    contract::wait_for_serial(&*driver, machine.uid, "done", 1).await;
     snapshots.take(Some(&handle), &machine.drives, after).await.unwrap();
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
     let disk = &machine.drives[0].path;
     snapshots.restore(&machine.drives, before).await.unwrap();
-    assert!(holds(disk, 0x00) && !holds(disk, 0x55));
+    assert!(is_filled_with(disk, 0x00) && !is_filled_with(disk, 0x55));
     snapshots.restore(&machine.drives, after).await.unwrap();
-    assert!(holds(disk, 0x55) && !holds(disk, 0x00));
+    assert!(is_filled_with(disk, 0x55) && !is_filled_with(disk, 0x00));
 }
 
 #[tokio::test]
@@ -420,12 +420,12 @@ async fn many_disks_of_all_kinds_start() {
     }
     machine.cidata = Some(image);
     let handle = contract::start(&*driver, &machine).await;
-    contract::history_with(&*driver, machine.uid, "guest is up", 1).await;
-    contract::end(&*driver, &handle).await;
+    contract::wait_for_serial(&*driver, machine.uid, "guest is up", 1).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
 /// Whether the written range of the disk holds this byte throughout.
-fn holds(disk: &Path, byte: u8) -> bool {
+fn is_filled_with(disk: &Path, byte: u8) -> bool {
     let command = format!("read -P {byte:#x} 32768 16M");
     let output =
         Command::new("qemu-io").args(["-f", "qcow2", "-r", "-c", &command]).arg(disk).output();
@@ -437,10 +437,10 @@ async fn open(driver: &dyn Hypervisor, handle: &Handle) -> Box<dyn Duplex> {
     driver.serial().unwrap().open(handle).await.unwrap()
 }
 
-async fn type_line(driver: &dyn Hypervisor, handle: &Handle, typed: &str, answer: &str) {
+async fn type_line(driver: &dyn Hypervisor, handle: &Handle, typed: &str, expected: &str) {
     let mut line = open(driver, handle).await;
     line.write_all(typed.as_bytes()).await.unwrap();
-    contract::read_until(&mut line, answer).await;
+    contract::read_until(&mut line, expected).await;
 }
 
 fn signal(number: u32, signal: Signal) {
@@ -477,7 +477,7 @@ impl SmallPool {
 
 impl Drop for SmallPool {
     fn drop(&mut self) {
-        // Lazily: a guest of a failed test may still have its disk open.
+        // Unmount lazily: the guest of a failed test may still have its disk open.
         let _ = Command::new("umount").arg("-l").arg(self.path()).status();
     }
 }

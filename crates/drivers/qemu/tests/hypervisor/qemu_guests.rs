@@ -22,45 +22,48 @@ use tokio::io::AsyncReadExt;
 use super::qemu::{Qemu, run};
 
 #[tokio::test]
-async fn the_agent_of_a_real_guest_answers() {
+async fn guest_agent_works_in_real_guest() {
     let (qemu, machine) = micro();
     let driver = qemu.driver().await;
     let mut events = driver.events();
     let handle = contract::start(&*driver, &machine).await;
-    contract::history_with(&*driver, machine.uid, "micro guest is up", 1).await;
-    contract::event(&mut events, machine.uid, "AGENT").await;
-    let told = agent_news(&*driver, &handle).await;
-    assert!(!told.version.is_empty() && !told.hostname.is_empty(), "{told:?}");
+    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+    contract::wait_for_event(&mut events, machine.uid, "AGENT").await;
+    let info = wait_for_agent(&*driver, &handle).await;
+    assert!(!info.version.is_empty() && !info.hostname.is_empty(), "{info:?}");
     let agent = driver.guest_agent().unwrap();
     contract::eventually("address", async || {
         let addresses = agent.info(&handle).await.unwrap().addresses;
         Some(()).filter(|()| addresses.contains(&"10.0.2.15".to_owned()))
     })
     .await;
-    programs_run(agent, &handle).await;
-    files_pass(agent, &handle).await;
-    // All that it has lies in memory.
+    check_exec(agent, &handle).await;
+    check_file_transfer(agent, &handle).await;
+    // The micro guest runs entirely from memory.
     let refused = driver.freeze().unwrap().freeze(&handle).await.err().unwrap();
     assert!(refused.message.contains("no file systems"), "{refused}");
     assert_eq!(run_in(agent, &handle, &["/bin/true"]).await.exit_code, 0, "it is thawed");
-    // A new daemon talks to the same agent; the half-read talk of the old one does not matter.
+    // A new daemon reconnects to the agent, despite unread responses from the old session.
     drop(driver);
     let driver = qemu.driver().await;
     assert_eq!(contract::observe(&*driver, &handle).await.phase, Phase::Running);
-    assert_eq!(agent_news(&*driver, &handle).await.version, told.version);
-    // After a reset the agent is away, then back.
+    assert_eq!(wait_for_agent(&*driver, &handle).await.version, info.version);
+    // The agent reconnects after a reset.
     driver.control().unwrap().reset(&handle).await.unwrap();
-    contract::history_with(&*driver, machine.uid, "micro guest is up", 2).await;
-    agent_news(&*driver, &handle).await;
+    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 2).await;
+    wait_for_agent(&*driver, &handle).await;
     driver.stop(&handle, Stop::Agent).await.unwrap();
-    contract::phase(&*driver, &handle, Phase::ShutDown).await;
-    contract::end(&*driver, &handle).await;
+    contract::wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
-async fn programs_run(agent: &dyn Agent, handle: &Handle) {
+async fn check_exec(agent: &dyn Agent, handle: &Handle) {
     let shell = async |script: &str| run_in(agent, handle, &["/bin/sh", "-c", script]).await;
-    let said = shell("echo out; echo err >&2; exit 3").await;
-    assert_eq!((said.exit_code, &*said.stdout, &*said.stderr), (3, &b"out\n"[..], &b"err\n"[..]));
+    let output = shell("echo out; echo err >&2; exit 3").await;
+    assert_eq!(
+        (output.exit_code, &*output.stdout, &*output.stderr),
+        (3, &b"out\n"[..], &b"err\n"[..])
+    );
     assert_eq!(shell("kill -9 $$").await.exit_code, 137);
     let many = shell("head -c 3000000 /dev/zero").await;
     assert_eq!((many.stdout.len(), many.truncated), (3_000_000, false));
@@ -75,7 +78,7 @@ async fn programs_run(agent: &dyn Agent, handle: &Handle) {
     let endless =
         Exec { timeout: Duration::from_millis(300), ..program(&["/bin/sleep", "1000000"]) };
     assert_eq!(agent.exec(handle, &endless).await.unwrap_err().code, Code::Timeout);
-    // Two at once do not wait for each other: the second wakes the first.
+    // Commands run concurrently: the second one unblocks the first.
     let wait = ["/bin/sh", "-c", "while ! test -e /tmp/go; do sleep 0.1; done; echo went"];
     let (first, second) = tokio::join!(
         run_in(agent, handle, &wait),
@@ -84,7 +87,7 @@ async fn programs_run(agent: &dyn Agent, handle: &Handle) {
     assert_eq!((&*first.stdout, second.exit_code), (&b"went\n"[..], 0));
 }
 
-async fn files_pass(agent: &dyn Agent, handle: &Handle) {
+async fn check_file_transfer(agent: &dyn Agent, handle: &Handle) {
     let content: Vec<u8> = (0..600_000_u32).map(|n| n.to_le_bytes()[(n % 3) as usize]).collect();
     let path = Path::new("/tmp/a file");
     assert_eq!(agent.push(handle, path, &mut &content[..]).await, Ok(600_000));
@@ -96,7 +99,7 @@ async fn files_pass(agent: &dyn Agent, handle: &Handle) {
     assert_eq!(agent.pull(handle, path, &mut back).await, Ok(0));
     let none = agent.pull(handle, Path::new("/no/such"), &mut back).await.unwrap_err();
     assert_eq!(none.code, Code::NotFound, "{none}");
-    // What a drive's letter means is up to the guest: to this one it is a name like any other.
+    // The guest interprets drive letters; Linux treats this path as an ordinary file name.
     let lettered = Path::new(r"C:\a file");
     assert_eq!(agent.push(handle, lettered, &mut &b"x"[..]).await, Ok(1));
     back.clear();
@@ -108,7 +111,7 @@ async fn files_pass(agent: &dyn Agent, handle: &Handle) {
 }
 
 #[tokio::test]
-async fn a_forwarded_port_leads_into_the_guest() {
+async fn forwarded_port_reaches_guest() {
     let (qemu, mut machine) = micro();
     let port = free_port();
     machine.nics[0].forwards = vec![Forward {
@@ -119,12 +122,12 @@ async fn a_forwarded_port_leads_into_the_guest() {
     }];
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;
-    contract::history_with(&*driver, machine.uid, "micro guest is up", 1).await;
-    let greeting = contract::eventually("greeting of ssh", async || greeting(port).await).await;
-    assert!(greeting.starts_with(b"SSH-2.0"), "{greeting:?}");
+    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+    let banner = contract::eventually("SSH banner", async || read_banner(port).await).await;
+    assert!(banner.starts_with(b"SSH-2.0"), "{banner:?}");
     driver.stop(&handle, Stop::PowerButton).await.unwrap();
-    contract::phase(&*driver, &handle, Phase::ShutDown).await;
-    contract::end(&*driver, &handle).await;
+    contract::wait_for_phase(&*driver, &handle, Phase::ShutDown).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
 #[tokio::test]
@@ -158,26 +161,26 @@ async fn a_debian_disk_boots_by_the_firmware() {
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;
     // It takes minutes on a machine without KVM that is busy.
-    contract::history_with(&*driver, machine.uid, "login:", 1).await;
-    let told = agent_news(&*driver, &handle).await;
-    assert!(told.os.contains("Debian"), "{told:?}");
+    contract::wait_for_serial(&*driver, machine.uid, "login:", 1).await;
+    let info = wait_for_agent(&*driver, &handle).await;
+    assert!(info.os.contains("Debian"), "{info:?}");
     let agent = driver.guest_agent().unwrap();
-    // The disk's name leads to it by its serial number.
+    // The disk can be found by its serial number.
     let found = run_in(agent, &handle, &["/bin/ls", "/dev/disk/by-id/virtio-root"]).await;
     assert_eq!(found.exit_code, 0, "{found:?}");
-    let driver = holds_still(&qemu, driver, &handle).await;
-    // The agent answers before systemd heeds the button: it may have to be pressed again.
+    let driver = check_freeze(&qemu, driver, &handle).await;
+    // The agent responds before systemd handles the power button, so press it repeatedly.
     contract::eventually("shutdown", async || {
         driver.stop(&handle, Stop::PowerButton).await.unwrap();
-        let shut_down = contract::phase(&*driver, &handle, Phase::ShutDown);
+        let shut_down = contract::wait_for_phase(&*driver, &handle, Phase::ShutDown);
         tokio::time::timeout(Duration::from_secs(10), shut_down).await.ok()
     })
     .await;
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
-/// A guest is frozen and thawed in every way there is; the driver is another one afterwards.
-async fn holds_still(
+/// Exercises every way in which a freeze can end. Returns the restarted driver.
+async fn check_freeze(
     qemu: &Qemu,
     driver: Box<dyn Hypervisor>,
     handle: &Handle,
@@ -188,19 +191,19 @@ async fn holds_still(
     };
     let freeze = driver.freeze().unwrap();
     let frozen = freeze.freeze(handle).await.unwrap();
-    // Others wait until the agent may do as they ask.
+    // Other agent commands wait until the guest is thawed.
     let (wrote, thawed) = tokio::join!(writes(&*driver), frozen.thaw());
     assert_eq!((wrote, thawed), (true, Ok(())));
     drop(freeze.freeze(handle).await.unwrap());
     assert!(writes(&*driver).await, "dropped means thawed");
 
     let held = freeze.freeze(handle).await.unwrap();
-    assert!(writes(&*driver).await, "it is thawed when its time is up");
+    assert!(writes(&*driver).await, "the guest thaws after the time limit");
     let late = held.thaw().await.unwrap_err();
     assert!(late.message.contains("limit for keeping"), "{late}");
 
     let mark = qemu.data.join("run").join(handle.uid.to_string()).join("frozen");
-    assert!(!mark.exists(), "a mark is left");
+    assert!(!mark.exists(), "the marker file remains");
     // The daemon dies.
     std::mem::forget(freeze.freeze(handle).await.unwrap());
     assert!(mark.exists());
@@ -210,7 +213,7 @@ async fn holds_still(
     contract::eventually("thaw", async || Some(()).filter(|()| !mark.exists())).await;
     assert!(writes(&*driver).await, "the next daemon thaws it");
 
-    // The agent hangs: nothing is frozen, and nothing waits for long.
+    // With a hung agent, the freeze times out and the guest does not stay frozen.
     let agent = driver.guest_agent().unwrap();
     let stop = "(sleep 1; kill -STOP $(pidof qemu-ga); sleep 20; kill -CONT $(pidof qemu-ga)) \
                 >/dev/null 2>&1 &";
@@ -221,7 +224,7 @@ async fn holds_still(
     .await;
     contract::eventually("thaw", async || Some(()).filter(|()| !mark.exists())).await;
     contract::eventually("an agent", async || agent.info(handle).await.ok()).await;
-    assert!(writes(&*driver).await, "it goes on");
+    assert!(writes(&*driver).await, "the guest is writable again");
     driver
 }
 
@@ -249,7 +252,7 @@ pub fn micro() -> (Qemu, Machine) {
     (qemu, machine)
 }
 
-/// The guest of this name in the cache of `cargo xtask guest`.
+/// Finds a guest in the cache of `cargo xtask guest` by file name prefix and suffix.
 fn cached(start: &str, end: &str) -> PathBuf {
     let set = |name: &str| std::env::var_os(name).map(PathBuf::from);
     let cache = set("NOVACRON_CACHE")
@@ -264,29 +267,29 @@ fn cached(start: &str, end: &str) -> PathBuf {
     guest.unwrap_or_else(|| panic!("this test needs a guest: run `cargo xtask guest {name}`"))
 }
 
-/// What an observation tells of the agent.
-pub async fn agent_news(driver: &dyn Hypervisor, handle: &Handle) -> GuestAgent {
+/// Waits until the driver reports guest agent information.
+pub async fn wait_for_agent(driver: &dyn Hypervisor, handle: &Handle) -> GuestAgent {
     contract::eventually("agent", async || contract::observe(driver, handle).await.agent).await
 }
 
-fn program(words: &[&str]) -> Exec {
+fn program(args: &[&str]) -> Exec {
     Exec {
-        argv: words.iter().map(|word| (*word).to_owned()).collect(),
+        argv: args.iter().map(|arg| (*arg).to_owned()).collect(),
         env: Vec::new(),
         stdin: Vec::new(),
         timeout: Duration::from_mins(2),
     }
 }
 
-pub async fn run_in(agent: &dyn Agent, handle: &Handle, words: &[&str]) -> ExecOutput {
-    agent.exec(handle, &program(words)).await.unwrap()
+pub async fn run_in(agent: &dyn Agent, handle: &Handle, args: &[&str]) -> ExecOutput {
+    agent.exec(handle, &program(args)).await.unwrap()
 }
 
 pub fn free_port() -> u16 {
     TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-pub async fn greeting(port: u16) -> Option<Vec<u8>> {
+pub async fn read_banner(port: u16) -> Option<Vec<u8>> {
     let stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     stream.set_nonblocking(true).ok()?;
     let mut stream = tokio::net::TcpStream::from_std(stream).ok()?;

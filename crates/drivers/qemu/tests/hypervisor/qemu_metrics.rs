@@ -1,4 +1,4 @@
-//! What a real guest uses is seen from outside: its work on CPU and disk, as far as QEMU counts it.
+//! CPU and disk metrics of a real guest.
 
 use std::time::Duration;
 
@@ -8,42 +8,42 @@ use novacron_driver::contract::{self, Fixture};
 use novacron_model::monitoring::metrics::Counters;
 use novacron_model::units::Bytes;
 
-use super::qemu_guests::{agent_news, micro, run_in};
+use super::qemu_guests::{micro, run_in, wait_for_agent};
 
 #[tokio::test]
-async fn a_guest_that_works_is_seen_to_work() {
+async fn counters_reflect_guest_cpu_and_disk_load() {
     let (qemu, mut machine) = micro();
     machine.drives = qemu.machine().drives;
     let driver = qemu.driver().await;
     let handle = contract::start(&*driver, &machine).await;
-    contract::history_with(&*driver, machine.uid, "micro guest is up", 1).await;
-    agent_news(&*driver, &handle).await;
-    let (agent, figures) = (driver.guest_agent().unwrap(), driver.metrics().unwrap());
+    contract::wait_for_serial(&*driver, machine.uid, "micro guest is up", 1).await;
+    wait_for_agent(&*driver, &handle).await;
+    let (agent, metrics) = (driver.guest_agent().unwrap(), driver.metrics().unwrap());
     let before = contract::eventually("counters of disks", async || {
-        Some(totals(figures, &handle).await).filter(|totals| totals.disk.is_some())
+        Some(totals(metrics, &handle).await).filter(|totals| totals.disk.is_some())
     })
     .await;
-    assert_eq!(before.network, None, "QEMU does not count what user networks carry");
+    assert_eq!(before.network, None, "QEMU does not count traffic on user networks");
     assert!(before.memory.is_some_and(|memory| memory > Bytes::mib(16)), "{before:?}");
     let spin = "while :; do :; done </dev/null >/dev/null 2>&1 &";
     run_in(agent, &handle, &["/bin/sh", "-c", spin]).await;
     contract::eventually("CPU time of the loop", async || {
-        let used = totals(figures, &handle).await.cpu?.checked_sub(before.cpu?)?;
+        let used = totals(metrics, &handle).await.cpu?.checked_sub(before.cpu?)?;
         (used > Duration::from_secs(2)).then_some(())
     })
     .await;
     let write = "dd if=/dev/zero of=/dev/vda bs=64k count=64 && sync";
     let done = run_in(agent, &handle, &["/bin/sh", "-c", write]).await;
     assert_eq!(done.exit_code, 0, "{}", String::from_utf8_lossy(&done.stderr));
-    contract::eventually("what was written", async || {
-        let (after, before) = (totals(figures, &handle).await.disk?, before.disk?);
+    contract::eventually("write counters", async || {
+        let (after, before) = (totals(metrics, &handle).await.disk?, before.disk?);
         let (bytes, writes) = (after.written - before.written, after.writes - before.writes);
         (bytes >= 4 << 20 && writes > 0).then_some(())
     })
     .await;
-    contract::end(&*driver, &handle).await;
+    contract::cleanup(&*driver, &handle).await;
 }
 
-async fn totals(figures: &dyn Metrics, handle: &Handle) -> Counters {
-    figures.totals(handle).await.unwrap().expect("the guest runs")
+async fn totals(metrics: &dyn Metrics, handle: &Handle) -> Counters {
+    metrics.totals(handle).await.unwrap().expect("the guest runs")
 }

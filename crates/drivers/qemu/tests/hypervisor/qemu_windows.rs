@@ -1,4 +1,4 @@
-//! What the real QEMU makes of the words that a Windows machine is started with where there is KVM.
+//! Checks that real QEMU accepts the KVM command line of a Windows machine.
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use super::qemu::Qemu;
 
-/// Stands for a QEMU with KVM: the same words but for the accelerator and the CPU that only that has.
+/// A wrapper that replaces the KVM accelerator and the `host` CPU, and keeps all other arguments.
 const WITHOUT_KVM: &str = "#!/bin/bash\n\
     words=(\"${@/#host,/max,}\")\n\
     for n in \"${!words[@]}\"; do [ \"${words[n]}\" != kvm ] || words[n]=tcg; done\n\
@@ -31,10 +31,10 @@ impl Monitor {
         loop {
             let mut line = String::new();
             assert!(self.0.read_line(&mut line).unwrap() > 0, "QEMU hung up at {command}");
-            let mut answer: Value = serde_json::from_str(&line).unwrap();
-            if answer["id"] == command {
-                assert!(answer["error"].is_null(), "{command} {arguments}: {answer}");
-                return answer["return"].take();
+            let mut response: Value = serde_json::from_str(&line).unwrap();
+            if response["id"] == command {
+                assert!(response["error"].is_null(), "{command} {arguments}: {response}");
+                return response["return"].take();
             }
         }
     }
@@ -48,17 +48,17 @@ fn monitor(socket: &Path) -> Monitor {
     monitor
 }
 
-/// What follows the option on the command line of a live process.
+/// The value of an option on the command line of a live process.
 fn option(pid: u32, option: &str) -> String {
     let line = fs::read(format!("/proc/{pid}/cmdline")).unwrap();
-    let mut words = line.split(|byte| *byte == 0).map(String::from_utf8_lossy);
-    words.find(|word| word == option).unwrap();
-    words.next().unwrap().into_owned()
+    let mut args = line.split(|byte| *byte == 0).map(String::from_utf8_lossy);
+    args.find(|arg| arg == option).unwrap();
+    args.next().unwrap().into_owned()
 }
 
-// The monitor is asked in turn: the driver must let go of it meanwhile.
+// Multi-threaded, so that the driver can close its QMP connection while this test blocks.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_windows_guest_is_shown_what_makes_it_fast_under_kvm() {
+async fn windows_guest_gets_hyper_v_enlightenments() {
     let qemu = Qemu::new();
     let program = qemu.data.join("qemu");
     fs::write(&program, WITHOUT_KVM).unwrap();
@@ -71,7 +71,7 @@ async fn a_windows_guest_is_shown_what_makes_it_fast_under_kvm() {
     let cpu = option(handle.pid, "-cpu");
     assert_eq!(option(handle.pid, "-rtc"), "base=localtime");
     let flags: Vec<_> = cpu.split(',').filter(|flag| flag.starts_with("hv-")).collect();
-    // Without these Windows reads its clock through a device and waits in loops.
+    // Without these flags, Windows uses an emulated clock device and busy-waits.
     for wanted in ["hv-time=on", "hv-stimer=on", "hv-synic=on", "hv-relaxed=on", "hv-vpindex=on"] {
         assert!(flags.contains(&wanted), "{cpu}");
     }
@@ -86,5 +86,5 @@ async fn a_windows_guest_is_shown_what_makes_it_fast_under_kvm() {
         assert_eq!(has, expected, "{flag}");
     }
     drop(monitor);
-    contract::end(&QemuHypervisor::new(config).await.unwrap(), &handle).await;
+    contract::cleanup(&QemuHypervisor::new(config).await.unwrap(), &handle).await;
 }

@@ -39,7 +39,7 @@ impl Fixture for Sim {
             cpu: None,
             memory: Bytes::mib(64),
             cells: Vec::new(),
-            seats: None,
+            affinity: None,
             boot: Boot::Firmware,
             drives: vec![Drive {
                 serial: "root".to_owned(),
@@ -65,19 +65,19 @@ impl Fixture for Sim {
         self.0.crash(handle.uid);
     }
 
-    async fn bridge(&self, name: &str, there: bool) {
-        if there {
+    async fn set_bridge(&self, name: &str, exists: bool) {
+        if exists {
             self.0.add_bridge(name);
         } else {
             self.0.remove_bridge(name);
         }
     }
 
-    fn elsewhere(&self) -> Box<dyn Fixture> {
+    fn other_host(&self) -> Box<dyn Fixture> {
         Box::new(Self::new())
     }
 
-    fn empty(&self, drive: &Drive) -> Drive {
+    fn empty_disk(&self, drive: &Drive) -> Drive {
         Drive { path: "/elsewhere/disk.qcow2".into(), ..drive.clone() }
     }
 }
@@ -91,9 +91,9 @@ async fn started() -> (Sim, Box<dyn Hypervisor>, Handle) {
     (sim, driver, handle)
 }
 
-fn command(words: &[&str]) -> Exec {
+fn command(args: &[&str]) -> Exec {
     Exec {
-        argv: words.iter().map(|word| (*word).to_owned()).collect(),
+        argv: args.iter().map(|arg| (*arg).to_owned()).collect(),
         env: Vec::new(),
         stdin: Vec::new(),
         timeout: Duration::from_mins(1),
@@ -104,12 +104,12 @@ fn command(words: &[&str]) -> Exec {
 async fn commands_run_in_the_guest() {
     let (_sim, driver, handle) = started().await;
     let agent = driver.guest_agent().unwrap();
-    let code = async |words: &[&str]| agent.exec(&handle, &command(words)).await.unwrap().exit_code;
+    let code = async |args: &[&str]| agent.exec(&handle, &command(args)).await.unwrap().exit_code;
     assert_eq!(code(&["true"]).await, 0);
     assert_eq!(code(&["false"]).await, 1);
     assert_eq!(code(&["/bin/sh", "-c", "echo a; exit 3"]).await, 3);
-    let said = agent.exec(&handle, &command(&["uname", "-a"])).await.unwrap();
-    assert!(String::from_utf8(said.stdout).unwrap().starts_with("Linux web "));
+    let output = agent.exec(&handle, &command(&["uname", "-a"])).await.unwrap();
+    assert!(String::from_utf8(output.stdout).unwrap().starts_with("Linux web "));
     let cat = Exec { stdin: b"typed".to_vec(), ..command(&["cat"]) };
     assert_eq!(agent.exec(&handle, &cat).await.unwrap().stdout, b"typed");
     assert!(agent.exec(&handle, &command(&["nonsense"])).await.is_err());
@@ -124,14 +124,14 @@ async fn files_are_kept_in_memory() {
     let mut content = Vec::new();
     assert_eq!(agent.pull(&handle, path, &mut content).await, Ok(5));
     assert_eq!(content, b"hello");
-    let said = agent.exec(&handle, &command(&["cat", "/etc/motd"])).await.unwrap();
-    assert_eq!(said.stdout, b"hello");
+    let output = agent.exec(&handle, &command(&["cat", "/etc/motd"])).await.unwrap();
+    assert_eq!(output.stdout, b"hello");
     let missing = agent.pull(&handle, Path::new("/none"), &mut content).await.unwrap_err();
     assert_eq!(missing.code, novacron_model::Code::NotFound);
 }
 
 #[tokio::test]
-async fn faults_are_seen_as_what_they_are() {
+async fn injected_faults_are_observed() {
     let (sim, driver, handle) = started().await;
     sim.0.fill_disk(handle.uid);
     assert_eq!(contract::observe(&*driver, &handle).await.phase, Phase::PausedOnIoError);
@@ -142,12 +142,12 @@ async fn faults_are_seen_as_what_they_are() {
     sim.0.reboot();
     assert_eq!(contract::observe(&*driver, &handle).await.phase, Phase::Absent);
     assert_ne!(sim.0.boot_id(), handle.boot_id);
-    sim.0.refuse_starts(Some("no room"));
-    assert_eq!(driver.ensure(&sim.machine()).await.unwrap_err().message, "no room");
+    sim.0.refuse_starts(Some("no capacity"));
+    assert_eq!(driver.ensure(&sim.machine()).await.unwrap_err().message, "no capacity");
 }
 
 #[tokio::test]
-async fn a_deaf_guest_ignores_its_power_button() {
+async fn guest_can_ignore_power_button() {
     let (sim, driver, handle) = started().await;
     sim.0.ignore_power_button(handle.uid);
     driver.stop(&handle, novacron_driver::Stop::PowerButton).await.unwrap();
@@ -155,15 +155,15 @@ async fn a_deaf_guest_ignores_its_power_button() {
 }
 
 #[tokio::test]
-async fn the_serial_line_runs_commands() {
+async fn serial_console_runs_commands() {
     let (_sim, driver, handle) = started().await;
-    let mut line = driver.serial().unwrap().open(&handle).await.unwrap();
-    line.write_all(b"ech\x7fho hi\r").await.unwrap();
-    contract::read_until(&mut line, "\r\nhi\r\n").await;
+    let mut console = driver.serial().unwrap().open(&handle).await.unwrap();
+    console.write_all(b"ech\x7fho hi\r").await.unwrap();
+    contract::read_until(&mut console, "\r\nhi\r\n").await;
 }
 
 #[tokio::test]
-async fn the_screen_is_drawn_in_the_format_that_is_asked_for() {
+async fn screen_uses_requested_pixel_format() {
     let (_sim, driver, handle) = started().await;
     let mut screen = driver.screen().unwrap().open(&handle).await.unwrap();
     contract::read_until(&mut screen, "RFB 003.008\n").await;
@@ -199,7 +199,7 @@ async fn frame(screen: &mut Box<dyn novacron_driver::Duplex>, request: &[u8]) ->
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_freeze_lasts_until_it_is_let_go_and_no_longer_than_a_few_seconds() {
+async fn freeze_ends_on_release_or_timeout() {
     let (sim, driver, handle) = started().await;
     let freeze = driver.freeze().unwrap();
     let frozen = freeze.freeze(&handle).await.unwrap();
@@ -208,20 +208,20 @@ async fn a_freeze_lasts_until_it_is_let_go_and_no_longer_than_a_few_seconds() {
     assert!(sim.0.frozen().is_empty());
     let forgotten = freeze.freeze(&handle).await.unwrap();
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert!(sim.0.frozen().is_empty(), "nobody let it go");
+    assert!(sim.0.frozen().is_empty(), "the freeze times out");
     let late = forgotten.thaw().await.unwrap_err();
     assert!(late.message.contains("limit for keeping"), "{late}");
     // The daemon dies.
     std::mem::forget(freeze.freeze(&handle).await);
     drop(driver);
     tokio::time::sleep(Duration::from_secs(20)).await;
-    assert_eq!(sim.0.frozen(), [handle.uid], "nobody is left to let it go");
+    assert_eq!(sim.0.frozen(), [handle.uid], "no daemon is running to thaw it");
     let _next = sim.driver().await;
     assert!(sim.0.frozen().is_empty(), "the next daemon thaws it");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_hangs_costs_a_few_seconds() {
+async fn freeze_times_out_if_agent_hangs() {
     let (sim, driver, handle) = started().await;
     sim.0.hang_agent(handle.uid, true);
     let begun = tokio::time::Instant::now();

@@ -116,7 +116,7 @@ impl Manifest {
             let at = error.field.map_or_else(|| VM.to_owned(), |field| format!("{VM}: {field}"));
             bad(&format!("{VM}: {}", error.message)).at(at)
         })?;
-        if machine.cloud_init.as_ref().is_some_and(|told| told.password.is_some()) {
+        if machine.cloud_init.as_ref().is_some_and(|settings| settings.password.is_some()) {
             return Err(secret());
         }
         let held = self.disks.iter().map(|disk| &disk.name);

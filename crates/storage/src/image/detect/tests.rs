@@ -13,7 +13,7 @@ use super::{Detected, detect};
 use crate::cloud_init::iso;
 
 /// A valid file of each format.
-fn honest() -> &'static [PathBuf] {
+fn valid_files() -> &'static [PathBuf] {
     static FILES: OnceLock<(TempDir, Vec<PathBuf>)> = OnceLock::new();
     let (_, files) = FILES.get_or_init(|| {
         let dir = tempfile::tempdir().unwrap();
@@ -43,7 +43,7 @@ fn honest() -> &'static [PathBuf] {
 }
 
 /// Offsets of the fields that detection reads.
-fn place() -> impl Strategy<Value = u64> {
+fn field_offset() -> impl Strategy<Value = u64> {
     let near = |at: u64| (0..256_u64).prop_map(move |n| at + n);
     prop_oneof![
         0..2048_u64,
@@ -69,10 +69,10 @@ fn open(path: &Path) -> File {
 }
 
 #[test]
-fn honest_files_are_told() {
-    let told: Vec<_> = honest().iter().map(|path| detect(path).unwrap()).collect();
+fn valid_files_are_detected() {
+    let detected: Vec<_> = valid_files().iter().map(|path| detect(path).unwrap()).collect();
     assert!(matches!(
-        told.as_slice(),
+        detected.as_slice(),
         [
             Detected::Qcow2(_),
             Detected::Vmdk(_),
@@ -87,14 +87,14 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
     #[test]
-    fn no_patch_and_no_cut_brings_the_parsers_down(
+    fn corrupted_or_truncated_files_do_not_panic(
         which in 0..5_usize,
-        patches in prop::collection::vec((place(), bytes()), 0..4),
+        patches in prop::collection::vec((field_offset(), bytes()), 0..4),
         cut in prop::option::weighted(0.2, 0..4_u64 << 20),
     ) {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("image");
-        std::fs::copy(&honest()[which], &path).unwrap();
+        std::fs::copy(&valid_files()[which], &path).unwrap();
         let file = open(&path);
         for (at, bytes) in patches {
             file.write_all_at(&bytes, at).unwrap();

@@ -39,25 +39,25 @@ impl Fixture {
 }
 
 #[test]
-fn the_sum_is_that_of_the_copy() {
-    let scene = Fixture::new();
+fn checksum_covers_the_copy() {
+    let fixture = Fixture::new();
     // The owner changes a part that was already read, and restores the mtime.
-    let at = scene.file().metadata().unwrap().modified().unwrap();
+    let at = fixture.file().metadata().unwrap().modified().unwrap();
     let swap = |_| {
-        scene.file().write_all(b"other").unwrap();
-        scene.file().set_modified(at).unwrap();
+        fixture.file().write_all(b"other").unwrap();
+        fixture.file().set_modified(at).unwrap();
         true
     };
-    let sum = scene.copy(true, &swap).unwrap().unwrap();
-    assert!(scene.copied() == vec![7; SIZE]);
+    let sum = fixture.copy(true, &swap).unwrap().unwrap();
+    assert!(fixture.copied() == vec![7; SIZE]);
     assert_eq!(sum, hex(&Sha256::digest(vec![7; SIZE])));
 }
 
 #[test]
-fn a_file_that_is_cut_while_it_is_read_is_refused() {
-    let scene = Fixture::new();
-    let cut = |_| scene.file().set_len(9 * MIB as u64).is_ok();
-    let refused = scene.copy(false, &cut).unwrap_err();
+fn file_truncated_during_copy_is_rejected() {
+    let fixture = Fixture::new();
+    let cut = |_| fixture.file().set_len(9 * MIB as u64).is_ok();
+    let refused = fixture.copy(false, &cut).unwrap_err();
     assert_eq!(
         (refused.code, refused.message.as_str()),
         (Code::Conflict, changed().message.as_str())
@@ -66,34 +66,34 @@ fn a_file_that_is_cut_while_it_is_read_is_refused() {
 
 #[test]
 fn a_file_that_is_written_or_grows_while_it_is_read_is_refused() {
-    let scene = Fixture::new();
+    let fixture = Fixture::new();
     let write = |_| {
-        // A later time than any that the file system's clock may have given before.
+        // Set a future mtime, because the file system's clock is coarse.
         let later = std::time::SystemTime::now() + std::time::Duration::from_secs(1);
-        scene.file().write_all(b"other").unwrap();
-        scene.file().set_modified(later).is_ok()
+        fixture.file().write_all(b"other").unwrap();
+        fixture.file().set_modified(later).is_ok()
     };
-    assert_eq!(scene.copy(false, &write).unwrap_err().code, Code::Conflict);
-    let scene = Fixture::new();
-    let grow = |_| scene.file().set_len(SIZE as u64 + 1).is_ok();
-    assert_eq!(scene.copy(false, &grow).unwrap_err().code, Code::Conflict);
+    assert_eq!(fixture.copy(false, &write).unwrap_err().code, Code::Conflict);
+    let fixture = Fixture::new();
+    let grow = |_| fixture.file().set_len(SIZE as u64 + 1).is_ok();
+    assert_eq!(fixture.copy(false, &grow).unwrap_err().code, Code::Conflict);
 }
 
 #[test]
-fn a_copy_ends_with_whoever_waits_for_it() {
-    let scene = Fixture::new();
-    let refused = scene.copy(true, &|_| false).unwrap_err();
+fn copy_stops_when_cancelled() {
+    let fixture = Fixture::new();
+    let refused = fixture.copy(true, &|_| false).unwrap_err();
     assert_eq!(refused.code, Code::Unavailable);
-    assert!(scene.copied().len() <= SIZE / 2);
+    assert!(fixture.copied().len() <= SIZE / 2);
 }
 
 #[test]
-fn holes_are_found_and_made() {
+fn copy_is_sparse() {
     let dir = tempfile::tempdir().unwrap();
     let mut content = vec![0; SIZE];
     content[5 * MIB..6 * MIB].fill(7);
     content[10 * MIB + 3..10 * MIB + 9].fill(8);
-    // One with holes, one whose zeros were written.
+    // Test a sparse file and one with explicitly written zeros.
     let path = dir.path().join("file");
     for holes in [true, false] {
         let file = File::create(&path).unwrap();

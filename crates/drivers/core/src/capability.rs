@@ -1,0 +1,194 @@
+//! The traits of the optional capabilities. Freeze and migration have their own modules.
+
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures::stream::BoxStream;
+use novacron_model::compute::vm::GuestAgent;
+use novacron_model::monitoring::metrics::Counters;
+use novacron_model::storage::volume::IoLimits;
+use novacron_model::units::Bytes;
+use novacron_model::{CpuSet, Result};
+use tokio::io::{AsyncRead, AsyncWrite};
+use uuid::Uuid;
+
+use crate::{CdromDrive, CpuAffinity, Drive, Forward, Handle, NicPort};
+
+/// The `control` capability: pause, resume and reset.
+#[async_trait]
+pub trait Control: Send + Sync {
+    async fn pause(&self, handle: &Handle) -> Result<()>;
+    /// Also resumes a guest that was paused by an I/O error.
+    async fn resume(&self, handle: &Handle) -> Result<()>;
+    async fn reset(&self, handle: &Handle) -> Result<()>;
+}
+
+/// A byte stream into a guest.
+pub trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
+
+/// The `serial` capability: the serial console.
+#[async_trait]
+pub trait Serial: Send + Sync {
+    /// Connects to the serial console. Several clients may be connected at once; all receive the
+    /// output and all may send input.
+    async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
+
+    /// Returns the last `limit` bytes of serial output, even after the guest exited.
+    async fn tail(&self, uid: Uuid, limit: u64) -> Result<Vec<u8>>;
+
+    /// Prepends serial output from the guest's previous host to its local serial log.
+    async fn prepend_log(&self, uid: Uuid, before: &[u8]) -> Result<()>;
+}
+
+/// The `screen` capability: the graphical console.
+#[async_trait]
+pub trait Screen: Send + Sync {
+    /// An RFB (VNC) connection without authentication.
+    async fn open(&self, handle: &Handle) -> Result<Box<dyn Duplex>>;
+}
+
+/// The `guest_agent` capability.
+#[async_trait]
+pub trait Agent: Send + Sync {
+    async fn info(&self, handle: &Handle) -> Result<GuestAgent>;
+    async fn exec(&self, handle: &Handle, exec: &Exec) -> Result<ExecOutput>;
+    /// Writes a whole file in the guest and returns the number of bytes written.
+    async fn push(
+        &self,
+        handle: &Handle,
+        path: &Path,
+        from: &mut (dyn AsyncRead + Send + Unpin),
+    ) -> Result<u64>;
+    async fn pull(
+        &self,
+        handle: &Handle,
+        path: &Path,
+        to: &mut (dyn AsyncWrite + Send + Unpin),
+    ) -> Result<u64>;
+}
+
+/// A program to run in a guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Exec {
+    /// Program and arguments; no shell.
+    pub argv: Vec<String>,
+    /// `NAME=value` pairs, added to the agent's environment.
+    pub env: Vec<String>,
+    pub stdin: Vec<u8>,
+    pub timeout: Duration,
+}
+
+/// The result of a program that ran in a guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ExecOutput {
+    /// 128 + signal when it was killed.
+    pub exit_code: i32,
+    pub stdout: Vec<u8>,
+    pub stderr: Vec<u8>,
+    /// The agent kept only part of the output.
+    pub truncated: bool,
+}
+
+/// The `snapshots` capability: point-in-time internal snapshots of all drives of a machine.
+#[async_trait]
+pub trait Snapshots: Send + Sync {
+    /// Takes a snapshot. `handle` is the live guest, or `None` if it is stopped. Idempotent by
+    /// `tag`.
+    async fn take(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()>;
+    async fn delete(&self, handle: Option<&Handle>, drives: &[Drive], tag: Uuid) -> Result<()>;
+    /// The guest must be stopped.
+    async fn restore(&self, drives: &[Drive], tag: Uuid) -> Result<()>;
+    /// The data allocated in the drives when the snapshot was taken, excluding backing images.
+    async fn size(&self, drives: &[Drive], tag: Uuid) -> Result<Bytes>;
+}
+
+/// The online resize capability, reported as `growth`.
+#[async_trait]
+pub trait OnlineResize: Send + Sync {
+    /// Grows the drive backed by `path` to at least `size` and returns its new size, or `None` if
+    /// the guest has no such drive. Idempotent.
+    async fn grow(&self, handle: &Handle, path: &Path, size: Bytes) -> Result<Option<Bytes>>;
+}
+
+/// The `hotplug` capability: adds and removes devices of a live guest. All methods are idempotent
+/// and identify drives by file path. A rejected change leaves the guest unchanged; `Unsupported`
+/// means that the change cannot take effect before the next start.
+#[async_trait]
+pub trait Hotplug: Send + Sync {
+    /// Attaches a drive and applies its I/O limits.
+    async fn attach(&self, handle: &Handle, drive: &Drive) -> Result<()>;
+
+    /// Detaches a drive and returns once its file is closed. If the guest does not release the
+    /// drive in time, it keeps running with the drive and may release it later.
+    async fn detach(&self, handle: &Handle, path: &Path) -> Result<()>;
+
+    /// Sets the I/O limits of a drive. Does nothing if the guest has no such drive.
+    async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()>;
+
+    /// Changes or ejects the medium in a CD-ROM drive.
+    async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()>;
+
+    /// Removes the port forwards `to_remove` and adds `to_add` on the NIC at index `nic`, which must be
+    /// on a `user` network. The change is atomic, unless one of the [`PRIVILEGED_PORTS`] is
+    /// rejected: then no forward is removed, and those on free ports have been added.
+    async fn change_forwards(
+        &self,
+        handle: &Handle,
+        nic: usize,
+        to_remove: &[Forward],
+        to_add: &[Forward],
+    ) -> Result<()>;
+}
+
+/// The metrics capability, reported as `figures`: resource usage of guests.
+#[async_trait]
+pub trait Metrics: Send + Sync {
+    /// Returns counters since the guest's process started, or `None` once it has exited. Returns
+    /// quickly: values that the hypervisor does not report in time are omitted.
+    async fn totals(&self, handle: &Handle) -> Result<Option<Counters>>;
+}
+
+/// The `affinity` capability: pins guest memory and CPUs to host resources. `ensure` applies the
+/// pinning before the guest runs.
+#[async_trait]
+pub trait Affinity: Send + Sync {
+    /// Sets the CPU affinity of a live guest's threads. Idempotent.
+    async fn set_affinity(&self, handle: &Handle, affinity: &CpuAffinity) -> Result<()>;
+
+    /// Returns the current CPU affinity of each vCPU of a live guest.
+    async fn vcpu_affinity(&self, handle: &Handle) -> Result<Vec<CpuSet>>;
+}
+
+/// The `bridges` capability: NICs on host bridges. `ensure` attaches them; a bridge may be removed
+/// and recreated while the guest runs. Only the NICs' own tap devices are changed on the host.
+#[async_trait]
+pub trait Bridges: Send + Sync {
+    /// Checks that NICs can be attached to this bridge now; the error gives the reason if not.
+    async fn check(&self, bridge: &str) -> Result<()>;
+
+    /// Returns the attachment state of each NIC of a live guest.
+    async fn nic_links(&self, handle: &Handle, nics: &[NicPort]) -> Result<Vec<NicLink>>;
+
+    /// Attaches the detached NICs of a live guest to their bridges. Idempotent.
+    async fn attach_nics(&self, handle: &Handle, nics: &[NicPort]) -> Result<()>;
+
+    /// Yields a hint to check again whenever a bridge appears or disappears.
+    fn changes(&self) -> BoxStream<'static, ()>;
+}
+
+/// Whether a NIC is attached to its bridge.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum NicLink {
+    /// Attached to its bridge, or not on a bridge network.
+    Attached,
+    /// Detached, although its bridge exists.
+    Detached,
+    /// Detached and cannot be attached; holds the reason as a sentence.
+    Unavailable(String),
+}
+
+/// Host ports that require root. They can be forwarded only when the guest's process starts.
+pub const PRIVILEGED_PORTS: std::ops::Range<u16> = 1..1024;

@@ -1,0 +1,125 @@
+//! The description of a machine: everything that a driver needs to start a guest.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+
+use novacron_model::CpuSet;
+use novacron_model::compute::vm::{Cpu, DiskBus, Firmware, NicModel, NumaPolicy, Preset, Protocol};
+use novacron_model::storage::volume::{DiskFormat, IoLimits};
+use novacron_model::units::Bytes;
+use uuid::Uuid;
+
+/// The fully resolved configuration of a guest. All paths are absolute.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Machine {
+    pub uid: Uuid,
+    /// Used only for the process title and the guest's DMI data.
+    pub name: String,
+    pub epoch: u64,
+    pub cpus: u32,
+    /// The guest's CPU model. The guest does not start unless the host provides exactly this model.
+    /// `None` exposes all features of the host CPU.
+    pub cpu: Option<Cpu>,
+    pub memory: Bytes,
+    /// The guest's NUMA nodes; their CPUs and memory add up to the machine's. If empty, the guest
+    /// sees one node and the host places its memory freely.
+    pub cells: Vec<GuestCell>,
+    /// CPU affinity. `None` allows all host CPUs.
+    pub affinity: Option<CpuAffinity>,
+    pub boot: Boot,
+    pub drives: Vec<Drive>,
+    pub cdroms: Vec<CdromDrive>,
+    /// Read-only `cidata` disk.
+    pub cidata: Option<PathBuf>,
+    pub nics: Vec<NicPort>,
+    pub preset: Preset,
+    /// Firmware settings persist for the life of the VM.
+    pub firmware: Firmware,
+    /// Whether the guest has a TPM. Its secrets persist for the life of the VM.
+    pub tpm: bool,
+    /// Start with the vCPUs paused.
+    pub paused: bool,
+    /// Wait for an incoming migration, and never resume automatically. Requires the `migration`
+    /// capability.
+    pub incoming: bool,
+}
+
+/// A NUMA node of a guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GuestCell {
+    pub cpus: u32,
+    pub memory: Bytes,
+    /// The host cells to allocate the memory from, according to `policy`.
+    pub from: Vec<u32>,
+    pub policy: NumaPolicy,
+}
+
+/// CPU affinity of a guest: the host CPUs that its threads may run on.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct CpuAffinity {
+    /// Host CPUs for each vCPU.
+    pub vcpus: Vec<CpuSet>,
+    /// Host CPUs for all other hypervisor threads (emulator threads).
+    pub emulator: CpuSet,
+}
+
+/// How a guest boots.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Boot {
+    /// The firmware boots the drives in their order.
+    Firmware,
+    Kernel {
+        kernel: PathBuf,
+        initrd: Option<PathBuf>,
+        /// Kernel command line.
+        cmdline: String,
+    },
+}
+
+/// A disk of a guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Drive {
+    /// Serial number in the guest, at most 20 bytes; unique in the machine.
+    pub serial: String,
+    pub bus: DiskBus,
+    /// Position in the boot order, from 1; unique among the machine's disks and CD-ROM drives.
+    pub boot_index: u32,
+    pub path: PathBuf,
+    /// Always passed to the hypervisor; formats are never probed.
+    pub format: DiskFormat,
+    /// The read-only backing image of a qcow2 overlay, with its format.
+    pub backing: Option<(PathBuf, DiskFormat)>,
+    /// Enforced from the start by drivers with the `hotplug` capability; ignored by others.
+    pub limits: IoLimits,
+}
+
+/// A CD-ROM drive of a guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CdromDrive {
+    /// Unique in the machine.
+    pub name: String,
+    /// A raw, read-only file; `None` for an empty drive.
+    pub medium: Option<PathBuf>,
+    pub boot_index: u32,
+}
+
+/// A network interface of a guest.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NicPort {
+    /// Six bytes, locally administered, derived from the VM's uid and the NIC's index.
+    pub mac: [u8; 6],
+    pub model: NicModel,
+    /// The host bridge that the NIC is attached to; `None` on a `user` network.
+    pub bridge: Option<String>,
+    /// Port forwards; only on a `user` network.
+    pub forwards: Vec<Forward>,
+}
+
+/// A port forward from the host to a guest on a `user` network.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Forward {
+    pub address: IpAddr,
+    pub host: u16,
+    pub guest: u16,
+    pub protocol: Protocol,
+}
