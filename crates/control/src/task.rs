@@ -29,16 +29,16 @@ pub(crate) use goal::Verdict;
 
 /// The uid of the open task for this object and action.
 pub fn open_for<K: Kind>(
-    at: &Snapshot,
+    state: &Snapshot,
     project: Uuid,
     object: &Object<K>,
     action: Action,
 ) -> Option<Uuid> {
-    let family = key::object::<K>(Some(project), object.name());
+    let task_key = key::object::<K>(Some(project), object.name());
     let prefix = format!("{}/", Task::KIND);
-    let waiting = at.indexed(index::WAITS_ON, &family, "");
+    let waiting = state.indexed(index::WAITS_ON, &task_key, "");
     let tasks = waiting.iter().filter(|waiting| waiting.as_str().starts_with(&prefix));
-    let mut tasks = tasks.filter_map(|task| object::by_key::<Task>(at, task.as_str()).ok()?);
+    let mut tasks = tasks.filter_map(|task| object::by_key::<Task>(state, task.as_str()).ok()?);
     let found =
         tasks.find(|task| task.spec.target.uid == object.meta.uid && task.spec.action == action);
     found.map(|task| task.meta.uid)
@@ -73,8 +73,8 @@ pub(crate) fn begin_watching<K: Kind>(
     let Watched { order, also } = watched;
     let generation = target.meta.generation;
     let spec = TaskSpec { action, target: target.reference(), generation, order, cancel: false };
-    let own = key::object::<K>(request.scope::<K>(), target.name());
-    create(request, txn, spec, std::iter::once(own).chain(also))
+    let target_key = key::object::<K>(request.scope::<K>(), target.name());
+    create(request, txn, spec, std::iter::once(target_key).chain(also))
 }
 
 /// Creates a task that is woken by changes to the `watched` objects.
@@ -84,11 +84,11 @@ pub(crate) fn create(
     spec: TaskSpec,
     watched: impl Iterator<Item = String>,
 ) -> Result<Uuid> {
-    let home = request.home()?;
+    let project = request.home()?;
     let uid = (request.fresh_uid)();
     let meta = Meta {
         name: uid.to_string(),
-        project: Some(home.name),
+        project: Some(project.name),
         uid,
         owner: request.actor.to_owned(),
         revision: 0,
@@ -98,19 +98,19 @@ pub(crate) fn create(
         labels: std::collections::BTreeMap::new(),
         annotations: std::collections::BTreeMap::new(),
     };
-    let about = vec![row(index::TARGET, &spec.target.uid)];
+    let target_rows = vec![row(index::TARGET, &spec.target.uid)];
     let task = Object::<Task> { meta, spec, status: TaskStatus::default() };
-    object::create(txn, Some(home.uid), &task, about)?;
-    let family = key::object::<Task>(Some(home.uid), task.name());
+    object::create(txn, Some(project.uid), &task, target_rows)?;
+    let task_key = key::object::<Task>(Some(project.uid), task.name());
     let mut rows = vec![row(index::TASK, OPEN)];
-    rows.extend(watched.map(|family| row(index::WAITS_ON, &family)));
-    object::put_section(txn, request.at, &family, OPEN, &true, rows)?;
+    rows.extend(watched.map(|task_key| row(index::WAITS_ON, &task_key)));
+    object::put_section(txn, request.at, &task_key, OPEN, &true, rows)?;
     Ok(uid)
 }
 
 /// Handles a repeated request: returns the open task with nothing to commit, or creates a task if
 /// none is open.
-pub(crate) fn again<K: Kind>(
+pub(crate) fn find_or_begin<K: Kind>(
     request: &mut Request<'_>,
     target: &Object<K>,
     action: Action,
@@ -146,29 +146,31 @@ impl Resource for Task {
             let message = format!("task {} is still running", old.name());
             return Err(Error::conflict(message).hint("cancel it, or wait for it to finish"));
         }
-        let home = request.home()?;
+        let project = request.home()?;
         let mut txn = Txn { frees: true, ..Txn::new() };
-        object::remove(&mut txn, request.at, Some(home.uid), old);
-        txn.counters.push(prune::count(home.uid, -1));
+        object::remove(&mut txn, request.at, Some(project.uid), old);
+        txn.counters.push(prune::count(project.uid, -1));
         Ok(Admitted::done(txn))
     }
 }
 
 /// Ends a task whose goal is reached or unreachable. A project's oldest task also prunes old tasks.
-pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
+pub(crate) fn plan(state: &Snapshot, task_key: &str, now: Time) -> Result<Plan> {
     // Prune before decoding, so that a task that this version cannot decode does not block it.
-    if let Some(txn) = prune::plan(at, family, now) {
+    if let Some(txn) = prune::plan(state, task_key, now) {
         return Ok(Plan::commit(txn));
     }
-    let Some(mut task) = object::by_key::<Task>(at, family)? else { return Ok(Plan::default()) };
+    let Some(mut task) = object::by_key::<Task>(state, task_key)? else {
+        return Ok(Plan::default());
+    };
     if task.status.outcome.is_some() {
         return Ok(Plan::default());
     }
     if task.spec.action == Action::Balance {
-        return balance::plan(at, family, &task, now);
+        return balance::plan(state, task_key, &task, now);
     }
-    let home = ProjectRef::of(at, &task)?;
-    let outcome = match goal::evaluate(at, &home, &task, now)? {
+    let project = ProjectRef::of(state, &task)?;
+    let outcome = match goal::evaluate(state, &project, &task, now)? {
         Verdict::Wait => return Ok(Plan::default()),
         Verdict::Done => Outcome { state: TaskState::Succeeded, finished: now, error: None },
         Verdict::Failed(error) => {
@@ -177,31 +179,31 @@ pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
         Verdict::Cancelled(error) => Outcome { state: TaskState::Cancelled, finished: now, error },
     };
     if task.spec.action == Action::Drain {
-        task.status.log = maintenance::log(at, &task.spec.target.name, now);
+        task.status.log = maintenance::log(state, &task.spec.target.name, now);
     }
-    let mut txn = end(at, &home, family, &task, &outcome)?;
+    let mut txn = end(state, &project, task_key, &task, &outcome)?;
     if outcome.state == TaskState::Failed {
-        cleanup::clear(at, &home, &task, now, &mut txn)?;
+        cleanup::clear(state, &project, &task, now, &mut txn)?;
     }
     if task.spec.action == Action::Drain {
-        object::put_section(&mut txn, at, family, "log", &task.status.log, Vec::new())?;
+        object::put_section(&mut txn, state, task_key, "log", &task.status.log, Vec::new())?;
     }
     Ok(Plan::commit(txn))
 }
 
 /// Ends a task and appends it to the history. `task` must be final except for its outcome.
 pub(crate) fn end(
-    at: &Snapshot,
-    home: &ProjectRef,
-    family: &str,
+    state: &Snapshot,
+    project: &ProjectRef,
+    task_key: &str,
     task: &Object<Task>,
     outcome: &Outcome,
 ) -> Result<Txn> {
-    let open = Key::from(key::section(family, OPEN));
+    let open = Key::from(key::section(task_key, OPEN));
     let mut txn = Txn::new().require(Precondition::Present(open.clone())).delete(open);
     txn.frees = task.spec.action == Action::Delete;
-    object::put_section(&mut txn, at, family, "outcome", outcome, Vec::new())?;
-    txn.counters.push(prune::count(home.uid, 1));
+    object::put_section(&mut txn, state, task_key, "outcome", outcome, Vec::new())?;
+    txn.counters.push(prune::count(project.uid, 1));
     let mut ended = task.clone();
     ended.status.outcome = Some(outcome.clone());
     Task::summarize(&task.meta, &task.spec, &mut ended.status);
@@ -223,34 +225,34 @@ pub(crate) fn end(
 }
 
 /// Ends a migration's task. Only the migration planner knows the outcome.
-pub(crate) fn conclude(
-    at: &Snapshot,
-    home: &ProjectRef,
+pub(crate) fn end_migration(
+    state: &Snapshot,
+    project: &ProjectRef,
     task: Uuid,
     outcome: &Outcome,
     migrated: &Migrated,
 ) -> Result<Txn> {
-    let family = key::object::<Task>(Some(home.uid), &task.to_string());
-    let task = object::by_key::<Task>(at, &family)?;
+    let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
+    let task = object::by_key::<Task>(state, &task_key)?;
     let Some(mut task) = task.filter(|task| task.status.outcome.is_none()) else {
         return Ok(Txn::new());
     };
     task.status.migration = Some(migrated.clone());
-    let mut txn = end(at, home, &family, &task, outcome)?;
-    note_migration(&mut txn, at, home, task.meta.uid, migrated)?;
+    let mut txn = end(state, project, &task_key, &task, outcome)?;
+    note_migration(&mut txn, state, project, task.meta.uid, migrated)?;
     Ok(txn)
 }
 
 /// Records the details of a migration in its task.
 pub(crate) fn note_migration(
     txn: &mut Txn,
-    at: &Snapshot,
-    home: &ProjectRef,
+    state: &Snapshot,
+    project: &ProjectRef,
     task: Uuid,
     migrated: &Migrated,
 ) -> Result<()> {
-    let family = key::object::<Task>(Some(home.uid), &task.to_string());
-    object::put_section(txn, at, &family, "migration", migrated, Vec::new())
+    let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
+    object::put_section(txn, state, &task_key, "migration", migrated, Vec::new())
 }
 
 /// The name of the counter of a project's retained finished tasks.

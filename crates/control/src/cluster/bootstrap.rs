@@ -16,35 +16,35 @@ use crate::tenancy::quota;
 
 /// Creates the missing built-in objects. Call it on every start; the transaction is empty if all of
 /// them exist.
-pub fn bootstrap(at: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
+pub fn bootstrap(state: &Snapshot, now: Time, fresh_uid: &mut dyn FnMut() -> Uuid) -> Result<Txn> {
     let mut txn = Txn::new();
-    let home = match object::get::<Project>(at, None, project::DEFAULT)? {
+    let project_uid = match object::get::<Project>(state, None, project::DEFAULT)? {
         Some(project) => project.meta.uid,
-        None => add::<Project>(&mut txn, now, fresh_uid, project::DEFAULT, None)?,
+        None => create_default::<Project>(&mut txn, now, fresh_uid, project::DEFAULT, None)?,
     };
-    if object::get::<Organization>(at, None, organization::DEFAULT)?.is_none() {
-        add::<Organization>(&mut txn, now, fresh_uid, organization::DEFAULT, None)?;
+    if object::get::<Organization>(state, None, organization::DEFAULT)?.is_none() {
+        create_default::<Organization>(&mut txn, now, fresh_uid, organization::DEFAULT, None)?;
     }
-    for (name, description) in role::FIXED {
-        if object::get::<Role>(at, None, name)?.is_none() {
+    for (name, description) in role::BUILT_IN {
+        if object::get::<Role>(state, None, name)?.is_none() {
             let spec = RoleSpec { description: description.to_owned(), permissions: Vec::new() };
-            let meta = meta(now, fresh_uid(), name, None);
+            let meta = new_meta(now, fresh_uid(), name, None);
             let role = Object::<Role> { meta, spec, status: RoleStatus::default() };
             object::create(&mut txn, None, &role, Vec::new())?;
         }
     }
-    if object::get::<Pool>(at, None, pool::DEFAULT)?.is_none() {
-        add::<Pool>(&mut txn, now, fresh_uid, pool::DEFAULT, None)?;
+    if object::get::<Pool>(state, None, pool::DEFAULT)?.is_none() {
+        create_default::<Pool>(&mut txn, now, fresh_uid, pool::DEFAULT, None)?;
     }
-    if object::get::<Network>(at, Some(home), network::DEFAULT)?.is_none() {
-        let project = Some((home, ProjectName::new(project::DEFAULT)?));
-        add::<Network>(&mut txn, now, fresh_uid, network::DEFAULT, project)?;
+    if object::get::<Network>(state, Some(project_uid), network::DEFAULT)?.is_none() {
+        let project = Some((project_uid, ProjectName::new(project::DEFAULT)?));
+        create_default::<Network>(&mut txn, now, fresh_uid, network::DEFAULT, project)?;
     }
-    quota::charge(at, &mut txn, now)?;
+    quota::charge(state, &mut txn, now)?;
     Ok(txn)
 }
 
-fn add<K: Kind>(
+fn create_default<K: Kind>(
     txn: &mut Txn,
     now: Time,
     fresh_uid: &mut dyn FnMut() -> Uuid,
@@ -56,13 +56,13 @@ where
 {
     let uid = fresh_uid();
     let (scope, project) = project.unzip();
-    let meta = meta(now, uid, name, project);
+    let meta = new_meta(now, uid, name, project);
     let object = Object::<K> { meta, spec: K::Spec::default(), status: K::Status::default() };
     object::create(txn, scope, &object, Vec::new())?;
     Ok(uid)
 }
 
-fn meta(now: Time, uid: Uuid, name: &str, project: Option<ProjectName>) -> Meta {
+fn new_meta(now: Time, uid: Uuid, name: &str, project: Option<ProjectName>) -> Meta {
     Meta {
         name: name.to_owned(),
         project,

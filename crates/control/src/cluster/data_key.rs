@@ -33,8 +33,8 @@ struct Current {
 }
 
 /// The key that encrypts secrets and authenticates sessions in this state.
-pub fn current(at: &Snapshot, keys: &Keyring) -> Result<DataKey> {
-    let id = at.read::<Current>(CURRENT)?.map(|current| current.id);
+pub fn current(state: &Snapshot, keys: &Keyring) -> Result<DataKey> {
+    let id = state.read::<Current>(CURRENT)?.map(|current| current.id);
     keys.find(id.as_deref()).ok_or_else(|| {
         Error::unavailable("this node does not have the cluster's current data key").hint(
             "copy `data.key` from the data directory of another voter, then restart this node",
@@ -44,28 +44,35 @@ pub fn current(at: &Snapshot, keys: &Keyring) -> Result<DataKey> {
 
 /// If the transaction writes secrets, requires that the current key is unchanged. Otherwise a
 /// secret under the old key could be committed after the re-encryption.
-pub fn keep_current(at: &Snapshot, txn: &mut Txn) {
+pub fn require_current_key(state: &Snapshot, txn: &mut Txn) {
     if txn.puts.iter().any(|put| put.value.get().contains(SEALED)) {
-        require_unchanged_record(txn, at, CURRENT);
+        require_unchanged_record(txn, state, CURRENT);
     }
 }
 
 /// The members that have data keys.
-pub fn holders(at: &Snapshot) -> Vec<Object<Member>> {
-    object::list::<Member>(at, None).into_iter().filter(|member| member.spec.replica).collect()
+pub fn key_holders(state: &Snapshot) -> Vec<Object<Member>> {
+    object::list::<Member>(state, None).into_iter().filter(|member| member.spec.replica).collect()
 }
 
-/// Makes `key` the current key; `told` are the members that have received it. Ends all sessions,
-/// because the old key authenticated them.
-pub fn switch(request: &Request<'_>, key: &DataKey, told: &[Object<Member>]) -> Result<Admitted> {
-    let lacks = |holder: &Object<Member>| told.iter().all(|it| it.meta.uid != holder.meta.uid);
-    if let Some(late) = holders(request.at).into_iter().find(lacks) {
-        let message =
-            format!("node \"{}\" joined during the rotation; the key was not changed", late.name());
+/// Makes `key` the current key; `recipients` are the members that have received it. Ends all
+/// sessions, because the old key authenticated them.
+pub fn switch(
+    request: &Request<'_>,
+    key: &DataKey,
+    recipients: &[Object<Member>],
+) -> Result<Admitted> {
+    let lacks_key =
+        |member: &Object<Member>| recipients.iter().all(|it| it.meta.uid != member.meta.uid);
+    if let Some(missed) = key_holders(request.at).into_iter().find(lacks_key) {
+        let message = format!(
+            "node \"{}\" joined during the rotation; the key was not changed",
+            missed.name()
+        );
         return Err(Error::conflict(message).hint("try again"));
     }
     let mut txn = Txn::new();
-    numbers::unchanged(&mut txn, request.at);
+    numbers::require_unchanged_membership(&mut txn, request.at);
     txn.puts.push(Put::json(Key::new(CURRENT), &Current { id: key.id(), since: request.now })?);
     let tokens = object::list::<Token>(request.at, None);
     for session in tokens.iter().filter(|token| token.spec.purpose == TokenPurpose::Session) {
@@ -86,14 +93,14 @@ pub fn reseal(
 ) -> Result<(Admitted, Option<Key>)> {
     let key = current(request.at, keys)?;
     let (mut txn, mut bytes) = (Txn::new(), 0);
-    for (record, mut document) in with_secrets(request.at, from.as_str()) {
+    for (record, mut document) in records_with_secrets(request.at, from.as_str()) {
         if bytes >= BATCH_BYTES {
             return Ok((Admitted::done(txn), Some(record.key.clone())));
         }
         let mut changed = false;
-        for (place, secret) in secrets(&mut document) {
+        for (value, secret) in secrets(&mut document) {
             if let (Err(_), Ok(plain)) = (key.open(&secret), keys.open(&secret)) {
-                *place = serde_json::json!((request.seal)(&Secret::Plain(plain))?);
+                *value = serde_json::json!((request.seal)(&Secret::Plain(plain))?);
                 changed = true;
             }
         }
@@ -107,11 +114,11 @@ pub fn reseal(
     Ok((Admitted::done(txn), None))
 }
 
-pub fn status(at: &Snapshot, keys: &Keyring) -> Result<KeyStatus> {
-    let key = current(at, keys)?;
-    let since = at.read::<Current>(CURRENT)?.map(|current| current.since);
+pub fn status(state: &Snapshot, keys: &Keyring) -> Result<KeyStatus> {
+    let key = current(state, keys)?;
+    let since = state.read::<Current>(CURRENT)?.map(|current| current.since);
     let mut status = KeyStatus { id: key.id(), since, secrets: 0, stale: 0 };
-    for (_, mut document) in with_secrets(at, "") {
+    for (_, mut document) in records_with_secrets(state, "") {
         // A value that no key decrypts is not a secret (a label named `sealed`, for example).
         for (_, secret) in secrets(&mut document).iter().filter(|(_, it)| keys.open(it).is_ok()) {
             status.secrets += 1;
@@ -122,15 +129,18 @@ pub fn status(at: &Snapshot, keys: &Keyring) -> Result<KeyStatus> {
 }
 
 /// Records of any kind that may contain a secret.
-fn with_secrets<'a>(at: &'a Snapshot, from: &'a str) -> impl Iterator<Item = (&'a Record, Value)> {
-    let likely = at.scan("", from).filter(|record| record.value.get().contains(SEALED));
-    likely.filter_map(|record| Some((record, serde_json::from_str(record.value.get()).ok()?)))
+fn records_with_secrets<'a>(
+    state: &'a Snapshot,
+    from: &'a str,
+) -> impl Iterator<Item = (&'a Record, Value)> {
+    let candidates = state.scan("", from).filter(|record| record.value.get().contains(SEALED));
+    candidates.filter_map(|record| Some((record, serde_json::from_str(record.value.get()).ok()?)))
 }
 
 /// The encrypted secrets in a document, each with a reference to its JSON value.
 fn secrets(document: &mut Value) -> Vec<(&mut Value, Secret)> {
-    let alone = document.as_object().is_some_and(|fields| fields.len() == 1);
-    if let Some(sealed) = document["sealed"].as_str().filter(|_| alone).map(str::to_owned) {
+    let has_one_field = document.as_object().is_some_and(|fields| fields.len() == 1);
+    if let Some(sealed) = document["sealed"].as_str().filter(|_| has_one_field).map(str::to_owned) {
         return vec![(document, Secret::Sealed { sealed })];
     }
     match document {

@@ -29,15 +29,15 @@ pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted>
         return Ok(Admitted::done(Txn::new()));
     }
     let health = node.status.health.as_ref().filter(|health| health.state == NodeState::Lost);
-    let health = health.ok_or_else(|| refused(node))?;
-    let (name, family) = (node.name(), key::object::<Node>(None, node.name()));
-    let mut txn = Txn::new().require(Precondition::Present(Key::new(&family)));
-    while_lost(&mut txn, request.at, name);
-    require_unchanged_record(&mut txn, request.at, &key::section(&family, FENCE));
+    let health = health.ok_or_else(|| not_lost_error(node))?;
+    let (name, object_key) = (node.name(), key::object::<Node>(None, node.name()));
+    let mut txn = Txn::new().require(Precondition::Present(Key::new(&object_key)));
+    require_still_lost(&mut txn, request.at, name);
+    require_unchanged_record(&mut txn, request.at, &key::section(&object_key, FENCE));
     let fence = Fence { since: request.now, loss: health.losses };
-    object::put_section(&mut txn, request.at, &family, FENCE, &fence, Vec::new())?;
+    object::put_section(&mut txn, request.at, &object_key, FENCE, &fence, Vec::new())?;
     // After a cluster recovery, VMs no longer need to wait for this node to report.
-    member::await_no_more(&mut txn, request.at, name);
+    member::stop_awaiting(&mut txn, request.at, name);
     let text =
         format!("node \"{name}\" is fenced: {} confirmed that its machine is off", request.actor);
     let (level, kind, object) = (Level::Warning, "node.fenced", Some(node.reference()));
@@ -49,7 +49,7 @@ pub fn fence(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted>
     Ok(Admitted::done(txn))
 }
 
-fn refused(node: &Object<Node>) -> Error {
+fn not_lost_error(node: &Object<Node>) -> Error {
     let name = node.name();
     let health = node.status.health.as_ref().map_or(NodeState::Ready, |health| health.state);
     match health {
@@ -67,12 +67,12 @@ fn refused(node: &Object<Node>) -> Error {
 }
 
 /// Whether the node is fenced, so that nothing runs on it.
-pub(crate) fn is_off(at: &Snapshot, node: &Name) -> bool {
-    let node = object::get::<Node>(at, None, node.as_str()).ok().flatten();
+pub(crate) fn is_fenced(state: &Snapshot, node: &Name) -> bool {
+    let node = object::get::<Node>(state, None, node.as_str()).ok().flatten();
     node.is_some_and(|node| node.status.is_off())
 }
 
 /// Adds the precondition that the node's health record is unchanged.
-pub(crate) fn while_lost(txn: &mut Txn, at: &Snapshot, node: &str) {
-    require_unchanged_record(txn, at, &key::section(&key::object::<Node>(None, node), HEALTH));
+pub(crate) fn require_still_lost(txn: &mut Txn, state: &Snapshot, node: &str) {
+    require_unchanged_record(txn, state, &key::section(&key::object::<Node>(None, node), HEALTH));
 }

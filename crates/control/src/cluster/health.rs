@@ -12,10 +12,10 @@
 //! Before its daemon restarts, a node announces a planned absence (`node#absence`). It is not
 //! declared lost until that period has also expired.
 //!
-//! Each leader starts with an empty [`LeaseTable`] and writes a *tenure* record. Every health change
-//! requires that record, so changes from a deposed leader are rejected. No node is declared lost
-//! until a full lease period has passed under the new leader, because the previous one may have
-//! granted leases until the end.
+//! Each leader starts with an empty [`LeaseTable`] and writes a *tenure* record. Every health
+//! change requires that record, so changes from a deposed leader are rejected. No node is declared
+//! lost until a full lease period has passed under the new leader, because the previous one may
+//! have granted leases until the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,26 +49,26 @@ pub fn begin(leader: &str, now: Time) -> Result<Txn> {
 }
 
 /// Whether the tenure that began with this revision is the newest.
-pub fn is_current(at: &Snapshot, tenure: Revision) -> bool {
-    at.get(TENURE).is_some_and(|record| record.revision == tenure)
+pub fn is_current(state: &Snapshot, tenure: Revision) -> bool {
+    state.get(TENURE).is_some_and(|record| record.revision == tenure)
 }
 
 /// One leader's in-memory lease state for all nodes. Times use its monotonic clock.
 #[derive(Debug)]
 pub struct LeaseTable {
     tenure: Revision,
-    begun: Duration,
+    started: Duration,
     nodes: BTreeMap<String, NodeLease>,
 }
 
 #[derive(Debug, Default)]
 struct NodeLease {
     /// When the node last requested a renewal.
-    last: Option<Duration>,
+    last_renewal: Option<Duration>,
     /// The revision of the node's absence record, and when it was first seen.
     absent: Option<(Revision, Duration)>,
     /// The node was declared lost; that may not be committed yet.
-    condemned: bool,
+    declared_lost: bool,
 }
 
 /// A change of one node's health state, ready to commit.
@@ -82,7 +82,7 @@ pub struct HealthChange {
 impl LeaseTable {
     /// Creates the lease state for the tenure that began at this revision.
     pub fn new(tenure: Revision, now: Duration) -> Self {
-        Self { tenure, begun: now, nodes: BTreeMap::new() }
+        Self { tenure, started: now, nodes: BTreeMap::new() }
     }
 
     pub fn tenure(&self) -> Revision {
@@ -92,121 +92,148 @@ impl LeaseTable {
     /// Handles a lease renewal. Call it only after a quorum has confirmed leadership since the
     /// request arrived. Returns the number that the lease is granted under (the node's loss count),
     /// or `None` if the store must first record the node as ready.
-    pub fn ask(&mut self, at: &Snapshot, node: &str, now: Duration) -> Option<u64> {
-        let heard = self.nodes.entry(node.to_owned()).or_default();
-        heard.last = Some(now);
-        let family = key::object::<Node>(None, node);
-        at.get(&family)?;
-        let health: Option<Health> = object::section(at, &family, HEALTH).ok()?;
+    pub fn renew_lease(&mut self, state: &Snapshot, node: &str, now: Duration) -> Option<u64> {
+        let lease = self.nodes.entry(node.to_owned()).or_default();
+        lease.last_renewal = Some(now);
+        let node_key = key::object::<Node>(None, node);
+        state.get(&node_key)?;
+        let health: Option<Health> = object::section(state, &node_key, HEALTH).ok()?;
         let lost = health.as_ref().is_some_and(|health| health.state == NodeState::Lost);
-        (!lost && !heard.condemned).then(|| health.map_or(0, |health| health.losses))
+        (!lost && !lease.declared_lost).then(|| health.map_or(0, |health| health.losses))
     }
 
-    /// Returns the health changes that are due. `own` is the leader's node, which is always ready.
-    pub fn judge(
+    /// Returns the health changes that are due. `leader` is the leader's node, which is always
+    /// ready.
+    pub fn evaluate_health(
         &mut self,
-        at: &Snapshot,
-        own: &str,
+        state: &Snapshot,
+        leader: &str,
         now: Duration,
         time: Time,
     ) -> Vec<HealthChange> {
         let prefix = key::prefix::<Node>(None);
-        let records: Vec<&Record> = at.scan(&prefix, &prefix).collect();
+        let records: Vec<&Record> = state.scan(&prefix, &prefix).collect();
         let nodes: Vec<Object<Node>> = records
             .chunk_by(|one, next| one.key.object_key() == next.key.object_key())
-            .filter(|family| {
-                !self.is_healthy(at, &family[0].key.object_key()[prefix.len()..], family, now)
+            .filter(|node_records| {
+                !self.is_healthy(
+                    state,
+                    &node_records[0].key.object_key()[prefix.len()..],
+                    node_records,
+                    now,
+                )
             })
-            .filter_map(|family| object::assemble(family).ok()?)
+            .filter_map(|node_records| object::assemble(node_records).ok()?)
             .collect();
         let reported = nodes.iter().filter(|node| node.status.report.is_some());
-        reported.filter_map(|node| self.verdict(at, node, own, now, time)).collect()
+        reported.filter_map(|node| self.health_change(state, node, leader, now, time)).collect()
     }
 
     /// Fast path: whether a member is ready and has renewed recently. Nearly all nodes are, and
     /// their reports need not be decoded.
-    fn is_healthy(&self, at: &Snapshot, node: &str, family: &[&Record], now: Duration) -> bool {
-        let last =
-            self.nodes.get(node).filter(|heard| !heard.condemned).and_then(|heard| heard.last);
-        let is_calm = |record: &&Record| match record.key.section() {
+    fn is_healthy(
+        &self,
+        state: &Snapshot,
+        node: &str,
+        node_records: &[&Record],
+        now: Duration,
+    ) -> bool {
+        let last_renewal = self
+            .nodes
+            .get(node)
+            .filter(|lease| !lease.declared_lost)
+            .and_then(|lease| lease.last_renewal);
+        let is_ready = |record: &&Record| match record.key.section() {
             Some(HEALTH) => serde_json::from_str::<Health>(record.value.get())
                 .is_ok_and(|health| health.state == NodeState::Ready),
             section => section != Some(ABSENCE),
         };
-        last.is_some_and(|last| now.saturating_sub(last) < SUSPECT_AFTER)
-            && family.iter().all(is_calm)
-            && at.get(&key::object::<Member>(None, node)).is_some()
+        last_renewal.is_some_and(|last_renewal| now.saturating_sub(last_renewal) < SUSPECT_AFTER)
+            && node_records.iter().all(is_ready)
+            && state.get(&key::object::<Member>(None, node)).is_some()
     }
 
-    fn verdict(
+    fn health_change(
         &mut self,
-        at: &Snapshot,
+        state: &Snapshot,
         node: &Object<Node>,
-        own: &str,
+        leader: &str,
         now: Duration,
         time: Time,
     ) -> Option<HealthChange> {
         let before = node.status.health.clone();
-        let was = before.as_ref().map_or(NodeState::Ready, |health| health.state);
-        let state = if node.name() == own {
+        let previous = before.as_ref().map_or(NodeState::Ready, |health| health.state);
+        let node_state = if node.name() == leader {
             NodeState::Ready
-        } else if object::get::<Member>(at, None, node.name()).ok()?.is_some() {
-            let deadline = self.deadline(at, node, now);
-            self.state(node.name(), was, now, deadline)
+        } else if object::get::<Member>(state, None, node.name()).ok()?.is_some() {
+            let deadline = self.deadline(state, node, now);
+            self.next_state(node.name(), previous, now, deadline)
         } else if node.status.report.as_ref().is_some_and(|report| report.simulated) {
             return None;
         } else {
             // The node comes from a restored backup of another cluster; its state is unknown.
             NodeState::Unknown
         };
-        let heard = self.nodes.entry(node.name().to_owned()).or_default();
+        let lease = self.nodes.entry(node.name().to_owned()).or_default();
         // Write `ready` again if a transaction that declares the node lost may still be in flight.
-        if state == was && !(heard.condemned && state == NodeState::Ready) {
+        if node_state == previous && !(lease.declared_lost && node_state == NodeState::Ready) {
             return None;
         }
-        heard.condemned |= state == NodeState::Lost;
+        lease.declared_lost |= node_state == NodeState::Lost;
         let losses = before.map_or(0, |health| health.losses);
-        let losses = losses + u64::from(state == NodeState::Lost);
-        let health = Health { state, since: time, losses };
-        let txn = self.txn(at, node, &health, time).inspect_err(|error| {
+        let losses = losses + u64::from(node_state == NodeState::Lost);
+        let health = Health { state: node_state, since: time, losses };
+        let txn = self.health_txn(state, node, &health, time).inspect_err(|error| {
             tracing::warn!(%error, node = node.name(), "cannot update node health");
         });
-        Some(HealthChange { node: node.name().to_owned(), state, txn: txn.ok()? })
+        Some(HealthChange { node: node.name().to_owned(), state: node_state, txn: txn.ok()? })
     }
 
     /// The time at which the node is declared lost if it does not renew.
-    fn deadline(&mut self, at: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
-        let record = at.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
-        let heard = self.nodes.entry(node.name().to_owned()).or_default();
-        let deadline = heard.last.unwrap_or(self.begun) + with_clock_drift(LEASE);
+    fn deadline(&mut self, state: &Snapshot, node: &Object<Node>, now: Duration) -> Duration {
+        let record = state.get(&key::section(&key::object::<Node>(None, node.name()), ABSENCE));
+        let lease = self.nodes.entry(node.name().to_owned()).or_default();
+        let deadline = lease.last_renewal.unwrap_or(self.started) + with_clock_drift(LEASE);
         let Some((absence, record)) = node.status.absence.zip(record) else { return deadline };
-        let known = heard.absent.filter(|(revision, _)| *revision == record.revision);
-        let (_, since) = *heard.absent.insert(known.unwrap_or((record.revision, now)));
+        let known = lease.absent.filter(|(revision, _)| *revision == record.revision);
+        let (_, since) = *lease.absent.insert(known.unwrap_or((record.revision, now)));
         deadline.max(since + with_clock_drift(Duration::from_secs(absence.seconds.0)))
     }
 
-    fn state(&self, node: &str, was: NodeState, now: Duration, deadline: Duration) -> NodeState {
-        let last = self.nodes.get(node).and_then(|heard| heard.last);
-        let silence = now.saturating_sub(last.unwrap_or(self.begun));
-        match was {
-            _ if last.is_some() && silence < SUSPECT_AFTER => NodeState::Ready,
+    fn next_state(
+        &self,
+        node: &str,
+        previous: NodeState,
+        now: Duration,
+        deadline: Duration,
+    ) -> NodeState {
+        let last_renewal = self.nodes.get(node).and_then(|lease| lease.last_renewal);
+        let silence = now.saturating_sub(last_renewal.unwrap_or(self.started));
+        match previous {
+            _ if last_renewal.is_some() && silence < SUSPECT_AFTER => NodeState::Ready,
             _ if now >= deadline => NodeState::Lost,
             NodeState::Ready if silence >= SUSPECT_AFTER => NodeState::Suspect,
-            was => was,
+            previous => previous,
         }
     }
 
-    fn txn(&self, at: &Snapshot, node: &Object<Node>, health: &Health, now: Time) -> Result<Txn> {
-        let family = key::object::<Node>(None, node.name());
+    fn health_txn(
+        &self,
+        state: &Snapshot,
+        node: &Object<Node>,
+        health: &Health,
+        now: Time,
+    ) -> Result<Txn> {
+        let node_key = key::object::<Node>(None, node.name());
         let mut txn = Txn::new()
             .require(Precondition::At(Key::new(TENURE), self.tenure))
-            .require(Precondition::Present(Key::new(&family)));
+            .require(Precondition::Present(Key::new(&node_key)));
         for section in [HEALTH, ABSENCE] {
-            require_unchanged_record(&mut txn, at, &key::section(&family, section));
+            require_unchanged_record(&mut txn, state, &key::section(&node_key, section));
         }
         let lost = (health.state == NodeState::Lost).then(|| row(index::LOST, OPEN));
         let rows = lost.into_iter().collect();
-        object::put_section(&mut txn, at, &family, HEALTH, health, rows)?;
+        object::put_section(&mut txn, state, &node_key, HEALTH, health, rows)?;
         let name = node.name();
         let (level, kind, text) = match health.state {
             NodeState::Ready | NodeState::Fenced | NodeState::Maintenance => {
@@ -230,11 +257,11 @@ impl LeaseTable {
     }
 
     /// Notes that a health change was committed, so earlier in-flight changes can no longer commit.
-    pub fn stored(&mut self, verdict: &HealthChange) {
-        if verdict.state == NodeState::Ready
-            && let Some(heard) = self.nodes.get_mut(&verdict.node)
+    pub fn mark_committed(&mut self, change: &HealthChange) {
+        if change.state == NodeState::Ready
+            && let Some(lease) = self.nodes.get_mut(&change.node)
         {
-            heard.condemned = false;
+            lease.declared_lost = false;
         }
     }
 }

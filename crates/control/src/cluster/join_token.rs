@@ -1,5 +1,5 @@
-//! Issues and expires join tokens; [`crate::cluster::member::join`] consumes them. Only the hash of a
-//! token's secret reaches this crate.
+//! Issues and expires join tokens; [`crate::cluster::member::join`] consumes them. Only the hash of
+//! a token's secret reaches this crate.
 
 use novacron_model::cluster::join_token::{JOIN_HASH_INDEX, JoinTokenSpec, JoinTokenStatus};
 use novacron_model::request::Draft;
@@ -43,19 +43,19 @@ pub fn issue(
 }
 
 /// The join token of a secret with this hex SHA-256, used or not, if it has not expired.
-pub fn find(at: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<JoinToken>> {
-    let found = object::indexed::<JoinToken>(at, JOIN_HASH_INDEX, secret_hash);
+pub fn find(state: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<JoinToken>> {
+    let found = object::indexed::<JoinToken>(state, JOIN_HASH_INDEX, secret_hash);
     found.into_iter().next().filter(|token| token.spec.expires.is_some_and(|until| until > now))
 }
 
 /// Removes a join token when it expires. A used token stays until then, because a node may retry
 /// its join.
-pub(crate) fn plan(at: &Snapshot, token: &Object<JoinToken>, now: Time) -> Plan {
+pub(crate) fn plan(state: &Snapshot, token: &Object<JoinToken>, now: Time) -> Plan {
     if let Some(expires) = token.spec.expires.filter(|expires| *expires > now) {
         return Plan::wake(expires);
     }
     let mut txn = Txn::new().freeing();
-    object::remove(&mut txn, at, None, token);
+    object::remove(&mut txn, state, None, token);
     Plan::commit(txn)
 }
 
@@ -71,10 +71,10 @@ fn check_uses(state: &Snapshot, uses: Option<u32>) -> Result<()> {
     }
 }
 
-fn check_expiry(now: Time, asked: Option<Time>) -> Result<Time> {
-    let Some(expires) = asked else { return Ok(now.plus(LIFETIME)) };
-    let left = Seconds(expires.since(now) / 1000 + SLACK.0);
-    if left < LIFETIME_MIN || expires > now.plus(LIFETIME_MAX).plus(SLACK) {
+fn check_expiry(now: Time, requested: Option<Time>) -> Result<Time> {
+    let Some(expires) = requested else { return Ok(now.plus(LIFETIME)) };
+    let remaining = Seconds(expires.since(now) / 1000 + SLACK.0);
+    if remaining < LIFETIME_MIN || expires > now.plus(LIFETIME_MAX).plus(SLACK) {
         let message = "a join token is valid for between a minute and seven days";
         return Err(Error::invalid("spec.expires", message));
     }

@@ -7,8 +7,9 @@
 //!
 //! The desired state is a status section of the node. The planner takes one step per
 //! reconciliation. It makes the same requests as a user would, such as a migration, in one
-//! transaction with a record of the VM's original node ([`Away`](novacron_model::compute::vm::Away)). After
-//! a crash at any point, the next reconciliation resumes from the stored state.
+//! transaction with a record of the VM's original node
+//! ([`Away`](novacron_model::compute::vm::Away)). After a crash at any point, the next
+//! reconciliation resumes from the stored state.
 
 use novacron_model::cluster::node::Maintenance;
 use novacron_model::compute::vm::StopOrder;
@@ -37,8 +38,8 @@ pub(crate) use progress::{evaluate, log};
 /// Status section with the desired maintenance state.
 const MAINTENANCE: &str = "maintenance";
 /// Default number of concurrent migrations.
-const AT_ONCE: u32 = 2;
-const AT_ONCE_MAX: u32 = 64;
+const DEFAULT_CONCURRENCY: u32 = 2;
+const CONCURRENCY_MAX: u32 = 64;
 
 /// Moves all VMs off a node and keeps it empty. Calling it again updates the options.
 pub fn drain(
@@ -46,9 +47,9 @@ pub fn drain(
     node: &Object<Node>,
     body: &DrainRequest,
 ) -> Result<Admitted> {
-    let at_once = body.at_once.unwrap_or(AT_ONCE);
-    if !(1..=AT_ONCE_MAX).contains(&at_once) {
-        let message = format!("concurrent migrations must be between 1 and {AT_ONCE_MAX}");
+    let at_once = body.at_once.unwrap_or(DEFAULT_CONCURRENCY);
+    if !(1..=CONCURRENCY_MAX).contains(&at_once) {
+        let message = format!("concurrent migrations must be between 1 and {CONCURRENCY_MAX}");
         return Err(Error::invalid("at_once", message));
     }
     if body.force && !body.stop {
@@ -57,49 +58,57 @@ pub fn drain(
     }
     let mut txn = Txn::new();
     let before = node.status.maintenance.as_ref().filter(|before| !before.returning);
-    let task = match before.filter(|before| is_open(request, before.task)) {
+    let task = match before.filter(|before| is_task_open(request, before.task)) {
         Some(before) => before.task,
         None => task::begin(request, &mut txn, Action::Drain, node, 0)?,
     };
     let since = before.map_or(request.now, |before| before.since);
     let stop = body.stop.then(|| StopOrder { force: body.force, ..StopOrder::default() });
-    let wanted = Maintenance { task, since, at_once, stop, returning: false };
-    put(request, txn, node, &wanted, "node.drain", "is being drained")
+    let desired = Maintenance { task, since, at_once, stop, returning: false };
+    put_maintenance(request, txn, node, &desired, "node.drain", "is being drained")
 }
 
 /// Makes the node schedulable again and moves the drained VMs back.
 pub fn restore(request: &mut Request<'_>, node: &Object<Node>) -> Result<Admitted> {
     let before = node.status.maintenance.as_ref();
-    if let Some(before) = before.filter(|before| before.returning && is_open(request, before.task))
+    if let Some(before) =
+        before.filter(|before| before.returning && is_task_open(request, before.task))
     {
         return Ok(Admitted::task(Txn::new(), before.task));
     }
     let mut txn = Txn::new();
     let task = task::begin(request, &mut txn, Action::Restore, node, 0)?;
-    let at_once = before.map_or(AT_ONCE, |before| before.at_once);
-    let wanted = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
-    put(request, txn, node, &wanted, "node.restore", "leaves maintenance; its VMs move back")
+    let at_once = before.map_or(DEFAULT_CONCURRENCY, |before| before.at_once);
+    let desired = Maintenance { task, since: request.now, at_once, stop: None, returning: true };
+    put_maintenance(
+        request,
+        txn,
+        node,
+        &desired,
+        "node.restore",
+        "leaves maintenance; its VMs move back",
+    )
 }
 
-fn put(
+fn put_maintenance(
     request: &Request<'_>,
     mut txn: Txn,
     node: &Object<Node>,
-    wanted: &Maintenance,
+    desired: &Maintenance,
     kind: &str,
-    what: &str,
+    description: &str,
 ) -> Result<Admitted> {
-    let family = key::object::<Node>(None, node.name());
-    txn.preconditions.push(Precondition::Present(Key::new(&family)));
-    require_unchanged_record(&mut txn, request.at, &key::section(&family, MAINTENANCE));
+    let node_key = key::object::<Node>(None, node.name());
+    txn.preconditions.push(Precondition::Present(Key::new(&node_key)));
+    require_unchanged_record(&mut txn, request.at, &key::section(&node_key, MAINTENANCE));
     let rows = vec![row(index::MAINTENANCE, OPEN)];
-    object::put_section(&mut txn, request.at, &family, MAINTENANCE, wanted, rows)?;
-    let text = format!("node \"{}\" {what}", node.name());
+    object::put_section(&mut txn, request.at, &node_key, MAINTENANCE, desired, rows)?;
+    let text = format!("node \"{}\" {description}", node.name());
     request.note(&mut txn, kind, &node.reference(), text)?;
-    Ok(Admitted::task(txn, wanted.task))
+    Ok(Admitted::task(txn, desired.task))
 }
 
-fn is_open(request: &Request<'_>, task: Uuid) -> bool {
+fn is_task_open(request: &Request<'_>, task: Uuid) -> bool {
     let scope = request.scope::<Task>();
     let task = object::get::<Task>(request.at, scope, &task.to_string()).ok().flatten();
     task.is_some_and(|task| task.status.outcome.is_none())
@@ -107,43 +116,47 @@ fn is_open(request: &Request<'_>, task: Uuid) -> bool {
 
 /// Handles a cancelled task: the node becomes schedulable and all VMs stay where they are. VMs that
 /// have already left return with the next [`restore`].
-pub(crate) fn recall(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
+pub(crate) fn cancel_maintenance(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    task: &Object<Task>,
+) -> Result<()> {
     let Some(node) = object::get::<Node>(request.at, None, &task.spec.target.name)? else {
         return Ok(());
     };
     if node.status.maintenance.is_some_and(|it| it.task == task.meta.uid) {
-        end(txn, request.at, &key::object::<Node>(None, &task.spec.target.name));
+        end_maintenance(txn, request.at, &key::object::<Node>(None, &task.spec.target.name));
     }
     Ok(())
 }
 
-fn end(txn: &mut Txn, at: &Snapshot, family: &str) {
-    let section = key::section(family, MAINTENANCE);
-    require_unchanged_record(txn, at, &section);
+fn end_maintenance(txn: &mut Txn, state: &Snapshot, node_key: &str) {
+    let section = key::section(node_key, MAINTENANCE);
+    require_unchanged_record(txn, state, &section);
     txn.deletes.push(Key::from(section));
 }
 
 /// Plans the next step for a node that is being drained or restored.
-pub(crate) fn plan(at: &Snapshot, family: &str, now: Time) -> Result<Plan> {
-    let Some(node) = object::by_key::<Node>(at, family)? else { return Ok(Plan::default()) };
-    let Some(wanted) = &node.status.maintenance else { return Ok(Plan::default()) };
-    let mut plan = if wanted.returning {
-        move_back::plan(at, family, &node, wanted, now)?
+pub(crate) fn plan(state: &Snapshot, node_key: &str, now: Time) -> Result<Plan> {
+    let Some(node) = object::by_key::<Node>(state, node_key)? else { return Ok(Plan::default()) };
+    let Some(desired) = &node.status.maintenance else { return Ok(Plan::default()) };
+    let mut plan = if desired.returning {
+        move_back::plan(state, node_key, &node, desired, now)?
     } else {
-        evacuate::plan(at, &node, wanted, now)?
+        evacuate::plan(state, &node, desired, now)?
     };
     // Do not take the step if the drain or restore has changed meanwhile.
     if let Some(txn) = &mut plan.txn {
-        require_unchanged_record(txn, at, &key::section(family, MAINTENANCE));
+        require_unchanged_record(txn, state, &key::section(node_key, MAINTENANCE));
     }
     Ok(plan)
 }
 
 /// The objects to reconcile when a VM or node changes: nodes in maintenance and their tasks.
-pub(crate) fn concerned(at: &Snapshot) -> Vec<Key> {
-    let mut concerned = at.indexed(index::MAINTENANCE, OPEN, "");
-    let tasks = concerned.iter().flat_map(|node| at.indexed(index::WAITS_ON, node.as_str(), ""));
+pub(crate) fn affected_keys(state: &Snapshot) -> Vec<Key> {
+    let mut keys = state.indexed(index::MAINTENANCE, OPEN, "");
+    let tasks = keys.iter().flat_map(|node| state.indexed(index::WAITS_ON, node.as_str(), ""));
     let tasks: Vec<Key> = tasks.collect();
-    concerned.extend(tasks);
-    concerned
+    keys.extend(tasks);
+    keys
 }

@@ -19,11 +19,11 @@ mod voters;
 
 pub use join::{Joined, Joining, join};
 pub use learner::add_learner;
-pub use numbers::was_given;
+pub use numbers::was_assigned;
 pub use recover::recover;
 pub use voters::{Candidate, voters};
 
-pub(crate) use recover::await_no_more;
+pub(crate) use recover::stop_awaiting;
 
 use novacron_model::cluster::member::{MemberRole, MemberSpec, MemberStatus, check_address};
 use novacron_model::request::{DeletePreview, Draft};
@@ -40,7 +40,7 @@ use crate::events::{self, EventDraft};
 /// the transaction is empty. An empty address is ignored. Fails if the cluster does not know the
 /// node by this name and number.
 pub fn register(
-    at: &Snapshot,
+    state: &Snapshot,
     now: Time,
     uid: Uuid,
     name: &Name,
@@ -51,25 +51,28 @@ pub fn register(
         check_address("address", address)?;
     }
     // Avoid listing all members for a known one: a thousand may reconnect when a voter fails.
-    let known = object::get::<Member>(at, None, name.as_str())?;
+    let known = object::get::<Member>(state, None, name.as_str())?;
     let known = known.filter(|member| member.spec.number == number);
-    let members = known.map_or_else(|| object::list(at, None), |known| vec![known]);
+    let members = known.map_or_else(|| object::list(state, None), |known| vec![known]);
     if members.is_empty() {
-        return first(at, now, uid, name, number, address);
+        return create_first_member(state, now, uid, name, number, address);
     }
-    let Some(own) = members.iter().find(|member| member.spec.number == number) else {
+    let Some(this_member) = members.iter().find(|member| member.spec.number == number) else {
         return Err(Error::conflict(format!("node \"{name}\" does not belong to the cluster"))
             .hint("it was removed; join it again with an empty data directory"));
     };
-    if own.name() != name.as_str() {
-        return Err(Error::conflict(format!("this node is member \"{}\"", own.name()))
-            .hint(format!("a member keeps its name: start it with --name {}", own.name())));
+    if this_member.name() != name.as_str() {
+        return Err(Error::conflict(format!("this node is member \"{}\"", this_member.name()))
+            .hint(format!(
+                "a member keeps its name: start it with --name {}",
+                this_member.name()
+            )));
     }
     let mut txn = Txn::new();
-    if !address.is_empty() && own.spec.address != address {
-        let mut moved = own.clone();
-        address.clone_into(&mut moved.spec.address);
-        rewrite(&mut txn, at, None, own, &moved, None)?;
+    if !address.is_empty() && this_member.spec.address != address {
+        let mut updated = this_member.clone();
+        address.clone_into(&mut updated.spec.address);
+        rewrite(&mut txn, state, None, this_member, &updated, None)?;
     }
     Ok(txn)
 }
@@ -77,46 +80,52 @@ pub fn register(
 /// Makes this node the only member of a state restored from a backup. The other members are
 /// removed; their nodes and the objects on them stay listed. VM epochs start a new era, because the
 /// VMs may have moved since the backup.
-pub fn start_over(at: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
-    let mut txn = settle_in(at, now, uid, name, number)?;
-    recover::begin_eras(&mut txn, at, now)?;
+pub fn start_over(state: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
+    let mut txn = become_only_member(state, now, uid, name, number)?;
+    recover::begin_eras(&mut txn, state, now)?;
     Ok(txn)
 }
 
-fn settle_in(at: &Snapshot, now: Time, uid: Uuid, name: &Name, number: u64) -> Result<Txn> {
-    let members = object::list::<Member>(at, None);
-    let is_own =
+fn become_only_member(
+    state: &Snapshot,
+    now: Time,
+    uid: Uuid,
+    name: &Name,
+    number: u64,
+) -> Result<Txn> {
+    let members = object::list::<Member>(state, None);
+    let is_self =
         |member: &Object<Member>| member.name() == name.as_str() && member.spec.number == number;
-    if members.iter().all(is_own) && members.len() == 1 {
+    if members.iter().all(is_self) && members.len() == 1 {
         let mut txn = Txn::new();
-        numbers::leap(&mut txn, at)?;
+        numbers::skip_ahead(&mut txn, state)?;
         return Ok(txn);
     }
-    let namesake = members.iter().find(|member| member.name() == name.as_str());
-    let mut txn = match namesake {
-        Some(namesake) => {
+    let same_name = members.iter().find(|member| member.name() == name.as_str());
+    let mut txn = match same_name {
+        Some(same_name) => {
             let mut txn = Txn::new();
-            numbers::leap(&mut txn, at)?;
-            let mut own = namesake.clone();
-            own.spec = MemberSpec {
+            numbers::skip_ahead(&mut txn, state)?;
+            let mut this_member = same_name.clone();
+            this_member.spec = MemberSpec {
                 number,
                 address: String::new(),
                 role: MemberRole::Auto,
                 replica: true,
             };
-            rewrite(&mut txn, at, None, namesake, &own, None)?;
+            rewrite(&mut txn, state, None, same_name, &this_member, None)?;
             txn
         }
-        None => first(at, now, uid, name, number, "")?,
+        None => create_first_member(state, now, uid, name, number, "")?,
     };
     for member in members.iter().filter(|member| member.name() != name.as_str()) {
-        object::remove(&mut txn, at, None, member);
+        object::remove(&mut txn, state, None, member);
     }
     Ok(txn)
 }
 
-fn first(
-    at: &Snapshot,
+fn create_first_member(
+    state: &Snapshot,
     now: Time,
     uid: Uuid,
     name: &Name,
@@ -124,13 +133,13 @@ fn first(
     address: &str,
 ) -> Result<Txn> {
     let mut txn = Txn::new();
-    if object::list::<Member>(at, None).is_empty() {
-        numbers::enter(&mut txn, at, number)?;
-        version::raise(&mut txn, KNOWN)?;
+    if object::list::<Member>(state, None).is_empty() {
+        numbers::mark_assigned(&mut txn, state, number)?;
+        version::set_active(&mut txn, KNOWN)?;
     } else {
-        numbers::leap(&mut txn, at)?;
+        numbers::skip_ahead(&mut txn, state)?;
     }
-    let meta = node::registered(name, uid, now);
+    let meta = node::self_registered_meta(name, uid, now);
     let role = MemberRole::Auto;
     let spec = MemberSpec { number, address: address.to_owned(), role, replica: true };
     let member = Object::<Member> { meta, spec, status: MemberStatus::default() };
@@ -148,15 +157,19 @@ fn first(
 
 /// Makes a member a voter, regardless of automatic voter selection.
 pub fn promote(request: &mut Request<'_>, member: &Object<Member>) -> Result<Admitted> {
-    give(request, member, MemberRole::Voter)
+    set_role(request, member, MemberRole::Voter)
 }
 
 /// Makes a member a non-voting worker.
 pub fn demote(request: &mut Request<'_>, member: &Object<Member>) -> Result<Admitted> {
-    give(request, member, MemberRole::Worker)
+    set_role(request, member, MemberRole::Worker)
 }
 
-fn give(request: &mut Request<'_>, member: &Object<Member>, role: MemberRole) -> Result<Admitted> {
+fn set_role(
+    request: &mut Request<'_>,
+    member: &Object<Member>,
+    role: MemberRole,
+) -> Result<Admitted> {
     let spec = MemberSpec { role, ..member.spec.clone() };
     Member::update(request, member, Object { spec, ..member.clone() })
 }
@@ -202,11 +215,11 @@ impl Resource for Member {
         remove::remove(request, old, options)
     }
 
-    fn preview_delete(at: &Snapshot, object: &Object<Self>) -> DeletePreview {
-        let node = object::get::<Node>(at, None, object.name()).ok().flatten();
+    fn preview_delete(state: &Snapshot, object: &Object<Self>) -> DeletePreview {
+        let node = object::get::<Node>(state, None, object.name()).ok().flatten();
         DeletePreview {
             goes: node.iter().map(Object::reference).collect(),
-            stays: remove::vms_on(at, object.name()).iter().map(Object::reference).collect(),
+            stays: remove::vms_on(state, object.name()).iter().map(Object::reference).collect(),
         }
     }
 }
@@ -218,7 +231,7 @@ fn check_role(
     role: MemberRole,
 ) -> Result<()> {
     if !role.may_vote() {
-        check_others(request.at, member, "spec.role")?;
+        check_other_voters(request.at, member, "spec.role")?;
     } else if !member.spec.replica {
         version::require(request.at, RECRUITS, "promoting a worker")?;
     }
@@ -229,8 +242,8 @@ fn check_role(
 }
 
 /// Rejects the demotion or removal of the last member that can vote.
-fn check_others(at: &Snapshot, member: &Object<Member>, field: &str) -> Result<()> {
-    let members = object::list::<Member>(at, None);
+fn check_other_voters(state: &Snapshot, member: &Object<Member>, field: &str) -> Result<()> {
+    let members = object::list::<Member>(state, None);
     let mut others = members.iter().filter(|other| other.spec.number != member.spec.number);
     if others.any(|other| other.spec.replica && other.spec.role.may_vote()) {
         return Ok(());

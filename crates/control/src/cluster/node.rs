@@ -13,13 +13,19 @@ use crate::events::{self, EventDraft};
 const OVERCOMMIT: std::ops::RangeInclusive<f64> = 0.1..=64.0;
 
 /// Creates the node's object when it is not there yet; otherwise the transaction is empty.
-pub fn register(at: &Snapshot, now: Time, uid: Uuid, name: &Name, spec: NodeSpec) -> Result<Txn> {
+pub fn register(
+    state: &Snapshot,
+    now: Time,
+    uid: Uuid,
+    name: &Name,
+    spec: NodeSpec,
+) -> Result<Txn> {
     let mut txn = Txn::new();
-    if object::get::<Node>(at, None, name.as_str())?.is_some() {
+    if object::get::<Node>(state, None, name.as_str())?.is_some() {
         return Ok(txn);
     }
     check(&spec)?;
-    let meta = registered(name, uid, now);
+    let meta = self_registered_meta(name, uid, now);
     let node = Object::<Node> { meta, spec, status: NodeStatus::default() };
     object::create(&mut txn, None, &node, Vec::new())?;
     let joined = EventDraft {
@@ -34,7 +40,7 @@ pub fn register(at: &Snapshot, now: Time, uid: Uuid, name: &Name, spec: NodeSpec
 }
 
 /// The metadata of an object that a node creates for itself.
-pub(crate) fn registered(name: &Name, uid: Uuid, now: Time) -> Meta {
+pub(crate) fn self_registered_meta(name: &Name, uid: Uuid, now: Time) -> Meta {
     Meta {
         name: name.to_string(),
         project: None,
@@ -80,12 +86,12 @@ fn put_hold(
     node: &Object<Node>,
     hold: &Hold,
     kind: &str,
-    what: &str,
+    description: &str,
 ) -> Result<Admitted> {
-    let family = key::object::<Node>(None, node.name());
-    let mut txn = Txn::new().require(Precondition::Present(Key::new(&family)));
-    object::put_section(&mut txn, request.at, &family, HOLD, hold, Vec::new())?;
-    let text = format!("node \"{}\" {what}", node.name());
+    let node_key = key::object::<Node>(None, node.name());
+    let mut txn = Txn::new().require(Precondition::Present(Key::new(&node_key)));
+    object::put_section(&mut txn, request.at, &node_key, HOLD, hold, Vec::new())?;
+    let text = format!("node \"{}\" {description}", node.name());
     request.note(&mut txn, kind, &node.reference(), text)?;
     Ok(Admitted::done(txn))
 }
@@ -110,9 +116,9 @@ impl Resource for Node {
         Err(Error::unsupported(message).hint(format!("`novacron cluster remove {name}`")))
     }
 
-    fn complete(at: &Snapshot, node: &mut Object<Self>) {
-        node.status.allocated = capacity::allocated(at, node.name());
-        node.status.cells = capacity::cells::used(at, node);
+    fn complete(state: &Snapshot, node: &mut Object<Self>) {
+        node.status.allocated = capacity::allocated(state, node.name());
+        node.status.cells = capacity::cells::used(state, node);
     }
 }
 

@@ -29,24 +29,24 @@ pub use execute::apply;
 pub(crate) use execute::plan;
 
 /// Minimum reduction of the imbalance, in thousandths, that justifies a move.
-const WORTH: u32 = 5;
+const GAIN_MIN: u32 = 5;
 /// Maximum number of moves in one proposal.
 const MOVES_MAX: usize = 32;
 /// Maximum number of candidate moves that are dry-run in one step.
-const TRIES: usize = 32;
+const DRY_RUNS_MAX: usize = 32;
 
 /// Greedily picks the best move until the requested gain is reached or no move helps.
-pub fn propose(at: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Balance> {
+pub fn propose(state: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Balance> {
     if body.gain.is_some_and(|gain| !(1..=100).contains(&gain)) {
         return Err(Error::invalid("gain", "the gain must be between 1 and 100 percentage points"));
     }
     let gain = body.gain.map(|gain| gain * 10);
-    let mut scene = BalanceContext::of(at);
-    let before = scene.imbalance();
+    let mut context = BalanceContext::of(state);
+    let before = context.imbalance();
     let (mut moves, mut predicted) = (Vec::new(), before);
     let enough = |predicted: u32| gain.is_some_and(|gain| predicted + gain <= before);
     while moves.len() < MOVES_MAX && !enough(predicted) {
-        let Some(next) = scene.step(now)? else { break };
+        let Some(next) = context.step(now)? else { break };
         predicted = next.predicted;
         moves.push(next);
     }
@@ -56,13 +56,13 @@ pub fn propose(at: &Snapshot, body: &BalanceRequest, now: Time) -> Result<Balanc
 }
 
 fn summary(moves: usize, before: u32, after: u32, reached: bool) -> String {
-    let bring = match moves {
+    let subject = match moves {
         0 => return format!("the imbalance is {}; no move would help", percent(before)),
         1 => "1 move brings".to_owned(),
         count => format!("{count} moves bring"),
     };
-    let less = if reached { "" } else { "; no further improvement is possible" };
-    format!("{bring} the imbalance from {} to {}{less}", percent(before), percent(after))
+    let suffix = if reached { "" } else { "; no further improvement is possible" };
+    format!("{subject} the imbalance from {} to {}{suffix}", percent(before), percent(after))
 }
 
 /// Formats thousandths as a percentage: `41.9 %`.
@@ -71,10 +71,10 @@ fn percent(thousandths: u32) -> String {
 }
 
 /// The mean absolute deviation of the nodes' loads.
-fn spread(shares: &[u64]) -> u32 {
-    let count = u64::try_from(shares.len()).unwrap_or(1).max(1);
-    let mean = shares.iter().sum::<u64>() / count;
-    let sum: u64 = shares.iter().map(|share| share.abs_diff(mean)).sum();
+fn mean_deviation(utilizations: &[u64]) -> u32 {
+    let count = u64::try_from(utilizations.len()).unwrap_or(1).max(1);
+    let mean = utilizations.iter().sum::<u64>() / count;
+    let sum: u64 = utilizations.iter().map(|fraction| fraction.abs_diff(mean)).sum();
     u32::try_from(sum / count).unwrap_or(u32::MAX)
 }
 
@@ -82,68 +82,71 @@ fn spread(shares: &[u64]) -> u32 {
 #[derive(Debug, Clone)]
 struct Load {
     node: Name,
-    all: Capacity,
-    held: Capacity,
+    capacity: Capacity,
+    allocated: Capacity,
 }
 
 impl Load {
     /// The allocated fraction of the node's scarcer resource, in thousandths.
-    fn share(&self) -> u64 {
-        let share = |held: u64, all: u64| held.saturating_mul(1000) / all.max(1);
-        share(self.held.cpu.0, self.all.cpu.0).max(share(self.held.memory.0, self.all.memory.0))
+    fn utilization(&self) -> u64 {
+        let fraction =
+            |allocated: u64, capacity: u64| allocated.saturating_mul(1000) / capacity.max(1);
+        fraction(self.allocated.cpu.0, self.capacity.cpu.0)
+            .max(fraction(self.allocated.memory.0, self.capacity.memory.0))
     }
 }
 
 struct BalanceContext {
     /// The state with all moves found so far applied.
-    at: Snapshot,
+    state: Snapshot,
     loads: Vec<Load>,
     /// VMs that can still be moved, each with the index of its node in `loads`.
     vms: Vec<(Object<Vm>, usize)>,
 }
 
 impl BalanceContext {
-    fn of(at: &Snapshot) -> Self {
+    fn of(state: &Snapshot) -> Self {
         let load = |node: Object<Node>| {
-            let runs = node.status.report.as_ref().is_some_and(|it| !it.hypervisors.is_empty());
-            let held = capacity::allocated(at, node.name());
+            let has_hypervisor =
+                node.status.report.as_ref().is_some_and(|it| !it.hypervisors.is_empty());
+            let allocated = capacity::allocated(state, node.name());
             Some(Load {
                 node: Name::new(node.name()).ok()?,
-                all: capacity::of(&node).filter(|_| runs)?,
-                held: Capacity { cpu: held.cpu, memory: held.memory },
+                capacity: capacity::of(&node).filter(|_| has_hypervisor)?,
+                allocated: Capacity { cpu: allocated.cpu, memory: allocated.memory },
             })
         };
         let loads: Vec<Load> =
-            storage_placement::ready_nodes(at).into_iter().filter_map(load).collect();
+            storage_placement::ready_nodes(state).into_iter().filter_map(load).collect();
         let mut vms = Vec::new();
         for (number, load) in loads.iter().enumerate() {
-            let mut here = object::indexed::<Vm>(at, index::NODE, load.node.as_str());
-            here.retain(|vm| node_of(vm) == Some(&load.node) && may_move(at, vm));
-            vms.extend(here.into_iter().map(|vm| (vm, number)));
+            let mut node_vms = object::indexed::<Vm>(state, index::NODE, load.node.as_str());
+            node_vms.retain(|vm| node_of(vm) == Some(&load.node) && may_move(state, vm));
+            vms.extend(node_vms.into_iter().map(|vm| (vm, number)));
         }
-        Self { at: at.clone(), loads, vms }
+        Self { state: state.clone(), loads, vms }
     }
 
     fn imbalance(&self) -> u32 {
-        spread(&self.loads.iter().map(Load::share).collect::<Vec<_>>())
+        mean_deviation(&self.loads.iter().map(Load::utilization).collect::<Vec<_>>())
     }
 
     /// Applies the best move, if any gains enough.
     fn step(&mut self, now: Time) -> Result<Option<Move>> {
-        for Candidate { predicted, vm, to } in self.candidates().into_iter().take(TRIES) {
+        for Candidate { predicted, vm, to } in self.candidates().into_iter().take(DRY_RUNS_MAX) {
             let ((vm, from), target) = (&self.vms[vm], self.loads[to].node.clone());
-            let Ok((_, next)) = requests::dry_run_move(&self.at, vm, Some(&target), now) else {
+            let Ok((_, next)) = requests::dry_run_move(&self.state, vm, Some(&target), now) else {
                 continue;
             };
-            if !suits(&self.at, vm, &target)? {
+            if !keeps_preferences(&self.state, vm, &target)? {
                 continue;
             }
             let (from, vm) = (self.loads[*from].node.clone(), vm.reference());
-            self.vms.retain(|(each, _)| each.meta.uid != vm.uid);
-            self.at = next;
+            self.vms.retain(|(other, _)| other.meta.uid != vm.uid);
+            self.state = next;
             for load in &mut self.loads {
-                let held = capacity::allocated(&self.at, load.node.as_str());
-                load.held = Capacity { cpu: held.cpu, memory: held.memory };
+                let allocated = capacity::allocated(&self.state, load.node.as_str());
+                load.allocated = Capacity { cpu: allocated.cpu, memory: allocated.memory };
             }
             return Ok(Some(Move { vm, from, to: target, predicted, task: None, refused: None }));
         }
@@ -153,28 +156,29 @@ impl BalanceContext {
     /// The moves that gain enough, best first. Ties go to the emptier target node, then to the
     /// smaller VM, which migrates faster.
     fn candidates(&self) -> Vec<Candidate> {
-        let shares: Vec<u64> = self.loads.iter().map(Load::share).collect();
-        let before = spread(&shares);
+        let utilizations: Vec<u64> = self.loads.iter().map(Load::utilization).collect();
+        let before = mean_deviation(&utilizations);
         let mut found = Vec::new();
         for (vm, (object, from)) in self.vms.iter().enumerate() {
             let Some(placement) = &object.status.placement else { continue };
-            let mut left = self.loads[*from].clone();
-            left.held.cpu.0 = left.held.cpu.0.saturating_sub(placement.cpu.0);
-            left.held.memory.0 = left.held.memory.0.saturating_sub(placement.memory.0);
+            let mut source = self.loads[*from].clone();
+            source.allocated.cpu.0 = source.allocated.cpu.0.saturating_sub(placement.cpu.0);
+            source.allocated.memory.0 =
+                source.allocated.memory.0.saturating_sub(placement.memory.0);
             for (to, load) in self.loads.iter().enumerate().filter(|(to, _)| to != from) {
-                let mut joined = load.clone();
-                joined.held.cpu.0 += placement.cpu.0;
-                joined.held.memory.0 += placement.memory.0;
-                let mut after = shares.clone();
-                (after[*from], after[to]) = (left.share(), joined.share());
-                let predicted = spread(&after);
-                if predicted + WORTH <= before {
+                let mut target = load.clone();
+                target.allocated.cpu.0 += placement.cpu.0;
+                target.allocated.memory.0 += placement.memory.0;
+                let mut after = utilizations.clone();
+                (after[*from], after[to]) = (source.utilization(), target.utilization());
+                let predicted = mean_deviation(&after);
+                if predicted + GAIN_MIN <= before {
                     found.push(Candidate { predicted, vm, to });
                 }
             }
         }
         found.sort_by_key(|it| {
-            (it.predicted, shares[it.to], self.vms[it.vm].0.spec.memory, it.vm, it.to)
+            (it.predicted, utilizations[it.to], self.vms[it.vm].0.spec.memory, it.vm, it.to)
         });
         found
     }
@@ -187,21 +191,21 @@ struct Candidate {
     to: usize,
 }
 
-fn may_move(at: &Snapshot, vm: &Object<Vm>) -> bool {
-    let stays = vm.meta.deleting.is_some() || vm.status.away.is_some();
-    let project = ProjectRef::of(at, vm)
-        .and_then(|home| object::expect::<Project>(at, None, home.name.as_str()));
+fn may_move(state: &Snapshot, vm: &Object<Vm>) -> bool {
+    let is_excluded = vm.meta.deleting.is_some() || vm.status.away.is_some();
+    let project = ProjectRef::of(state, vm)
+        .and_then(|project_ref| object::expect::<Project>(state, None, project_ref.name.as_str()));
     let spreads = project.is_ok_and(|it| it.spec.placement == PlacementPolicy::Spread);
-    spreads && !stays && vm.status.migration.is_none()
+    spreads && !is_excluded && vm.status.migration.is_none()
 }
 
 /// Whether the target node satisfies the VM's preferences at least as well as its current node.
-fn suits(at: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<bool> {
+fn keeps_preferences(state: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<bool> {
     const PREFERENCES: [&str; 2] = ["groups", "preference"];
     if vm.spec.on.is_none() && vm.spec.groups.is_empty() {
         return Ok(true);
     }
-    let nodes = scheduler::explain(at, vm)?.nodes;
+    let nodes = scheduler::explain(state, vm)?.nodes;
     let points = |node: Option<&Name>| {
         let fit = nodes.iter().find(|fit| Some(&fit.node) == node);
         let scores = fit.into_iter().flat_map(|fit| &fit.scores);
@@ -211,6 +215,6 @@ fn suits(at: &Snapshot, vm: &Object<Vm>, to: &Name) -> Result<bool> {
 }
 
 /// The imbalance of the schedulable nodes.
-fn imbalance(at: &Snapshot) -> u32 {
-    BalanceContext::of(at).imbalance()
+fn imbalance(state: &Snapshot) -> u32 {
+    BalanceContext::of(state).imbalance()
 }

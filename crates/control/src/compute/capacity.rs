@@ -1,9 +1,9 @@
 //! Node capacity and allocation, kept in store counters whose limits are checked at commit.
 //!
 //! A VM keeps its allocation from placement until deletion, even while stopped, so a stopped VM can
-//! always be started again. Its [`VmAllocation`] includes its allocation in the node's NUMA [`cells`].
-//! Code that places a VM reserves a share and records it in the placement; the release later uses
-//! that record.
+//! always be started again. Its [`VmAllocation`] includes its allocation in the node's NUMA
+//! [`cells`]. Code that places a VM reserves a share and records it in the placement; the release
+//! later uses that record.
 
 use std::collections::BTreeMap;
 
@@ -46,8 +46,8 @@ fn scaled(amount: u64, factor: f64) -> u64 {
 }
 
 /// The resources allocated to the VMs on a node, read from its counters.
-pub fn allocated(at: &Snapshot, node: &str) -> Allocation {
-    let read = |what: &str| u64::try_from(at.counter(&counter(what, node))).unwrap_or(0);
+pub fn allocated(state: &Snapshot, node: &str) -> Allocation {
+    let read = |resource: &str| u64::try_from(state.counter(&counter(resource, node))).unwrap_or(0);
     Allocation { cpu: MilliCpu(read(CPU)), memory: Bytes(read(MEMORY)), vms: read(VMS) }
 }
 
@@ -78,31 +78,31 @@ impl VmAllocation {
 }
 
 /// The CPU and memory that a VM is charged on a node.
-pub(crate) fn size(node: &Object<Node>, ask: &ResourceRequest) -> Capacity {
-    let each = if ask.pinned { price(node).0 } else { 1000 };
-    Capacity { cpu: MilliCpu(u64::from(ask.cpus) * each), memory: ask.memory }
+pub(crate) fn charged_size(node: &Object<Node>, request: &ResourceRequest) -> Capacity {
+    let cpu_cost = if request.pinned { pinned_cpu_cost(node).0 } else { 1000 };
+    Capacity { cpu: MilliCpu(u64::from(request.cpus) * cpu_cost), memory: request.memory }
 }
 
 /// The cost of a pinned CPU: the whole overcommitted capacity of one physical CPU.
-fn price(node: &Object<Node>) -> MilliCpu {
+fn pinned_cpu_cost(node: &Object<Node>) -> MilliCpu {
     MilliCpu(scaled(1000, node.spec.cpu_overcommit))
 }
 
 /// Recomputes the allocation of a VM that stays on its node. `live` means that a running guest uses
 /// the current placement.
 pub(crate) fn reallocate(
-    at: &Snapshot,
+    state: &Snapshot,
     node: &Object<Node>,
-    ask: &ResourceRequest,
+    request: &ResourceRequest,
     placement: &Placement,
     live: bool,
 ) -> Result<VmAllocation, NumaMisfit> {
-    let size = size(node, ask);
-    let mut rooms = cells::free_capacities(at, node);
+    let size = charged_size(node, request);
+    let mut capacities = cells::free_capacities(state, node);
     // The VM may keep its current allocation, even if the node's capacity has shrunk.
-    rooms.iter_mut().for_each(cells::CellCapacity::allow_current);
-    cells::release_cells(&mut rooms, &placement.cells);
-    let cells = cells::refit(&rooms, ask, &placement.cells, live)?;
+    capacities.iter_mut().for_each(cells::CellCapacity::allow_current);
+    cells::release_cells(&mut capacities, &placement.cells);
+    let cells = cells::refit(&capacities, request, &placement.cells, live)?;
     Ok(VmAllocation { cpu: size.cpu, memory: size.memory, cells })
 }
 
@@ -110,59 +110,59 @@ pub(crate) fn reallocate(
 /// if the VM now needs less, if the node's overcommit has changed the cost of its pinned CPUs, or
 /// if the node has since reported NUMA cells. Returns `None` if nothing changes or the new
 /// allocation does not fit.
-pub(crate) fn settle(
-    at: &Snapshot,
+pub(crate) fn corrected_allocation(
+    state: &Snapshot,
     node: &Object<Node>,
-    ask: &ResourceRequest,
+    request: &ResourceRequest,
     placement: &Placement,
     live: bool,
 ) -> Option<(VmAllocation, Vec<CounterAdd>)> {
-    let size = size(node, ask);
-    let less = size.cpu < placement.cpu || size.memory < placement.memory;
-    let dearer = ask.pinned && size.cpu > placement.cpu;
+    let size = charged_size(node, request);
+    let shrinks = size.cpu < placement.cpu || size.memory < placement.memory;
+    let costs_more = request.pinned && size.cpu > placement.cpu;
     let has_cells = node.status.report.as_ref().is_some_and(|report| report.cells.len() > 1);
     let uncounted = has_cells && placement.cells.is_empty();
-    if !(less || dearer || uncounted) {
+    if !(shrinks || costs_more || uncounted) {
         return None;
     }
-    let share = reallocate(at, node, ask, placement, live).ok()?;
+    let share = reallocate(state, node, request, placement, live).ok()?;
     let adds = resize(node, placement, &share);
     let is_over =
-        |add: &CounterAdd| add.max.is_some_and(|max| at.counter(&add.name) + add.delta > max);
+        |add: &CounterAdd| add.max.is_some_and(|max| state.counter(&add.name) + add.delta > max);
     (!adds.is_empty() && !adds.iter().any(is_over)).then_some((share, adds))
 }
 
 /// Allocates a VM's share. The commit fails if it exceeds the capacity of the node or a cell.
 pub(crate) fn allocate(node: &Object<Node>, share: &VmAllocation) -> Vec<CounterAdd> {
-    let mut adds = change(node, &VmAllocation::default(), share);
+    let mut adds = counter_changes(node, &VmAllocation::default(), share);
     adds.push(CounterAdd { name: counter(VMS, node.name()), delta: 1, min: None, max: None });
     adds
 }
 
 /// Changes the allocation of a placed VM.
 pub(crate) fn resize(node: &Object<Node>, from: &Placement, to: &VmAllocation) -> Vec<CounterAdd> {
-    change(node, &VmAllocation::of(from), to)
+    counter_changes(node, &VmAllocation::of(from), to)
 }
 
 /// Releases a VM's allocation.
 pub(crate) fn release(placement: &Placement) -> Vec<CounterAdd> {
     let Some(node) = &placement.node else { return Vec::new() };
-    let mut held = amounts(node.as_str(), &VmAllocation::of(placement));
-    held.insert(counter(VMS, node.as_str()), 1);
-    let back =
+    let mut allocated = amounts(node.as_str(), &VmAllocation::of(placement));
+    allocated.insert(counter(VMS, node.as_str()), 1);
+    let negate =
         |(name, amount): (String, i64)| CounterAdd { name, delta: -amount, min: None, max: None };
-    held.into_iter().map(back).filter(|add| add.delta != 0).collect()
+    allocated.into_iter().map(negate).filter(|add| add.delta != 0).collect()
 }
 
-fn change(node: &Object<Node>, from: &VmAllocation, to: &VmAllocation) -> Vec<CounterAdd> {
-    let (had, limits) = (amounts(node.name(), from), limits(node));
+fn counter_changes(node: &Object<Node>, from: &VmAllocation, to: &VmAllocation) -> Vec<CounterAdd> {
+    let (previous, limits) = (amounts(node.name(), from), limits(node));
     let mut adds = amounts(node.name(), to);
-    for (name, amount) in had {
+    for (name, amount) in previous {
         *adds.entry(name).or_default() -= amount;
     }
     let add = |(name, delta): (String, i64)| {
-        let one = name.starts_with(PINNED).then_some(1);
-        let max = limits.get(&name).copied().or(one).filter(|_| delta > 0);
+        let pinned_limit = name.starts_with(PINNED).then_some(1);
+        let max = limits.get(&name).copied().or(pinned_limit).filter(|_| delta > 0);
         CounterAdd { name, delta, min: None, max }
     };
     adds.into_iter().map(add).filter(|add| add.delta != 0).collect()
@@ -184,31 +184,33 @@ fn amounts(node: &str, share: &VmAllocation) -> BTreeMap<String, i64> {
 
 /// The limits of a node's counters, except those for pinned CPUs.
 fn limits(node: &Object<Node>) -> BTreeMap<String, i64> {
-    let (Some(all), Some(report)) = (of(node), &node.status.report) else { return BTreeMap::new() };
+    let (Some(total), Some(report)) = (of(node), &node.status.report) else {
+        return BTreeMap::new();
+    };
     let name = node.name();
     let mut limits = BTreeMap::from([
-        (counter(CPU, name), signed(all.cpu.0)),
-        (counter(MEMORY, name), signed(all.memory.0)),
+        (counter(CPU, name), signed(total.cpu.0)),
+        (counter(MEMORY, name), signed(total.memory.0)),
     ]);
-    for (cell, all) in report.cells.iter().zip(cells::capacities(all, report)) {
-        limits.insert(cell_counter(CELL_CPU, name, cell.cell), signed(all.cpu.0));
-        limits.insert(cell_counter(CELL_MEMORY, name, cell.cell), signed(all.memory.0));
+    for (cell, total) in report.cells.iter().zip(cells::split_capacity(total, report)) {
+        limits.insert(cell_counter(CELL_CPU, name, cell.cell), signed(total.cpu.0));
+        limits.insert(cell_counter(CELL_MEMORY, name, cell.cell), signed(total.memory.0));
     }
     limits
 }
 
 /// The error for a VM that does not fit in the NUMA cells of its node.
-pub(crate) fn unfit(node: &str, lack: NumaMisfit) -> Error {
-    let message = format!("the VM does not fit on node \"{node}\": {lack}");
-    Error::new(Code::Exhausted, message).at(lack.field())
+pub(crate) fn numa_misfit_error(node: &str, misfit: NumaMisfit) -> Error {
+    let message = format!("the VM does not fit on node \"{node}\": {misfit}");
+    Error::new(Code::Exhausted, message).at(misfit.field())
 }
 
 /// The error for a capacity counter that reached its limit.
 pub(crate) fn exhausted(name: &str) -> Error {
     let mut parts = name.split('/');
     let mut next = || parts.next().unwrap_or_default();
-    let (what, node, part) = (next(), next(), next());
-    let message = match what {
+    let (resource, node, part) = (next(), next(), next());
+    let message = match resource {
         CELL_CPU => format!("NUMA cell {part} of node \"{node}\" has too little free CPU"),
         CELL_MEMORY => format!("NUMA cell {part} of node \"{node}\" has too little free memory"),
         PINNED => format!("CPU {part} of node \"{node}\" is already pinned to another VM"),
@@ -220,33 +222,33 @@ pub(crate) fn exhausted(name: &str) -> Error {
 
 /// Returns the counters of a node that differ from the sum of its VMs' allocations, as (counter
 /// name, counter value, sum).
-pub fn recount(at: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
-    let placed = object::indexed::<Vm>(at, index::NODE, node);
-    let mut sums = BTreeMap::from([CPU, MEMORY, VMS].map(|what| (counter(what, node), 0)));
-    for what in [CELL_CPU, CELL_MEMORY, PINNED] {
-        let prefix = format!("{}/", counter(what, node));
-        sums.extend(at.counters(&prefix).map(|(name, _)| (name.to_owned(), 0)));
+pub fn recount(state: &Snapshot, node: &str) -> Vec<(String, i64, i64)> {
+    let placed = object::indexed::<Vm>(state, index::NODE, node);
+    let mut sums = BTreeMap::from([CPU, MEMORY, VMS].map(|resource| (counter(resource, node), 0)));
+    for resource in [CELL_CPU, CELL_MEMORY, PINNED] {
+        let prefix = format!("{}/", counter(resource, node));
+        sums.extend(state.counters(&prefix).map(|(name, _)| (name.to_owned(), 0)));
     }
-    for share in placed.iter().filter_map(|vm| share(vm, node)) {
+    for share in placed.iter().filter_map(|vm| allocation_on(vm, node)) {
         *sums.entry(counter(VMS, node)).or_default() += 1;
         for (name, amount) in amounts(node, &share) {
             *sums.entry(name).or_default() += amount;
         }
     }
     let compared = sums.into_iter().map(|(name, sum)| {
-        let counted = at.counter(&name);
+        let counted = state.counter(&name);
         (name, counted, sum)
     });
     compared.filter(|(_, counted, sum)| counted != sum).collect()
 }
 
 /// A VM's allocation on a node, either by placement or as the target of a migration.
-fn share(vm: &Object<Vm>, node: &str) -> Option<VmAllocation> {
+fn allocation_on(vm: &Object<Vm>, node: &str) -> Option<VmAllocation> {
     let (placement, migration) = (vm.status.placement.as_ref(), vm.status.migration.as_ref());
-    let here =
+    let placed =
         placement.filter(|placement| placement.node.as_ref().is_some_and(|it| it.as_str() == node));
-    let coming = migration.filter(|migration| migration.to.as_str() == node);
-    here.map(VmAllocation::of).or(coming.map(VmAllocation::reserved))
+    let incoming = migration.filter(|migration| migration.to.as_str() == node);
+    placed.map(VmAllocation::of).or(incoming.map(VmAllocation::reserved))
 }
 
 const CPU: &str = "cpu";
@@ -255,13 +257,13 @@ const VMS: &str = "vms";
 /// Counter per physical CPU: 1 if the CPU is pinned to a VM.
 const PINNED: &str = "pinned";
 
-fn counter(what: &str, node: &str) -> String {
-    format!("{what}/{node}")
+fn counter(resource: &str, node: &str) -> String {
+    format!("{resource}/{node}")
 }
 
 /// The name of a per-cell or per-CPU counter.
-fn cell_counter(what: &str, node: &str, number: u32) -> String {
-    format!("{what}/{node}/{number}")
+fn cell_counter(resource: &str, node: &str, number: u32) -> String {
+    format!("{resource}/{node}/{number}")
 }
 
 fn signed(amount: u64) -> i64 {

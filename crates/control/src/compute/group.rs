@@ -1,9 +1,9 @@
 //! Placement groups: admission, and the locations of their VMs.
 //!
-//! For each of the VM's groups, a placement record has [`beside`] index rows for its node and zone.
-//! Strict anti-affinity is a precondition on these rows: of two conflicting concurrent placements,
-//! one is rejected and planned again. Placements under strict affinity write the group's [`SEAT`]
-//! section, which serializes them.
+//! For each of the VM's groups, a placement record has [`location_index`] index rows for its node
+//! and zone. Strict anti-affinity is a precondition on these rows: of two conflicting concurrent
+//! placements, one is rejected and planned again. Placements under strict affinity write the
+//! group's [`AFFINITY_LOCK`] section, which serializes them.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ use crate::compute::vm::PLACEMENT;
 use crate::index::{self, Row, row};
 
 /// Status section that is written whenever a VM of a strict affinity is placed.
-const SEAT: &str = "seat";
+const AFFINITY_LOCK: &str = "seat";
 
 /// The VMs of a group on one node or in one zone.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,77 +42,82 @@ pub(crate) struct GroupMembers {
 impl GroupMembers {
     /// Counts one more VM of the group on a node.
     pub fn add(&mut self, vm: &str, node: &Object<Node>) {
-        let place = place_on(node, self.group.spec.over);
-        let Some(place) = place.and_then(|place| Name::new(place).ok()) else { return };
-        let party = self.others.entry(place);
-        let party = party.or_insert_with(|| MembersAtLocation { count: 0, first: vm.to_owned() });
-        party.count += 1;
-        if vm < party.first.as_str() {
-            vm.clone_into(&mut party.first);
+        let location = location_of(node, self.group.spec.over);
+        let Some(location) = location.and_then(|location| Name::new(location).ok()) else { return };
+        let members = self.others.entry(location);
+        let members =
+            members.or_insert_with(|| MembersAtLocation { count: 0, first: vm.to_owned() });
+        members.count += 1;
+        if vm < members.first.as_str() {
+            vm.clone_into(&mut members.first);
         }
     }
 }
 
 /// The groups that a VM belongs to.
 pub(crate) fn members_by_group(
-    at: &Snapshot,
-    home: &ProjectRef,
+    state: &Snapshot,
+    project: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<Vec<GroupMembers>> {
-    let own = key::object::<Vm>(Some(home.uid), vm.name());
-    let mut companies = Vec::new();
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+    let mut groups = Vec::new();
     for name in &vm.spec.groups {
-        if let Some(group) = object::get::<Group>(at, Some(home.uid), name.as_str())? {
-            let others = members_by_location(at, &group, &own);
-            companies.push(GroupMembers { group, others });
+        if let Some(group) = object::get::<Group>(state, Some(project.uid), name.as_str())? {
+            let others = members_by_location(state, &group, &vm_key);
+            groups.push(GroupMembers { group, others });
         }
     }
-    Ok(companies)
+    Ok(groups)
 }
 
-/// The locations of a group's VMs, excluding the VM with the key `but`.
+/// The locations of a group's VMs, excluding the VM with the key `excluded`.
 fn members_by_location(
-    at: &Snapshot,
+    state: &Snapshot,
     group: &Object<Group>,
-    but: &str,
+    excluded: &str,
 ) -> BTreeMap<Name, MembersAtLocation> {
-    let name = beside(group.meta.uid);
-    let mut parties: BTreeMap<Name, MembersAtLocation> = BTreeMap::new();
-    for family in at.indexed(index::GROUP, &group.meta.uid.to_string(), "") {
-        let placement = at.get(&key::section(family.as_str(), PLACEMENT));
+    let name = location_index(group.meta.uid);
+    let mut locations: BTreeMap<Name, MembersAtLocation> = BTreeMap::new();
+    for member_key in state.indexed(index::GROUP, &group.meta.uid.to_string(), "") {
+        let placement = state.get(&key::section(member_key.as_str(), PLACEMENT));
         let rows = placement.into_iter().flat_map(|record| record.index.iter());
-        let mut places = rows.filter(|(row, _)| *row == name).map(|(_, place)| place);
-        let Some(place) = places.find_map(|place| read(place, group.spec.over)) else { continue };
-        if family.as_str() != but {
-            let first = family.as_str().rsplit('/').next().unwrap_or_default();
-            let party = parties.entry(place);
-            party
+        let mut candidates = rows.filter(|(row, _)| *row == name).map(|(_, location)| location);
+        let Some(location) =
+            candidates.find_map(|location| parse_location(location, group.spec.over))
+        else {
+            continue;
+        };
+        if member_key.as_str() != excluded {
+            let first = member_key.as_str().rsplit('/').next().unwrap_or_default();
+            let members = locations.entry(location);
+            members
                 .or_insert_with(|| MembersAtLocation { count: 0, first: first.to_owned() })
                 .count += 1;
         }
     }
-    parties
+    locations
 }
 
 /// The name of the index rows that record the locations of a group's VMs.
-fn beside(group: Uuid) -> String {
+fn location_index(group: Uuid) -> String {
     format!("beside:{group}")
 }
 
-fn word(over: GroupPlace) -> &'static str {
+fn domain_name(over: GroupPlace) -> &'static str {
     match over {
         GroupPlace::Node => "node",
         GroupPlace::Zone => "zone",
     }
 }
 
-fn read(place: &str, over: GroupPlace) -> Option<Name> {
-    let (kind, name) = place.split_once('/')?;
-    if kind == word(over) { Name::new(name).ok() } else { None }
+fn parse_location(location: &str, over: GroupPlace) -> Option<Name> {
+    let (kind, name) = location.split_once('/')?;
+    if kind == domain_name(over) { Name::new(name).ok() } else { None }
 }
 
 /// The node, or its zone, if it has one.
-pub(crate) fn place_on(node: &Object<Node>, over: GroupPlace) -> Option<&str> {
+pub(crate) fn location_of(node: &Object<Node>, over: GroupPlace) -> Option<&str> {
     match over {
         GroupPlace::Node => Some(node.name()),
         GroupPlace::Zone => node.spec.zone.as_ref().map(Name::as_str),
@@ -126,38 +131,43 @@ pub(crate) fn rows<'a>(
 ) -> Vec<Row> {
     let mut rows = vec![row(index::NODE, node.name())];
     for group in groups {
-        let places = [GroupPlace::Node, GroupPlace::Zone];
-        let places = places.into_iter().filter_map(|over| Some((over, place_on(node, over)?)));
-        let name = beside(group.meta.uid);
-        rows.extend(places.map(|(over, place)| (name.clone(), format!("{}/{place}", word(over)))));
+        let locations = [GroupPlace::Node, GroupPlace::Zone];
+        let locations =
+            locations.into_iter().filter_map(|over| Some((over, location_of(node, over)?)));
+        let name = location_index(group.meta.uid);
+        rows.extend(
+            locations.map(|(over, location)| {
+                (name.clone(), format!("{}/{location}", domain_name(over)))
+            }),
+        );
     }
     rows
 }
 
 /// Adds the preconditions that enforce a strict group's rule at commit.
-pub(crate) fn keep_rule(
+pub(crate) fn enforce_rule(
     txn: &mut Txn,
-    at: &Snapshot,
-    home: &ProjectRef,
+    state: &Snapshot,
+    project: &ProjectRef,
     group: &Object<Group>,
-    family: &str,
+    vm_key: &str,
     node: &Object<Node>,
 ) -> Result<()> {
     if group.spec.preferred {
         return Ok(());
     }
-    require_unchanged(txn, Some(home.uid), group);
-    match (group.spec.policy, place_on(node, group.spec.over)) {
-        (GroupPolicy::AntiAffinity, Some(place)) => {
-            let place = format!("{}/{place}", word(group.spec.over));
-            let (name, own) = (beside(group.meta.uid), Key::new(family));
-            txn.preconditions.push(Precondition::NoIndexBeside(name, place, own));
+    require_unchanged(txn, Some(project.uid), group);
+    match (group.spec.policy, location_of(node, group.spec.over)) {
+        (GroupPolicy::AntiAffinity, Some(location)) => {
+            let location = format!("{}/{location}", domain_name(group.spec.over));
+            let (name, own_key) = (location_index(group.meta.uid), Key::new(vm_key));
+            txn.preconditions.push(Precondition::NoIndexBeside(name, location, own_key));
         }
         (GroupPolicy::AntiAffinity, None) => {}
         (GroupPolicy::Affinity, _) => {
-            let group = key::object::<Group>(Some(home.uid), group.name());
-            require_unchanged_record(txn, at, &key::section(&group, SEAT));
-            object::put_section(txn, at, &group, SEAT, &family.to_owned(), Vec::new())?;
+            let group = key::object::<Group>(Some(project.uid), group.name());
+            require_unchanged_record(txn, state, &key::section(&group, AFFINITY_LOCK));
+            object::put_section(txn, state, &group, AFFINITY_LOCK, &vm_key.to_owned(), Vec::new())?;
         }
     }
     Ok(())
@@ -190,26 +200,31 @@ impl Resource for Group {
         Ok(Admitted::done(txn))
     }
 
-    fn complete(at: &Snapshot, group: &mut Object<Self>) {
-        let vms = at.indexed(index::GROUP, &group.meta.uid.to_string(), "").len();
-        let parties = members_by_location(at, group, "");
+    fn complete(state: &Snapshot, group: &mut Object<Self>) {
+        let vms = state.indexed(index::GROUP, &group.meta.uid.to_string(), "").len();
+        let locations = members_by_location(state, group, "");
         group.status.vms = u64::try_from(vms).unwrap_or(u64::MAX);
-        group.status.reason = broken(group, &parties);
+        group.status.reason = violation(group, &locations);
     }
 }
 
 /// Describes how the group's rule is violated, if it is. That can happen if VMs were placed before
 /// the rule applied, or if the rule is only preferred.
-fn broken(group: &Object<Group>, parties: &BTreeMap<Name, MembersAtLocation>) -> Option<String> {
-    let over = word(group.spec.over);
+fn violation(
+    group: &Object<Group>,
+    locations: &BTreeMap<Name, MembersAtLocation>,
+) -> Option<String> {
+    let over = domain_name(group.spec.over);
     match group.spec.policy {
         GroupPolicy::Affinity => {
-            let places: Vec<String> = parties.keys().map(|name| format!("\"{name}\"")).collect();
-            (places.len() > 1).then(|| format!("its VMs are on {over}s {}", places.join(", ")))
+            let candidates: Vec<String> =
+                locations.keys().map(|name| format!("\"{name}\"")).collect();
+            (candidates.len() > 1)
+                .then(|| format!("its VMs are on {over}s {}", candidates.join(", ")))
         }
         GroupPolicy::AntiAffinity => {
-            let (place, party) = parties.iter().find(|(_, party)| party.count > 1)?;
-            Some(format!("{} of its VMs are on {over} \"{place}\"", party.count))
+            let (location, members) = locations.iter().find(|(_, members)| members.count > 1)?;
+            Some(format!("{} of its VMs are on {over} \"{location}\"", members.count))
         }
     }
 }

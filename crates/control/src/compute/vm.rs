@@ -43,7 +43,7 @@ pub use attach::{attach, detach};
 pub use clone::clone;
 pub use migrate::migrate;
 pub use power::{pause, reset, restart, restore, resume, start, stop};
-pub(crate) use power::{stop_order, turn};
+pub(crate) use power::{set_run_state, stop_order};
 pub use update::revert;
 
 /// Status section with the one-shot commands, such as restart and reset.
@@ -76,49 +76,54 @@ impl Resource for Vm {
         delete::delete(request, old, options)
     }
 
-    fn preview_delete(at: &Snapshot, vm: &Object<Self>) -> DeletePreview {
-        delete::preview(at, vm)
+    fn preview_delete(state: &Snapshot, vm: &Object<Self>) -> DeletePreview {
+        delete::preview(state, vm)
     }
 }
 
 /// The VM planner. Handles deletion, migration, guest-initiated state changes, released resources,
 /// placement and scheduled snapshots.
-pub(crate) fn plan(at: &Snapshot, family: &str, now: Time, fleet: &mut NodeCache) -> Result<Plan> {
-    let Some(vm) = object::by_key::<Vm>(at, family)? else { return Ok(Plan::default()) };
+pub(crate) fn plan(
+    state: &Snapshot,
+    vm_key: &str,
+    now: Time,
+    cache: &mut NodeCache,
+) -> Result<Plan> {
+    let Some(vm) = object::by_key::<Vm>(state, vm_key)? else { return Ok(Plan::default()) };
     if vm.meta.deleting.is_some() {
-        return Ok(finalise::plan(at, family, &vm, now)?.map(Plan::commit).unwrap_or_default());
+        return Ok(finalise::plan(state, vm_key, &vm, now)?.map(Plan::commit).unwrap_or_default());
     }
     if let Some(migration) = &vm.status.migration {
-        return migration::plan(at, family, &vm, migration, now);
+        return migration::plan(state, vm_key, &vm, migration, now);
     }
-    if let Some(txn) = migration::forget_lost(at, family, &vm) {
+    if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, &vm) {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = sync_spec::plan(at, &vm, now)? {
+    if let Some(txn) = sync_spec::plan(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = attach::release_detached(at, &vm, now)? {
+    if let Some(txn) = attach::release_detached(state, &vm, now)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = hardware::resolve_hardware(at, family, &vm)? {
+    if let Some(txn) = hardware::resolve_hardware(state, vm_key, &vm)? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = scheduler::settle(at, family, &vm)? {
+    if let Some(txn) = scheduler::sync_index_rows(state, vm_key, &vm)? {
         return Ok(Plan::commit(txn));
     }
     if node(&vm).is_some() {
-        return schedule::plan(at, family, &vm, now);
+        return schedule::plan(state, vm_key, &vm, now);
     }
-    if let Some(txn) = pending_image::resolve_pending(at, &vm)? {
+    if let Some(txn) = pending_image::resolve_pending(state, &vm)? {
         return Ok(Plan::commit(txn));
     }
-    scheduler::plan(at, family, &vm, now, fleet)
+    scheduler::plan(state, vm_key, &vm, now, cache)
 }
 
 /// Rejects a VM that is being deleted or migrated.
 pub(crate) fn check_not_deleting_or_migrating(vm: &Object<Vm>) -> Result<()> {
     check_alive(vm)?;
-    migration::check_none(vm)
+    migration::check_not_migrating(vm)
 }
 
 /// The node's name, once it has one.
@@ -143,13 +148,13 @@ pub(crate) fn is_stopped(vm: &Object<Vm>) -> bool {
 /// Rewrites the spec record with a higher generation, whether or not the spec differs.
 pub(crate) fn put_spec(
     txn: &mut Txn,
-    at: &Snapshot,
+    state: &Snapshot,
     old: &Object<Vm>,
     mut new: Object<Vm>,
     rows: Option<Vec<crate::index::Row>>,
 ) -> Result<Object<Vm>> {
-    let home = crate::admission::ProjectRef::of(at, old)?;
+    let project = crate::admission::ProjectRef::of(state, old)?;
     new.meta.generation = old.meta.generation + 1;
-    crate::admission::rewrite(txn, at, Some(home.uid), old, &new, rows)?;
+    crate::admission::rewrite(txn, state, Some(project.uid), old, &new, rows)?;
     Ok(new)
 }

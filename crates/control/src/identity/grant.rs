@@ -16,9 +16,9 @@ const SYSTEM: &str = "system";
 
 /// Deletes the grants of a deleted user, organization or project, and the tokens limited to that
 /// project.
-pub(crate) fn forget(at: &Snapshot, txn: &mut Txn, uid: Uuid) {
+pub(crate) fn forget(state: &Snapshot, txn: &mut Txn, uid: Uuid) {
     for name in [GRANTEE_INDEX, PLACE_INDEX] {
-        txn.deletes.extend(at.indexed(name, &uid.to_string(), ""));
+        txn.deletes.extend(state.indexed(name, &uid.to_string(), ""));
     }
 }
 
@@ -26,11 +26,13 @@ impl Resource for Grant {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let mut spec = draft.spec;
-        spec.user = user::named(request.at, &mut txn, &spec.user)?;
+        spec.user = user::resolve_user(request.at, &mut txn, &spec.user)?;
         let rows = rows(request.at, &mut txn, &spec)?;
-        let held = object::indexed::<Self>(request.at, GRANTEE_INDEX, &spec.user.uid.to_string());
-        if held.iter().any(|grant| grant.spec == spec && !provider::is_owner(&grant.meta.owner)) {
-            return Err(Error::conflict(format!("{} already", sentence(&spec))));
+        let existing =
+            object::indexed::<Self>(request.at, GRANTEE_INDEX, &spec.user.uid.to_string());
+        if existing.iter().any(|grant| grant.spec == spec && !provider::is_owner(&grant.meta.owner))
+        {
+            return Err(Error::conflict(format!("{} already", describe_grant(&spec))));
         }
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         add(request, &mut txn, meta, spec, rows)?;
@@ -52,17 +54,17 @@ impl Resource for Grant {
     ) -> Result<Admitted> {
         let mut txn = Txn::new().freeing();
         object::remove(&mut txn, request.at, None, old);
-        let text = format!("{} no more", sentence(&old.spec));
+        let text = format!("grant revoked: {}", describe_grant(&old.spec));
         request.note(&mut txn, "grant.deleted", &old.reference(), text)?;
         Ok(Admitted::done(txn))
     }
 }
 
 /// The index rows of a grant. Requires that its role and scope still exist at commit.
-pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<[Row; 3]> {
-    let role = role(at, txn, &spec.role)?;
-    let place = place(at, txn, spec.organization.as_ref(), spec.project.as_ref())?;
-    Ok([row(GRANTEE_INDEX, &spec.user.uid), place, role])
+pub(crate) fn rows(state: &Snapshot, txn: &mut Txn, spec: &GrantSpec) -> Result<[Row; 3]> {
+    let role = role_row(state, txn, &spec.role)?;
+    let scope = scope_row(state, txn, spec.organization.as_ref(), spec.project.as_ref())?;
+    Ok([row(GRANTEE_INDEX, &spec.user.uid), scope, role])
 }
 
 pub(crate) fn add(
@@ -75,11 +77,11 @@ pub(crate) fn add(
     let grant = Object::<Grant> { meta, spec, status: GrantStatus::default() };
     let rows = object::label_rows(&grant.meta).into_iter().chain(rows).collect();
     object::create(txn, None, &grant, rows)?;
-    request.note(txn, "grant.created", &grant.reference(), sentence(&grant.spec))
+    request.note(txn, "grant.created", &grant.reference(), describe_grant(&grant.spec))
 }
 
-pub(crate) fn role(at: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
-    let Some(found) = object::get::<Role>(at, None, role.as_str())? else {
+pub(crate) fn role_row(state: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
+    let Some(found) = object::get::<Role>(state, None, role.as_str())? else {
         let message = format!("role \"{role}\" does not exist");
         return Err(
             Error::invalid("spec.role", message).hint("list roles with `novacron role list`")
@@ -89,8 +91,8 @@ pub(crate) fn role(at: &Snapshot, txn: &mut Txn, role: &Name) -> Result<Row> {
     Ok(row(index::ROLE, &found.meta.uid))
 }
 
-pub(crate) fn place(
-    at: &Snapshot,
+pub(crate) fn scope_row(
+    state: &Snapshot,
     txn: &mut Txn,
     organization: Option<&Name>,
     project: Option<&ProjectName>,
@@ -98,11 +100,11 @@ pub(crate) fn place(
     match (organization, project) {
         (None, None) => Ok(row(PLACE_INDEX, SYSTEM)),
         (Some(name), None) => {
-            let (_, uid) = organization::kept_by(at, txn, name, "spec.organization")?;
+            let (_, uid) = organization::kept_by(state, txn, name, "spec.organization")?;
             Ok(row(PLACE_INDEX, &uid))
         }
         (None, Some(name)) => {
-            let found = object::get::<Project>(at, None, name.as_str())?;
+            let found = object::get::<Project>(state, None, name.as_str())?;
             let found = found.ok_or_else(|| {
                 Error::invalid("spec.project", format!("project \"{name}\" does not exist"))
             })?;
@@ -115,11 +117,11 @@ pub(crate) fn place(
 }
 
 /// `user "ana" is member of project "team"`
-fn sentence(spec: &GrantSpec) -> String {
-    let place = match (&spec.organization, &spec.project) {
+fn describe_grant(spec: &GrantSpec) -> String {
+    let scope = match (&spec.organization, &spec.project) {
         (_, Some(project)) => format!("project \"{project}\""),
         (Some(organization), None) => format!("organization \"{organization}\""),
         (None, None) => "the whole system".to_owned(),
     };
-    format!("user \"{}\" is {} of {place}", spec.user.name, spec.role)
+    format!("user \"{}\" is {} of {scope}", spec.user.name, spec.role)
 }

@@ -51,9 +51,9 @@ impl Resource for Provider {
         let mut txn = Txn::new();
         let rows = admit(request, &mut txn, &mut new.spec, Some(&old.spec))?;
         request.put_changed(&mut txn, old, &new, Some(rows))?;
-        require_unchanged_record(&mut txn, request.at, changes(old).as_str());
+        require_unchanged_record(&mut txn, request.at, sign_ins_key(old).as_str());
         for user in users(request.at, old) {
-            roles::withdraw(request, &mut txn, &new, &user)?;
+            roles::revoke_unmapped(request, &mut txn, &new, &user)?;
         }
         Ok(Admitted::done(txn))
     }
@@ -64,14 +64,14 @@ impl Resource for Provider {
         old: &Object<Self>,
         options: DeleteOptions,
     ) -> Result<Admitted> {
-        let (mut txn, users) = (Txn::new().delete(changes(old)), users(request.at, old));
+        let (mut txn, users) = (Txn::new().delete(sign_ins_key(old)), users(request.at, old));
         if !users.is_empty() && !options.force {
             let message = format!("provider \"{}\" has users: {}", old.name(), users.len());
             return Err(
                 Error::conflict(message).hint("--force deletes them too and keeps their objects")
             );
         }
-        require_unchanged_record(&mut txn, request.at, changes(old).as_str());
+        require_unchanged_record(&mut txn, request.at, sign_ins_key(old).as_str());
         for user in &users {
             txn.merge(User::delete(request, user, options)?.txn);
         }
@@ -79,29 +79,29 @@ impl Resource for Provider {
         Ok(Admitted::done(txn))
     }
 
-    fn preview_delete(at: &Snapshot, provider: &Object<Self>) -> DeletePreview {
-        let goes = users(at, provider).iter().map(Object::reference).collect();
-        DeletePreview { goes, stays: Vec::new() }
+    fn preview_delete(state: &Snapshot, provider: &Object<Self>) -> DeletePreview {
+        let deleted = users(state, provider).iter().map(Object::reference).collect();
+        DeletePreview { goes: deleted, stays: Vec::new() }
     }
 
-    fn complete(at: &Snapshot, provider: &mut Object<Self>) {
+    fn complete(state: &Snapshot, provider: &mut Object<Self>) {
         let uid = provider.meta.uid.to_string();
-        provider.status.users = at.index_keys(index::PROVIDER, &uid, "").count() as u64;
+        provider.status.users = state.index_keys(index::PROVIDER, &uid, "").count() as u64;
     }
 }
 
-fn users(at: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {
-    object::indexed(at, index::PROVIDER, &provider.meta.uid.to_string())
+fn users(state: &Snapshot, provider: &Object<Provider>) -> Vec<Object<User>> {
+    object::indexed(state, index::PROVIDER, &provider.meta.uid.to_string())
 }
 
 /// The key of a record that every sign-in writes. A precondition on it guarantees that a pass over
 /// the provider's users missed none.
-fn changes(provider: &Object<Provider>) -> Key {
+fn sign_ins_key(provider: &Object<Provider>) -> Key {
     Key::from(format!("sign-ins/{}", provider.meta.uid))
 }
 
 fn note_sign_in(request: &Request<'_>, txn: &mut Txn, provider: &Object<Provider>) -> Result<()> {
-    txn.puts.push(Put::json(changes(provider), &request.now)?);
+    txn.puts.push(Put::json(sign_ins_key(provider), &request.now)?);
     Ok(())
 }
 

@@ -13,11 +13,11 @@ use crate::index::{self, row};
 const PERMISSIONS_MAX: usize = 256;
 
 /// The names and descriptions of the built-in roles.
-pub(crate) const FIXED: [(&str, &str); 4] = [
-    ("admin", "Does everything, and says who else may do what"),
-    ("operator", "Keeps it running: all but who may do what"),
-    ("member", "Works with what lies in projects"),
-    ("viewer", "Looks, and changes nothing"),
+pub(crate) const BUILT_IN: [(&str, &str); 4] = [
+    ("admin", "Full access, including users, roles and grants"),
+    ("operator", "Manages workloads and infrastructure, but not access control"),
+    ("member", "Manages VMs and other project resources"),
+    ("viewer", "Read-only access"),
 ];
 
 impl Resource for Role {
@@ -31,7 +31,7 @@ impl Resource for Role {
     }
 
     fn check_change(old: &Object<Self>, new: &Object<Self>) -> Result<()> {
-        refuse_fixed(old)?;
+        reject_built_in(old)?;
         check(&new.spec)
     }
 
@@ -40,7 +40,7 @@ impl Resource for Role {
         old: &Object<Self>,
         _options: DeleteOptions,
     ) -> Result<Admitted> {
-        refuse_fixed(old)?;
+        reject_built_in(old)?;
         let (key, value) = row(index::ROLE, &old.meta.uid);
         let granted = request.at.indexed(&key, &value, "").len();
         if granted > 0 {
@@ -54,7 +54,7 @@ impl Resource for Role {
     }
 }
 
-fn refuse_fixed(role: &Object<Role>) -> Result<()> {
+fn reject_built_in(role: &Object<Role>) -> Result<()> {
     if permission::ROLES.contains(&role.name()) {
         let message = format!("built-in role \"{}\" cannot be changed or deleted", role.name());
         return Err(Error::conflict(message).hint("create a custom role"));
@@ -69,14 +69,14 @@ fn check(spec: &RoleSpec) -> Result<()> {
         let message = format!("a role has between 1 and {PERMISSIONS_MAX} permissions");
         return Err(Error::invalid(field, message));
     }
-    let means_none =
+    let matches_nothing =
         |text: &str| !permission::each().any(|(kind, verb)| permission::means(text, kind, verb));
-    match spec.permissions.iter().position(|text| means_none(text)) {
+    match spec.permissions.iter().position(|text| matches_nothing(text)) {
         None => Ok(()),
-        Some(at) => {
-            let shown: String = spec.permissions[at].chars().take(64).collect();
+        Some(position) => {
+            let shown: String = spec.permissions[position].chars().take(64).collect();
             let message = format!("{shown:?} matches no permission");
-            Err(Error::invalid(format!("{field}[{at}]"), message)
+            Err(Error::invalid(format!("{field}[{position}]"), message)
                 .hint("write KIND:VERB, KIND:* or *:VERB, such as vm:start"))
         }
     }

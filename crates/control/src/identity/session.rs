@@ -18,7 +18,7 @@ use novacron_store::{Snapshot, Txn, object};
 use crate::admission::{Admitted, Request, require_unchanged, require_unchanged_record};
 use crate::events::{self, EventDraft};
 use crate::identity::token;
-use crate::identity::user::sign_in::from;
+use crate::identity::user::sign_in::from_address;
 use crate::index;
 
 /// Maximum session lifetime; then the user must sign in again.
@@ -79,12 +79,12 @@ pub(crate) fn open(
     address: Option<IpAddr>,
 ) -> Result<String> {
     let name = format!("session-{}", (request.fresh_uid)().simple());
-    let who = user.map_or_else(|| "a browser".to_owned(), |user| user.name().to_owned());
+    let user_name = user.map_or_else(|| "a browser".to_owned(), |user| user.name().to_owned());
     if let Some(user) = user {
-        let family = key::object::<User>(None, user.name());
-        require_unchanged_record(txn, request.at, &family);
+        let user_key = key::object::<User>(None, user.name());
+        require_unchanged_record(txn, request.at, &user_key);
         let last = LastSignIn { at: request.now, address };
-        object::put_section(txn, request.at, &family, SIGN_IN, &last, Vec::new())?;
+        object::put_section(txn, request.at, &user_key, SIGN_IN, &last, Vec::new())?;
         evict_oldest(txn, request.at, user);
     }
     let local = user.is_some_and(|user| user.status.identity.is_none());
@@ -105,23 +105,23 @@ pub(crate) fn open(
         &Object::<Token> { meta, spec, status: TokenStatus::default() },
         rows,
     )?;
-    let text = format!("{who} signed in{}", from(address));
+    let text = format!("{user_name} signed in{}", from_address(address));
     let (object, kind, level) = (user.map(Object::reference), "user.signed_in", Level::Info);
     let actor = user.map_or(request.actor, Object::name);
     events::note(txn, request.now, EventDraft { actor, level, kind, object, text })?;
     Ok(name)
 }
 
-fn evict_oldest(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
-    let mut sessions = tokens(at, user);
+fn evict_oldest(txn: &mut Txn, state: &Snapshot, user: &Object<User>) {
+    let mut sessions = tokens(state, user);
     sessions.retain(|token| token.spec.purpose == TokenPurpose::Session);
     sessions.sort_by_key(|session| session.meta.created);
-    let over = (sessions.len() + 1).saturating_sub(SESSIONS_MAX);
-    sessions.iter().take(over).for_each(|oldest| object::remove(txn, at, None, oldest));
+    let excess = (sessions.len() + 1).saturating_sub(SESSIONS_MAX);
+    sessions.iter().take(excess).for_each(|oldest| object::remove(txn, state, None, oldest));
 }
 
-fn tokens(at: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
-    object::indexed::<Token>(at, index::USER, &user.meta.uid.to_string())
+fn tokens(state: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
+    object::indexed::<Token>(state, index::USER, &user.meta.uid.to_string())
 }
 
 pub(crate) fn reference(user: &Object<User>) -> Result<UserRef> {
@@ -143,50 +143,51 @@ pub fn renew(request: &mut Request<'_>, name: &str, number: u64) -> Result<(Admi
     if number.checked_add(1) == Some(newest.number) && request.now < newest.at.plus(GRACE) {
         return Ok((Admitted::done(txn), Renewal::Next(newest.number)));
     }
-    let family = key::object::<Token>(None, name);
-    require_unchanged_record(&mut txn, request.at, &key::section(&family, RENEWED));
+    let token_key = key::object::<Token>(None, name);
+    require_unchanged_record(&mut txn, request.at, &key::section(&token_key, RENEWED));
     // A higher number is valid too: this snapshot may be stale or restored from a backup.
     if number < newest.number {
         object::remove(&mut txn, request.at, None, &session);
         txn.frees = true;
-        stolen(request, &mut txn, &session)?;
+        note_token_reuse(request, &mut txn, &session)?;
         return Ok((Admitted::done(txn), Renewal::Stolen));
     }
     let next = Renewed { number: number + 1, at: request.now };
     require_unchanged(&mut txn, None, &session);
-    object::put_section(&mut txn, request.at, &family, RENEWED, &next, Vec::new())?;
+    object::put_section(&mut txn, request.at, &token_key, RENEWED, &next, Vec::new())?;
     Ok((Admitted::done(txn), Renewal::Next(next.number)))
 }
 
-fn stolen(request: &Request<'_>, txn: &mut Txn, session: &Object<Token>) -> Result<()> {
+fn note_token_reuse(request: &Request<'_>, txn: &mut Txn, session: &Object<Token>) -> Result<()> {
     let user = session.spec.user.as_ref().map(|user| user.name.as_str());
-    let who = user.unwrap_or("a browser");
-    let text =
-        format!("a session of {who} was ended: its refresh token was reused and may be stolen");
+    let user_name = user.unwrap_or("a browser");
+    let text = format!(
+        "a session of {user_name} was ended: its refresh token was reused and may be stolen"
+    );
     let (kind, level) = ("session.stolen", Level::Warning);
     let object = Some(session.reference());
     events::note(txn, request.now, EventDraft { actor: request.actor, level, kind, object, text })
 }
 
 /// Whether the session is valid and this is its latest sequence number.
-pub fn is_newest(at: &Snapshot, now: Time, name: &str, number: u64) -> bool {
-    let session = object::get::<Token>(at, None, name).ok().flatten();
+pub fn is_newest(state: &Snapshot, now: Time, name: &str, number: u64) -> bool {
+    let session = object::get::<Token>(state, None, name).ok().flatten();
     session.is_some_and(|session| {
         let newest = session.status.renewed.as_ref().map_or(0, |renewed| renewed.number);
-        token::is_valid(at, now, &session) && newest == number
+        token::is_valid(state, now, &session) && newest == number
     })
 }
 
-/// Deletes the user's sessions, tokens and unused links that match `which`. Conflicts with a
+/// Deletes the user's sessions, tokens and unused links selected by `matches`. Conflicts with a
 /// concurrent sign-in, so one of the two is retried.
 pub(crate) fn end_all(
     txn: &mut Txn,
-    at: &Snapshot,
+    state: &Snapshot,
     user: &Object<User>,
-    which: impl Fn(&Object<Token>) -> bool,
+    matches: impl Fn(&Object<Token>) -> bool,
 ) {
-    let family = key::object::<User>(None, user.name());
-    require_unchanged_record(txn, at, &key::section(&family, SIGN_IN));
-    let ended = tokens(at, user).into_iter().filter(which);
-    ended.for_each(|token| object::remove(txn, at, None, &token));
+    let user_key = key::object::<User>(None, user.name());
+    require_unchanged_record(txn, state, &key::section(&user_key, SIGN_IN));
+    let ended = tokens(state, user).into_iter().filter(matches);
+    ended.for_each(|token| object::remove(txn, state, None, &token));
 }

@@ -15,7 +15,7 @@ use crate::plan::Plan;
 
 const DESCRIPTION_BYTES_MAX: usize = 1024;
 /// How long an SSO user's tokens stay valid after their last sign-in.
-const VOUCHED: Seconds = Seconds(30 * 24 * 60 * 60);
+const SSO_VALIDITY: Seconds = Seconds(30 * 24 * 60 * 60);
 
 /// Creates a token whose secret has this hex SHA-256.
 pub fn issue(
@@ -29,35 +29,33 @@ pub fn issue(
 }
 
 /// Finds the valid token whose secret has this hex SHA-256.
-pub fn find(at: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Token>> {
-    let token = object::indexed::<Token>(at, HASH_INDEX, secret_hash).into_iter().next()?;
-    is_valid(at, now, &token).then_some(token)
+pub fn find(state: &Snapshot, now: Time, secret_hash: &str) -> Option<Object<Token>> {
+    let token = object::indexed::<Token>(state, HASH_INDEX, secret_hash).into_iter().next()?;
+    is_valid(state, now, &token).then_some(token)
 }
 
 /// Whether a token is valid: it has not expired, and its user, if any, is active.
-pub fn is_valid(at: &Snapshot, now: Time, token: &Object<Token>) -> bool {
+pub fn is_valid(state: &Snapshot, now: Time, token: &Object<Token>) -> bool {
     token.spec.expires.is_none_or(|expires| expires > now)
-        && token
-            .spec
-            .user
-            .as_ref()
-            .is_none_or(|user| user::active(at, user).is_some_and(|it| is_vouched_for(&it, now)))
+        && token.spec.user.as_ref().is_none_or(|user| {
+            user::active(state, user).is_some_and(|it| has_recent_sso_sign_in(&it, now))
+        })
 }
 
 /// Providers do not report removed users, so an SSO user must have signed in recently.
-fn is_vouched_for(user: &Object<User>, now: Time) -> bool {
+fn has_recent_sso_sign_in(user: &Object<User>, now: Time) -> bool {
     let last = user.status.sign_in.as_ref();
-    user.status.identity.is_none() || last.is_some_and(|last| now < last.at.plus(VOUCHED))
+    user.status.identity.is_none() || last.is_some_and(|last| now < last.at.plus(SSO_VALIDITY))
 }
 
 /// Removes a token when it expires.
-pub(crate) fn plan(at: &Snapshot, token: &Object<Token>, now: Time) -> Plan {
+pub(crate) fn plan(state: &Snapshot, token: &Object<Token>, now: Time) -> Plan {
     let Some(expires) = token.spec.expires else { return Plan::default() };
     if expires > now {
         return Plan::wake(expires);
     }
     let mut txn = Txn { frees: true, ..Txn::new() };
-    object::remove(&mut txn, at, None, token);
+    object::remove(&mut txn, state, None, token);
     Plan::commit(txn)
 }
 
@@ -99,7 +97,7 @@ pub(crate) fn add(
     let mut rows = vec![row(HASH_INDEX, secret_hash)];
     txn.preconditions.push(Precondition::NoIndex(HASH_INDEX.to_owned(), secret_hash.to_owned()));
     if let Some(user) = &mut draft.spec.user {
-        *user = user::named(request.at, txn, user)?;
+        *user = user::resolve_user(request.at, txn, user)?;
         rows.push(row(index::USER, &user.uid));
     }
     rows.extend(limits(request.at, txn, &draft.spec)?);
@@ -110,9 +108,9 @@ pub(crate) fn add(
 
 /// Checks that a new token's role and project exist. The token is deleted with its project; if its
 /// role is deleted, it permits nothing.
-fn limits(at: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>> {
+fn limits(state: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>> {
     if let Some(role) = &spec.role
-        && object::get::<Role>(at, None, role.as_str())?.is_none()
+        && object::get::<Role>(state, None, role.as_str())?.is_none()
     {
         let message = format!("role \"{role}\" does not exist");
         return Err(
@@ -120,7 +118,7 @@ fn limits(at: &Snapshot, txn: &mut Txn, spec: &TokenSpec) -> Result<Option<Row>>
         );
     }
     let Some(name) = &spec.project else { return Ok(None) };
-    let Some(project) = object::get::<Project>(at, None, name.as_str())? else {
+    let Some(project) = object::get::<Project>(state, None, name.as_str())? else {
         let message = format!("project \"{name}\" does not exist");
         return Err(Error::invalid("spec.project", message));
     };

@@ -21,7 +21,7 @@ use crate::tenancy::{organization, quota};
 
 const TEXT_BYTES_MAX: usize = 256;
 /// Reserved names: event actors and object owners that are not users.
-pub(crate) const TAKEN: [&str; 10] = [
+pub(crate) const RESERVED_NAMES: [&str; 10] = [
     "root",
     "control",
     "scheduler",
@@ -35,14 +35,14 @@ pub(crate) const TAKEN: [&str; 10] = [
 ];
 
 /// The referenced user, if it still exists and is not disabled.
-pub fn active(at: &Snapshot, user: &UserRef) -> Option<Object<User>> {
-    let found = object::get::<User>(at, None, user.name.as_str()).ok()??;
+pub fn active(state: &Snapshot, user: &UserRef) -> Option<Object<User>> {
+    let found = object::get::<User>(state, None, user.name.as_str()).ok()??;
     (found.meta.uid == user.uid && !found.spec.disabled).then_some(found)
 }
 
 /// Resolves the user named in a request, and requires that it is unchanged at commit.
-pub(crate) fn named(at: &Snapshot, txn: &mut Txn, user: &UserRef) -> Result<UserRef> {
-    let found = object::get::<User>(at, None, user.name.as_str())?;
+pub(crate) fn resolve_user(state: &Snapshot, txn: &mut Txn, user: &UserRef) -> Result<UserRef> {
+    let found = object::get::<User>(state, None, user.name.as_str())?;
     let found = found.filter(|found| user.uid.is_nil() || user.uid == found.meta.uid);
     let found = found.ok_or_else(|| unknown(user.name.as_str()))?;
     require_unchanged(txn, None, &found);
@@ -58,7 +58,7 @@ pub fn unknown(name: &str) -> Error {
 impl Resource for User {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         check(&draft.spec)?;
-        if TAKEN.contains(&draft.meta.name.as_str()) {
+        if RESERVED_NAMES.contains(&draft.meta.name.as_str()) {
             let message = format!("the name \"{}\" is reserved", draft.meta.name);
             return Err(Error::invalid("meta.name", message).hint("choose another name"));
         }
@@ -98,15 +98,15 @@ impl Resource for User {
         Ok(Admitted::done(txn))
     }
 
-    fn preview_delete(at: &Snapshot, user: &Object<Self>) -> DeletePreview {
-        let goes = tokens(at, user).iter().map(Object::reference).collect();
+    fn preview_delete(state: &Snapshot, user: &Object<Self>) -> DeletePreview {
+        let goes = tokens(state, user).iter().map(Object::reference).collect();
         DeletePreview { goes, stays: Vec::new() }
     }
 }
 
 /// Tokens and sessions of a user.
-fn tokens(at: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
-    object::indexed(at, index::USER, &user.meta.uid.to_string())
+fn tokens(state: &Snapshot, user: &Object<User>) -> Vec<Object<Token>> {
+    object::indexed(state, index::USER, &user.meta.uid.to_string())
 }
 
 pub(crate) fn check(spec: &UserSpec) -> Result<()> {

@@ -18,18 +18,18 @@ pub struct Published {
     /// importing node then reports any error.
     pub entries: Option<Vec<CatalogueEntry>>,
     /// Images that the request's transaction imports.
-    brought: Vec<Object<Image>>,
+    imported: Vec<Object<Image>>,
 }
 
 impl Published {
-    pub(crate) fn brought(&self, name: &str) -> Option<&Object<Image>> {
-        self.brought.iter().find(|image| image.name() == name)
+    pub(crate) fn imported(&self, name: &str) -> Option<&Object<Image>> {
+        self.imported.iter().find(|image| image.name() == name)
     }
 }
 
 /// Replaces a catalogue entry with its image name. Adds the import to `txn` unless the image exists
 /// or is being imported. A failed import is retried.
-pub(crate) fn settle(
+pub(crate) fn resolve_entry(
     request: &mut Request<'_>,
     txn: &mut Txn,
     name: &mut Option<ImageName>,
@@ -42,7 +42,7 @@ pub(crate) fn settle(
     *name = Some(image.clone().into());
     let found = object::get::<Image>(request.at, Some(request.home()?.uid), image.as_str())?;
     let failed = found.as_ref().is_none_or(|found| found.status.state == ImageState::Failed);
-    if !failed || request.published.brought(image.as_str()).is_some() {
+    if !failed || request.published.imported(image.as_str()).is_some() {
         return Ok(());
     }
     let os = os_of(request, &entry, field)?;
@@ -50,7 +50,7 @@ pub(crate) fn settle(
     let pool = Name::new(pool::DEFAULT)?;
     let spec = ImageSpec { source: ImageSource::Catalogue(entry), sha256: None, pool, os };
     let (image, _) = image::import(request, txn, Draft { meta, spec })?;
-    request.published.brought.push(image);
+    request.published.imported.push(image);
     Ok(())
 }
 

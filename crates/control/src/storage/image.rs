@@ -48,10 +48,10 @@ impl Resource for Image {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::again(request, old, Action::Delete);
+            return task::find_or_begin(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        used_by_none(request, &mut txn, old)?;
+        require_unused(request, &mut txn, old)?;
         let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
@@ -65,16 +65,16 @@ pub(crate) fn import(
     draft: Draft<Image>,
 ) -> Result<(Object<Image>, Uuid)> {
     check(&draft.spec)?;
-    let home = request.home()?;
+    let project = request.home()?;
     reference::pool(request.at, txn, &draft.spec.pool, "spec.pool")?;
-    let found = object::get::<Image>(request.at, Some(home.uid), &draft.meta.name)?;
+    let found = object::get::<Image>(request.at, Some(project.uid), &draft.meta.name)?;
     let failed = found.filter(|found| found.status.state == ImageState::Failed);
     let image = if let Some(failed) = failed {
-        renew(request, txn, &home, &failed, draft)?
+        restart_import(request, txn, &project, &failed, draft)?
     } else {
         let meta = request.new_meta::<Image>(txn, draft.meta)?;
         let image = Object::<Image> { meta, spec: draft.spec, status: ImageStatus::default() };
-        request.put_new(txn, &image, rows(&home, &image.spec))?;
+        request.put_new(txn, &image, rows(&project, &image.spec))?;
         image
     };
     let task = task::begin(request, txn, Action::Import, &image, 0)?;
@@ -82,7 +82,7 @@ pub(crate) fn import(
 }
 
 /// Requires that no object uses or waits for the image, now or at commit.
-pub(crate) fn used_by_none(
+pub(crate) fn require_unused(
     request: &Request<'_>,
     txn: &mut Txn,
     image: &Object<Image>,
@@ -98,16 +98,16 @@ pub(crate) fn used_by_none(
     Ok(())
 }
 
-fn rows(home: &ProjectRef, spec: &ImageSpec) -> Vec<Row> {
-    vec![kept_by_project(home), row(index::POOL, &spec.pool)]
+fn rows(project: &ProjectRef, spec: &ImageSpec) -> Vec<Row> {
+    vec![kept_by_project(project), row(index::POOL, &spec.pool)]
 }
 
 /// Restarts a failed import under the same uid, which its users refer to. The failed import left no
 /// file behind.
-fn renew(
+fn restart_import(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     failed: &Object<Image>,
     draft: Draft<Image>,
 ) -> Result<Object<Image>> {
@@ -116,47 +116,50 @@ fn renew(
     check_notes(&meta)?;
     meta.generation += 1;
     let image = Object::<Image> { meta, spec: draft.spec, status: ImageStatus::default() };
-    let rows = rows(home, &image.spec);
-    rewrite(txn, request.at, Some(home.uid), failed, &image, Some(rows))?;
-    let family = key::object::<Image>(Some(home.uid), failed.name());
-    for record in request.at.object_records(&family) {
+    let rows = rows(project, &image.spec);
+    rewrite(txn, request.at, Some(project.uid), failed, &image, Some(rows))?;
+    let image_key = key::object::<Image>(Some(project.uid), failed.name());
+    for record in request.at.object_records(&image_key) {
         if record.key.section().is_some() {
             require_unchanged_record(txn, request.at, record.key.as_str());
             txn.deletes.push(record.key.clone());
         }
     }
-    let about = image.reference();
-    let text = format!("the import of {} was restarted", display_ref(&about));
-    request.note(txn, "image.renewed", &about, text)?;
+    let reference = image.reference();
+    let text = format!("the import of {} was restarted", display_ref(&reference));
+    request.note(txn, "image.renewed", &reference, text)?;
     Ok(image)
 }
 
 /// Assigns a new image to a node; removes a deleted image once its file is gone.
-pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
-    let Some(image) = object::by_key::<Image>(at, family)? else { return Ok(Plan::default()) };
+pub(crate) fn plan(state: &Snapshot, image_key: &str) -> Result<Plan> {
+    let Some(image) = object::by_key::<Image>(state, image_key)? else {
+        return Ok(Plan::default());
+    };
     let location = image.status.location.as_ref();
     if image.meta.deleting.is_some() {
         // Each node removes its status section once it has deleted its copy.
-        let held = image.status.copies.iter().map(|copy| copy.node.as_str());
-        let there = |node| at.get(&key::object::<Node>(None, node)).is_some();
-        if held.into_iter().any(there) {
+        let copy_nodes = image.status.copies.iter().map(|copy| copy.node.as_str());
+        let node_exists = |node| state.get(&key::object::<Node>(None, node)).is_some();
+        if copy_nodes.into_iter().any(node_exists) {
             return Ok(Plan::default());
         }
-        let txn = storage_placement::finalise(at, &image, family, &image.spec.pool, location)?;
+        let txn =
+            storage_placement::finalise(state, &image, image_key, &image.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    let pool = storage_placement::shared(at, &image.spec.pool)?;
+    let pool = storage_placement::shared(state, &image.spec.pool)?;
     if let Some(location) = location {
         let txn = match &pool {
-            Some(pool) => storage_placement::reassign(at, &image, family, pool, location)?,
+            Some(pool) => storage_placement::reassign(state, &image, image_key, pool, location)?,
             None => None,
         };
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    let node = storage_placement::emptiest_node(at, pool.as_ref());
+    let node = storage_placement::emptiest_node(state, pool.as_ref());
     let Some(node) = node else { return Ok(Plan::default()) };
     let mut txn = Txn::new();
-    storage_placement::locate(&mut txn, at, &image, family, &node)?;
+    storage_placement::assign_node(&mut txn, state, &image, image_key, &node)?;
     Ok(Plan::commit(txn))
 }
 
@@ -188,8 +191,8 @@ fn check_url(url: &str) -> Result<()> {
         return Err(Error::invalid(field, "the image URL must start with http:// or https://"));
     };
     let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-    let odd = |c: char| c.is_control() || c.is_whitespace();
-    if authority.is_empty() || url.chars().any(odd) || url.len() > URL_BYTES_MAX {
+    let is_invalid = |c: char| c.is_control() || c.is_whitespace();
+    if authority.is_empty() || url.chars().any(is_invalid) || url.len() > URL_BYTES_MAX {
         return Err(Error::invalid(field, "the image URL is not valid"));
     }
     if authority.contains('@') {

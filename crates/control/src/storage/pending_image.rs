@@ -20,7 +20,7 @@ use crate::storage::volume_copy;
 /// The availability of the image or source that a VM or volume is created from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum SourceState {
-    Here,
+    Ready,
     Waiting(String),
     Failed(Error),
 }
@@ -31,62 +31,66 @@ pub(crate) fn is_awaited(image: &Object<Image>) -> bool {
 }
 
 /// The availability of an unplaced VM's image and of the sources of its volumes.
-pub(crate) fn of_vm(at: &Snapshot, home: &ProjectRef, vm: &Object<Vm>) -> Result<SourceState> {
-    if resolve_pending(at, vm)?.is_some() {
+pub(crate) fn of_vm(
+    state: &Snapshot,
+    project: &ProjectRef,
+    vm: &Object<Vm>,
+) -> Result<SourceState> {
+    if resolve_pending(state, vm)?.is_some() {
         return Ok(SourceState::Waiting("waiting for its disks".to_owned()));
     }
     if let Some(name) = &vm.spec.image {
-        let image = get(at, home, name)?;
-        let coming = of_image(image.as_ref());
-        if coming != SourceState::Here {
-            return Ok(coming);
+        let image = get_image(state, project, name)?;
+        let availability = of_image(image.as_ref());
+        if availability != SourceState::Ready {
+            return Ok(availability);
         }
         if let Some(Err(error)) = image.map(|image| refuse_iso(&image, "spec.image")) {
             return Ok(SourceState::Failed(error));
         }
     }
-    for volume in volumes(at, home, vm)?.into_iter().map(|(_, volume)| volume) {
-        let coming = of_volume(at, home, &volume)?;
-        if coming != SourceState::Here {
-            return Ok(coming);
+    for volume in unplaced_volumes(state, project, vm)?.into_iter().map(|(_, volume)| volume) {
+        let availability = of_volume(state, project, &volume)?;
+        if availability != SourceState::Ready {
+            return Ok(availability);
         }
     }
-    Ok(SourceState::Here)
+    Ok(SourceState::Ready)
 }
 
 /// The availability of an unplaced volume's source.
 pub(crate) fn of_volume(
-    at: &Snapshot,
-    home: &ProjectRef,
+    state: &Snapshot,
+    project: &ProjectRef,
     volume: &Object<Volume>,
 ) -> Result<SourceState> {
-    if let Some(coming) = volume_copy::coming(at, home, volume)? {
-        return Ok(coming);
+    if let Some(availability) = volume_copy::source_state(state, project, volume)? {
+        return Ok(availability);
     }
-    let Some(name) = &volume.spec.image else { return Ok(SourceState::Here) };
-    let image = get(at, home, name)?;
-    let coming = of_image(image.as_ref());
-    match image.filter(|_| coming == SourceState::Here) {
-        None => Ok(coming),
+    let Some(name) = &volume.spec.image else { return Ok(SourceState::Ready) };
+    let image = get_image(state, project, name)?;
+    let availability = of_image(image.as_ref());
+    match image.filter(|_| availability == SourceState::Ready) {
+        None => Ok(availability),
         Some(image) => Ok(match size_from(&image, &volume.spec, "spec") {
-            Ok(_) => SourceState::Here,
+            Ok(_) => SourceState::Ready,
             Err(error) => SourceState::Failed(error),
         }),
     }
 }
 
 /// Why a volume cannot be created on its node yet, if its image is still being transferred there.
-pub(crate) fn to_node(
-    at: &Snapshot,
-    home: &ProjectRef,
+pub(crate) fn transfer_reason(
+    state: &Snapshot,
+    project: &ProjectRef,
     volume: &Object<Volume>,
     node: &Name,
 ) -> Result<Option<String>> {
     let Some(name) = &volume.spec.image else { return Ok(None) };
-    let image = get(at, home, name)?;
+    let image = get_image(state, project, name)?;
     let copies = image.into_iter().flat_map(|image| image.status.copies);
-    let own = copies.into_iter().find(|copy| copy.node == *node && copy.ready.is_none());
-    Ok(own.map(|copy| match copy.error {
+    let pending = copies.into_iter().find(|copy| copy.node == *node && copy.ready.is_none());
+    Ok(pending.map(|copy| match copy.error {
         Some(error) => format!("image \"{name}\" cannot be copied to node \"{node}\": {error}"),
         None => format!("image \"{name}\" is being copied to node \"{node}\""),
     }))
@@ -94,9 +98,9 @@ pub(crate) fn to_node(
 
 /// A missing image does not block here; the code that needs it reports the error.
 fn of_image(image: Option<&Object<Image>>) -> SourceState {
-    let Some(image) = image else { return SourceState::Here };
+    let Some(image) = image else { return SourceState::Ready };
     match image.status.state {
-        ImageState::Ready => SourceState::Here,
+        ImageState::Ready => SourceState::Ready,
         ImageState::Importing | ImageState::Deleting => {
             SourceState::Waiting(format!("waiting for image \"{}\"", image.name()))
         }
@@ -118,28 +122,28 @@ pub(crate) fn pending_reason(image: &Object<Image>) -> Error {
 
 /// Updates the disks of an unplaced VM once their images are ready: fills in sizes taken from the
 /// image, and avoids a root disk backed by an image that contains no disk.
-pub(crate) fn resolve_pending(at: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
-    let home = ProjectRef::of(at, vm)?;
-    for (disk, volume) in volumes(at, &home, vm)? {
+pub(crate) fn resolve_pending(state: &Snapshot, vm: &Object<Vm>) -> Result<Option<Txn>> {
+    let project = ProjectRef::of(state, vm)?;
+    for (disk, volume) in unplaced_volumes(state, &project, vm)? {
         let Some(name) = &volume.spec.image else { continue };
-        let image = get(at, &home, name)?;
+        let image = get_image(state, &project, name)?;
         let Some(image) = image.filter(|image| image.status.state == ImageState::Ready) else {
             continue;
         };
         let is_root = disk.owned && vm.spec.image.as_ref() == Some(name);
         let bundle = image.status.content.as_ref().map(|content| content.kind);
-        let bare = bundle == Some(ImageKind::Bundle) && disk_of(&image).is_none();
+        let has_no_disk = bundle == Some(ImageKind::Bundle) && disk_of(&image).is_none();
         match volume.spec.size {
-            Bytes(0) if is_root && bare => {
-                return drop_disk(at, &home, vm, disk, &volume).map(Some);
+            Bytes(0) if is_root && has_no_disk => {
+                return drop_disk(state, &project, vm, disk, &volume).map(Some);
             }
-            _ if is_root && bare => {
+            _ if is_root && has_no_disk => {
                 let spec = VolumeSpec { image: None, image_disk: None, ..volume.spec.clone() };
-                return respec(at, &home, &volume, spec).map(Some);
+                return replace_spec(state, &project, &volume, spec).map(Some);
             }
             Bytes(0) => {
-                let least = if is_root { ROOT_DISK } else { Bytes(0) };
-                return size(at, &home, &volume, least);
+                let min_size = if is_root { ROOT_DISK } else { Bytes(0) };
+                return fill_size(state, &project, &volume, min_size);
             }
             _ => {}
         }
@@ -147,62 +151,67 @@ pub(crate) fn resolve_pending(at: &Snapshot, vm: &Object<Vm>) -> Result<Option<T
     Ok(None)
 }
 
-/// Sets the size of a volume that has none to its image's size, but at least `least`.
-pub(crate) fn size(
-    at: &Snapshot,
-    home: &ProjectRef,
+/// Sets the size of a volume that has none to its image's size, but at least `min_size`.
+pub(crate) fn fill_size(
+    state: &Snapshot,
+    project: &ProjectRef,
     volume: &Object<Volume>,
-    least: Bytes,
+    min_size: Bytes,
 ) -> Result<Option<Txn>> {
     let Some(name) = &volume.spec.image else { return Ok(None) };
-    let image = get(at, home, name)?;
+    let image = get_image(state, project, name)?;
     let Some(disk) = image.and_then(|image| size_from(&image, &volume.spec, "spec").ok()) else {
         return Ok(None);
     };
-    let spec = VolumeSpec { size: disk.max(least), ..volume.spec.clone() };
-    respec(at, home, volume, spec).map(Some)
+    let spec = VolumeSpec { size: disk.max(min_size), ..volume.spec.clone() };
+    replace_spec(state, project, volume, spec).map(Some)
 }
 
-fn respec(at: &Snapshot, home: &ProjectRef, old: &Object<Volume>, spec: VolumeSpec) -> Result<Txn> {
+fn replace_spec(
+    state: &Snapshot,
+    project: &ProjectRef,
+    old: &Object<Volume>,
+    spec: VolumeSpec,
+) -> Result<Txn> {
     let mut txn = Txn::new();
     let rows = match spec.image {
         Some(_) => None,
-        None => Some(vec![kept_by_project(home), row(index::POOL, &spec.pool)]),
+        None => Some(vec![kept_by_project(project), row(index::POOL, &spec.pool)]),
     };
     let new = Object { spec, ..old.clone() };
-    rewrite(&mut txn, at, Some(home.uid), old, &new, rows)?;
+    rewrite(&mut txn, state, Some(project.uid), old, &new, rows)?;
     Ok(txn)
 }
 
 fn drop_disk(
-    at: &Snapshot,
-    home: &ProjectRef,
+    state: &Snapshot,
+    project: &ProjectRef,
     vm: &Object<Vm>,
     disk: &Disk,
     volume: &Object<Volume>,
 ) -> Result<Txn> {
     let mut new = vm.clone();
-    new.spec.disks.retain(|each| each.name != disk.name);
+    new.spec.disks.retain(|other| other.name != disk.name);
     new.spec.boot.retain(|name| name != disk.name.as_str());
     let mut txn = Txn::new();
-    put_spec(&mut txn, at, vm, new, None)?;
-    object::remove(&mut txn, at, Some(home.uid), volume);
-    let family = key::object::<Volume>(Some(home.uid), volume.name());
-    let location = key::section(&family, LOCATION);
+    put_spec(&mut txn, state, vm, new, None)?;
+    object::remove(&mut txn, state, Some(project.uid), volume);
+    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+    let location = key::section(&volume_key, LOCATION);
     txn.preconditions.push(Precondition::Absent(Key::from(location)));
     Ok(txn)
 }
 
 /// The volumes of a VM that have no node yet.
-fn volumes<'a>(
-    at: &Snapshot,
-    home: &ProjectRef,
+fn unplaced_volumes<'a>(
+    state: &Snapshot,
+    project: &ProjectRef,
     vm: &'a Object<Vm>,
 ) -> Result<Vec<(&'a Disk, Object<Volume>)>> {
     let mut found = Vec::new();
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
-        let volume = object::get::<Volume>(at, Some(home.uid), name.as_str())?;
+        let volume = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
         let volume = volume.filter(|volume| {
             let attachment = volume.status.attachment.as_ref();
             volume.status.location.is_none()
@@ -213,54 +222,58 @@ fn volumes<'a>(
     Ok(found)
 }
 
-fn get(at: &Snapshot, home: &ProjectRef, name: &ImageName) -> Result<Option<Object<Image>>> {
-    object::get::<Image>(at, Some(home.uid), name.as_str())
+fn get_image(
+    state: &Snapshot,
+    project: &ProjectRef,
+    name: &ImageName,
+) -> Result<Option<Object<Image>>> {
+    object::get::<Image>(state, Some(project.uid), name.as_str())
 }
 
 /// Why the VM of a task is still pending, as a sentence.
-pub fn why_pending(at: &Snapshot, task: &TaskSpec) -> Option<String> {
+pub fn why_pending(state: &Snapshot, task: &TaskSpec) -> Option<String> {
     let target = &task.target;
     if target.kind != Vm::KIND {
         return None;
     }
-    let project = object::get::<Project>(at, None, target.project.as_ref()?.as_str()).ok()??;
-    let vm = object::get::<Vm>(at, Some(project.meta.uid), &target.name).ok()??;
+    let project = object::get::<Project>(state, None, target.project.as_ref()?.as_str()).ok()??;
+    let vm = object::get::<Vm>(state, Some(project.meta.uid), &target.name).ok()??;
     vm.status.reason.filter(|_| vm.status.state == VmState::Pending)
 }
 
 /// The uid of the image being imported or the volume being copied that a task's target waits for.
 /// The task reports that object's progress as its own.
-pub fn awaited_by(at: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
+pub fn awaited_by(state: &Snapshot, task: &TaskSpec) -> Option<Uuid> {
     let target = &task.target;
     if !matches!(task.action, Action::Create | Action::Start) {
         return None;
     }
-    let project = object::get::<Project>(at, None, target.project.as_ref()?.as_str()).ok()??;
+    let project = object::get::<Project>(state, None, target.project.as_ref()?.as_str()).ok()??;
     let scope = Some(project.meta.uid);
     let (image, disks, node) = match target.kind.as_str() {
         Vm::KIND => {
-            let vm = object::get::<Vm>(at, scope, &target.name).ok()??;
+            let vm = object::get::<Vm>(state, scope, &target.name).ok()??;
             let node = vm.status.placement.and_then(|placement| placement.node);
             (vm.spec.image, vm.spec.disks, node)
         }
         Volume::KIND => {
-            let volume = object::get::<Volume>(at, scope, &target.name).ok()??;
+            let volume = object::get::<Volume>(state, scope, &target.name).ok()??;
             (volume.spec.image, Vec::new(), volume.status.location.map(|location| location.node))
         }
         _ => return None,
     };
-    let image = image.and_then(|name| object::get::<Image>(at, scope, name.as_str()).ok()?);
+    let image = image.and_then(|name| object::get::<Image>(state, scope, name.as_str()).ok()?);
     // Also count a transfer from another node to the node that needs the image.
-    let comes = |image: &Object<Image>| {
+    let is_transferring = |image: &Object<Image>| {
         let mut copies = image.status.copies.iter();
         copies.any(|copy| Some(&copy.node) == node.as_ref() && copy.ready.is_none())
     };
-    if let Some(image) = image.filter(|image| is_awaited(image) || comes(image)) {
+    if let Some(image) = image.filter(|image| is_awaited(image) || is_transferring(image)) {
         return Some(image.meta.uid);
     }
     let volumes = disks
         .into_iter()
-        .filter_map(|disk| object::get::<Volume>(at, scope, disk.volume?.as_str()).ok()?);
+        .filter_map(|disk| object::get::<Volume>(state, scope, disk.volume?.as_str()).ok()?);
     let mut copies = volumes.filter(|volume| volume.status.copying.is_some());
     copies.next().map(|volume| volume.meta.uid)
 }

@@ -50,9 +50,9 @@ impl Resource for Pool {
         if name == pool::DEFAULT {
             return Err(Error::conflict(format!("built-in pool \"{name}\" cannot be deleted")));
         }
-        let inside = request.at.indexed(index::POOL, name, "");
-        if !inside.is_empty() {
-            let list = named(&inside);
+        let contents = request.at.indexed(index::POOL, name, "");
+        if !contents.is_empty() {
+            let list = named(&contents);
             return Err(Error::conflict(format!("pool \"{name}\" holds {list}"))
                 .hint("delete its volumes and images first"));
         }
@@ -63,13 +63,13 @@ impl Resource for Pool {
     }
 }
 
-fn check_path(at: &Snapshot, path: &str) -> Result<()> {
+fn check_path(state: &Snapshot, path: &str) -> Result<()> {
     let field = "spec.path";
-    let tricky = |part: &str| part == ".." || part == ".";
-    let odd = path.chars().any(char::is_control) || path.len() > PATH_BYTES_MAX;
-    if odd
+    let is_relative = |part: &str| part == ".." || part == ".";
+    let is_invalid = path.chars().any(char::is_control) || path.len() > PATH_BYTES_MAX;
+    if is_invalid
         || !path.starts_with('/')
-        || path.split('/').any(tricky)
+        || path.split('/').any(is_relative)
         || path.trim_matches('/').is_empty()
     {
         return Err(Error::invalid(field, "the pool path must be an absolute directory path")
@@ -79,7 +79,7 @@ fn check_path(at: &Snapshot, path: &str) -> Result<()> {
         let other = pool.spec.path.as_deref();
         other.is_some_and(|other| other.trim_end_matches('/') == path.trim_end_matches('/'))
     };
-    if let Some(pool) = object::list::<Pool>(at, None).iter().find(|pool| same(pool)) {
+    if let Some(pool) = object::list::<Pool>(state, None).iter().find(|pool| same(pool)) {
         let message = format!("the directory belongs to pool \"{}\"", pool.name());
         return Err(Error::conflict(message).at(field));
     }

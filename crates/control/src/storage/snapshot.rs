@@ -5,7 +5,7 @@ use novacron_model::request::{Draft, DraftMeta};
 use novacron_model::storage::snapshot::{SnapshotSpec, SnapshotStatus};
 use novacron_model::task::Action;
 use novacron_model::{Error, Kind, Name, Node, Object, Result, Snapshot, Time, Vm, key};
-use novacron_store::{Key, Snapshot as At, Txn, object};
+use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
 use crate::admission::{
     Admitted, DeleteOptions, Request, Resource, check_alive, immutable_field, kept_by_project,
@@ -18,14 +18,14 @@ use crate::task;
 
 impl Resource for Snapshot {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
-        let home = request.home()?;
+        let project = request.home()?;
         let owner = draft.meta.name.split_once('.').map_or("", |(owner, _)| owner);
         if owner != draft.spec.vm.as_str() {
             let message = format!("a snapshot of VM \"{}\" is named VM.SNAPSHOT", draft.spec.vm);
             return Err(Error::invalid("meta.name", message)
                 .hint(format!("such as {}.before", draft.spec.vm)));
         }
-        let vm = object::get::<Vm>(request.at, Some(home.uid), draft.spec.vm.as_str())?;
+        let vm = object::get::<Vm>(request.at, Some(project.uid), draft.spec.vm.as_str())?;
         let vm = vm.ok_or_else(|| Error::not_found("vm", draft.spec.vm.as_str()).at("spec.vm"))?;
         if draft.spec.parent.is_some() {
             return Err(Error::invalid("spec.parent", "a snapshot's parent is set automatically")
@@ -54,10 +54,10 @@ impl Resource for Snapshot {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::again(request, old, Action::Delete);
+            return task::find_or_begin(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        volume_copy::none_from(request.at, &mut txn, old)?;
+        volume_copy::require_no_copies(request.at, &mut txn, old)?;
         let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
@@ -71,25 +71,27 @@ pub(crate) fn take(
     draft: DraftMeta,
 ) -> Result<Object<Snapshot>> {
     crate::compute::vm::check_not_deleting_or_migrating(vm)?;
-    check_power(request.at, vm)?;
-    let home = request.home()?;
-    require_unchanged(txn, Some(home.uid), vm);
+    check_snapshot_support(request.at, vm)?;
+    let project = request.home()?;
+    require_unchanged(txn, Some(project.uid), vm);
     let meta = request.new_meta::<Snapshot>(txn, draft)?;
     let spec = SnapshotSpec { vm: Name::new(vm.name())?, parent: parent(request.at, vm) };
     let snapshot = Object::<Snapshot> { meta, spec, status: SnapshotStatus::default() };
-    let rows = vec![kept_by_project(&home), row(index::VM, &vm.meta.uid)];
+    let rows = vec![kept_by_project(&project), row(index::VM, &vm.meta.uid)];
     request.put_new(txn, &snapshot, rows)?;
     Ok(snapshot)
 }
 
 /// The parent for a new snapshot: the VM's newest snapshot, or the one it was restored to since.
-fn parent(at: &At, vm: &Object<Vm>) -> Option<String> {
-    let all = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
+fn parent(state: &StateSnapshot, vm: &Object<Vm>) -> Option<String> {
+    let all = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     let usable = all.iter().filter(|snapshot| snapshot.meta.deleting.is_none());
     let newest = usable.max_by_key(|snapshot| (snapshot.meta.created, snapshot.meta.uid));
     let orders = &vm.status.orders;
     match newest {
-        Some(newest) if orders.restore_at.is_none_or(|at| at < newest.meta.created) => {
+        Some(newest)
+            if orders.restore_at.is_none_or(|restored_at| restored_at < newest.meta.created) =>
+        {
             Some(newest.meta.name.clone())
         }
         _ => orders.restore_from.clone(),
@@ -97,7 +99,7 @@ fn parent(at: &At, vm: &Object<Vm>) -> Option<String> {
 }
 
 /// The VM must have a node whose driver can take snapshots.
-fn check_power(at: &At, vm: &Object<Vm>) -> Result<()> {
+fn check_snapshot_support(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> {
     let name = vm.name();
     let node = vm.status.placement.as_ref().and_then(|placement| placement.node.as_ref());
     let Some(node) = node else {
@@ -105,9 +107,9 @@ fn check_power(at: &At, vm: &Object<Vm>) -> Result<()> {
             "VM \"{name}\" has no disks yet: it waits for a node"
         )));
     };
-    let report = object::expect::<Node>(at, None, node.as_str())?.status.report;
+    let report = object::expect::<Node>(state, None, node.as_str())?.status.report;
     let mut drivers = report.iter().flat_map(|report| &report.hypervisors);
-    if drivers.any(|driver| driver.powers.iter().any(|power| power == "snapshots")) {
+    if drivers.any(|driver| driver.powers.iter().any(|capability| capability == "snapshots")) {
         return Ok(());
     }
     let message = format!("node \"{node}\" of VM \"{name}\" cannot take snapshots");
@@ -115,8 +117,8 @@ fn check_power(at: &At, vm: &Object<Vm>) -> Result<()> {
 }
 
 /// Derives the VM's object key from a snapshot's object key.
-pub(crate) fn vm_of(family: &str) -> Option<Key> {
-    let (prefix, name) = family.rsplit_once('/')?;
+pub(crate) fn vm_of(object_key: &str) -> Option<Key> {
+    let (prefix, name) = object_key.rsplit_once('/')?;
     let (vm, _) = name.split_once('.')?;
     let (_, project) = prefix.split_once('/')?;
     Some(Key::from(format!("{}/{project}/{vm}", Vm::KIND)))
@@ -124,27 +126,27 @@ pub(crate) fn vm_of(family: &str) -> Option<Key> {
 
 /// Removes a deleted snapshot once it is gone from the disks or its VM is gone. Deletes a clone's
 /// temporary snapshot after its last copy.
-pub(crate) fn plan(at: &At, family: &str, now: Time) -> Result<Plan> {
-    let Some(snapshot) = object::by_key::<Snapshot>(at, family)? else {
+pub(crate) fn plan(state: &StateSnapshot, object_key: &str, now: Time) -> Result<Plan> {
+    let Some(snapshot) = object::by_key::<Snapshot>(state, object_key)? else {
         return Ok(Plan::default());
     };
-    let home = crate::admission::ProjectRef::of(at, &snapshot)?;
+    let project = crate::admission::ProjectRef::of(state, &snapshot)?;
     if snapshot.meta.deleting.is_none() {
-        let served = volume_copy::served(at, &home, &snapshot, now)?;
-        return Ok(served.map(Plan::commit).unwrap_or_default());
+        let cleanup = volume_copy::delete_if_unused(state, &project, &snapshot, now)?;
+        return Ok(cleanup.map(Plan::commit).unwrap_or_default());
     }
-    let vm = object::get::<Vm>(at, Some(home.uid), snapshot.spec.vm.as_str())?;
-    let mine = row(index::VM, &vm.as_ref().map(|vm| vm.meta.uid).unwrap_or_default());
-    let alive = at.get(family).is_some_and(|record| record.index.contains(&mine));
+    let vm = object::get::<Vm>(state, Some(project.uid), snapshot.spec.vm.as_str())?;
+    let vm_row = row(index::VM, &vm.as_ref().map(|vm| vm.meta.uid).unwrap_or_default());
+    let vm_exists = state.get(object_key).is_some_and(|record| record.index.contains(&vm_row));
     let node = vm.as_ref().and_then(crate::compute::vm::node);
     let cleaned = match node {
-        Some(node) => storage_placement::is_cleaned(at, family, node),
-        None => at.get(&key::section(family, key::CLEANED)).is_some(),
+        Some(node) => storage_placement::is_cleaned(state, object_key, node),
+        None => state.get(&key::section(object_key, key::CLEANED)).is_some(),
     };
-    if alive && !cleaned {
+    if vm_exists && !cleaned {
         return Ok(Plan::default());
     }
     let mut txn = Txn { frees: true, ..Txn::new() };
-    object::remove(&mut txn, at, Some(home.uid), &snapshot);
+    object::remove(&mut txn, state, Some(project.uid), &snapshot);
     Ok(Plan::commit(txn))
 }

@@ -12,116 +12,123 @@ use crate::index::{self, row};
 /// Status section with the node that holds an image or a volume.
 pub(crate) const LOCATION: &str = "location";
 
-pub(crate) fn ready_nodes(at: &Snapshot) -> Vec<Object<Node>> {
-    let mut nodes = object::list::<Node>(at, None);
-    let takes = |node: &str| !is_witness(at, node) && !is_awaited(at, node);
-    nodes.retain(|node| node.status.state == NodeState::Ready && takes(node.name()));
+pub(crate) fn ready_nodes(state: &Snapshot) -> Vec<Object<Node>> {
+    let mut nodes = object::list::<Node>(state, None);
+    let is_eligible = |node: &str| !is_witness(state, node) && !is_awaited(state, node);
+    nodes.retain(|node| node.status.state == NodeState::Ready && is_eligible(node.name()));
     nodes
 }
 
 /// Whether the node has not returned since the cluster was recovered.
-pub(crate) fn is_awaited(at: &Snapshot, node: &str) -> bool {
-    let member = object::get::<Member>(at, None, node).ok().flatten();
+pub(crate) fn is_awaited(state: &Snapshot, node: &str) -> bool {
+    let member = object::get::<Member>(state, None, node).ok().flatten();
     member.is_some_and(|member| member.status.awaited.is_some())
 }
 
 /// Whether the node is a witness, which only votes.
-pub(crate) fn is_witness(at: &Snapshot, node: &str) -> bool {
-    let member = object::get::<Member>(at, None, node).ok().flatten();
+pub(crate) fn is_witness(state: &Snapshot, node: &str) -> bool {
+    let member = object::get::<Member>(state, None, node).ok().flatten();
     member.is_some_and(|member| member.spec.role == MemberRole::Witness)
 }
 
 /// Whether the node can access the pool.
-pub(crate) fn reaches(pool: &Object<Pool>, node: &str) -> bool {
+pub(crate) fn can_access(pool: &Object<Pool>, node: &str) -> bool {
     pool.status.on(node).is_some_and(|usage| usage.error.is_none())
 }
 
 /// Returns the pool if it is shared between nodes.
-pub(crate) fn shared(at: &Snapshot, pool: &Name) -> Result<Option<Object<Pool>>> {
-    let family = key::object::<Pool>(None, pool.as_str());
-    let is_shared = object::get_spec::<Pool>(at, &family)?.is_some_and(|pool| pool.spec.shared);
-    if is_shared { object::by_key(at, &family) } else { Ok(None) }
+pub(crate) fn shared(state: &Snapshot, pool: &Name) -> Result<Option<Object<Pool>>> {
+    let pool_key = key::object::<Pool>(None, pool.as_str());
+    let is_shared =
+        object::get_spec::<Pool>(state, &pool_key)?.is_some_and(|pool| pool.spec.shared);
+    if is_shared { object::by_key(state, &pool_key) } else { Ok(None) }
 }
 
 /// The ready node with the fewest VMs, volumes and images; ties go to the first by name. With a
 /// shared pool, only nodes that can access it are considered.
-pub(crate) fn emptiest_node(at: &Snapshot, pool: Option<&Object<Pool>>) -> Option<Name> {
-    let mut nodes = ready_nodes(at);
-    nodes.retain(|node| pool.is_none_or(|pool| reaches(pool, node.name())));
+pub(crate) fn emptiest_node(state: &Snapshot, pool: Option<&Object<Pool>>) -> Option<Name> {
+    let mut nodes = ready_nodes(state);
+    nodes.retain(|node| pool.is_none_or(|pool| can_access(pool, node.name())));
     let name = |node: &Object<Node>| Name::new(node.name()).ok();
     if let [only] = nodes.as_slice() {
         return name(only);
     }
-    let load = |node: &&Object<Node>| at.indexed(index::NODE, node.name(), "").len();
+    let load = |node: &&Object<Node>| state.indexed(index::NODE, node.name(), "").len();
     nodes.iter().min_by_key(load).and_then(name)
 }
 
 /// Assigns an image or volume to its first node.
-pub(crate) fn locate<K: Kind>(
+pub(crate) fn assign_node<K: Kind>(
     txn: &mut Txn,
-    at: &Snapshot,
+    state: &Snapshot,
     object: &Object<K>,
-    family: &str,
+    object_key: &str,
     node: &Name,
 ) -> Result<()> {
-    let section = key::section(family, LOCATION);
+    let section = key::section(object_key, LOCATION);
     txn.preconditions.push(Precondition::Absent(Key::new(&section)));
-    txn.preconditions.push(Precondition::At(Key::new(family), object.meta.revision));
-    let there = key::object::<Node>(None, node.as_str());
-    txn.preconditions.push(Precondition::Present(Key::from(there)));
+    txn.preconditions.push(Precondition::At(Key::new(object_key), object.meta.revision));
+    let node_key = key::object::<Node>(None, node.as_str());
+    txn.preconditions.push(Precondition::Present(Key::from(node_key)));
     let location = Location { node: node.clone() };
-    object::put_section(txn, at, family, LOCATION, &location, vec![row(index::NODE, node)])
+    object::put_section(txn, state, object_key, LOCATION, &location, vec![row(index::NODE, node)])
 }
 
 /// Makes another node responsible for a file in a shared pool. The file does not move.
-pub(crate) fn relocate(txn: &mut Txn, at: &Snapshot, family: &str, node: &Name) -> Result<()> {
-    require_unchanged_record(txn, at, &key::section(family, LOCATION));
+pub(crate) fn relocate(
+    txn: &mut Txn,
+    state: &Snapshot,
+    object_key: &str,
+    node: &Name,
+) -> Result<()> {
+    require_unchanged_record(txn, state, &key::section(object_key, LOCATION));
     let location = Location { node: node.clone() };
-    object::put_section(txn, at, family, LOCATION, &location, vec![row(index::NODE, node)])
+    object::put_section(txn, state, object_key, LOCATION, &location, vec![row(index::NODE, node)])
 }
 
 /// Reassigns a file in a shared pool if its node was removed, cannot access the pool, or is not
 /// ready while the file is being deleted. Returns `None` if the node is fine or no other node
 /// qualifies.
 pub(crate) fn reassign<K: Kind>(
-    at: &Snapshot,
+    state: &Snapshot,
     object: &Object<K>,
-    family: &str,
+    object_key: &str,
     pool: &Object<Pool>,
     location: &Location,
 ) -> Result<Option<Txn>> {
-    let node = object::get::<Node>(at, None, location.node.as_str())?;
+    let node = object::get::<Node>(state, None, location.node.as_str())?;
     let deleting = object.meta.deleting.is_some();
-    let able = |node: &Object<Node>| {
-        let answers = matches!(node.status.state, NodeState::Ready | NodeState::Maintenance);
-        reaches(pool, node.name()) && (!deleting || answers)
+    let is_usable = |node: &Object<Node>| {
+        let is_responding = matches!(node.status.state, NodeState::Ready | NodeState::Maintenance);
+        can_access(pool, node.name()) && (!deleting || is_responding)
     };
-    if node.as_ref().is_some_and(able) {
+    if node.as_ref().is_some_and(is_usable) {
         return Ok(None);
     }
-    let heir = emptiest_node(at, Some(pool)).filter(|heir| *heir != location.node);
-    let Some(heir) = heir else { return Ok(None) };
+    let successor =
+        emptiest_node(state, Some(pool)).filter(|successor| *successor != location.node);
+    let Some(successor) = successor else { return Ok(None) };
     let mut txn = Txn { frees: deleting, ..Txn::new() };
-    relocate(&mut txn, at, family, &heir)?;
+    relocate(&mut txn, state, object_key, &successor)?;
     Ok(Some(txn))
 }
 
 /// Whether the node has reported that it cleaned up a deleted object, or has been removed.
-pub(crate) fn is_cleaned(at: &Snapshot, family: &str, node: &Name) -> bool {
-    at.get(&key::section(family, key::CLEANED)).is_some()
-        || at.get(&key::object::<Node>(None, node.as_str())).is_none()
+pub(crate) fn is_cleaned(state: &Snapshot, object_key: &str, node: &Name) -> bool {
+    state.get(&key::section(object_key, key::CLEANED)).is_some()
+        || state.get(&key::object::<Node>(None, node.as_str())).is_none()
 }
 
 /// Keys of the objects of a kind that lack the given section.
-pub(crate) fn object_keys_without<K: Kind>(at: &Snapshot, section: &str) -> Vec<Key> {
+pub(crate) fn object_keys_without<K: Kind>(state: &Snapshot, section: &str) -> Vec<Key> {
     let prefix = format!("{}/", K::KIND);
     let mut without: Vec<Key> = Vec::new();
-    for record in at.scan(&prefix, &prefix) {
+    for record in state.scan(&prefix, &prefix) {
         match record.key.section() {
             None => without.push(record.key.clone()),
             Some(found) if found == section => {
-                let family = record.key.object_key();
-                if without.last().is_some_and(|last| last.as_str() == family) {
+                let object_key = record.key.object_key();
+                if without.last().is_some_and(|last| last.as_str() == object_key) {
                     without.pop();
                 }
             }
@@ -134,24 +141,24 @@ pub(crate) fn object_keys_without<K: Kind>(at: &Snapshot, section: &str) -> Vec<
 /// Removes a deleted image or volume once its agent has cleaned up, or if it never had a node. In a
 /// shared pool, another node deletes the file if the original node is gone.
 pub(crate) fn finalise<K: Kind>(
-    at: &Snapshot,
+    state: &Snapshot,
     object: &Object<K>,
-    family: &str,
+    object_key: &str,
     pool: &Name,
     location: Option<&Location>,
 ) -> Result<Option<Txn>> {
-    let said = at.get(&key::section(family, key::CLEANED)).is_some();
-    if let (false, Some(location), Some(pool)) = (said, location, shared(at, pool)?) {
-        return reassign(at, object, family, &pool, location);
+    let cleaned = state.get(&key::section(object_key, key::CLEANED)).is_some();
+    if let (false, Some(location), Some(pool)) = (cleaned, location, shared(state, pool)?) {
+        return reassign(state, object, object_key, &pool, location);
     }
-    if location.is_some_and(|location| !is_cleaned(at, family, &location.node)) {
+    if location.is_some_and(|location| !is_cleaned(state, object_key, &location.node)) {
         return Ok(None);
     }
     let mut txn = Txn { frees: true, ..Txn::new() };
-    let scope = crate::admission::ProjectRef::of(at, object)?.uid;
-    object::remove(&mut txn, at, Some(scope), object);
+    let scope = crate::admission::ProjectRef::of(state, object)?.uid;
+    object::remove(&mut txn, state, Some(scope), object);
     if location.is_none() {
-        txn.preconditions.push(Precondition::Absent(Key::from(key::section(family, LOCATION))));
+        txn.preconditions.push(Precondition::Absent(Key::from(key::section(object_key, LOCATION))));
     }
     Ok(Some(txn))
 }
@@ -162,15 +169,15 @@ pub(crate) fn begin_deletion<K: Kind>(
     txn: &mut Txn,
     old: &Object<K>,
 ) -> Result<uuid::Uuid> {
-    let marked = mark(request, txn, old)?;
-    let about = old.reference();
-    let text = format!("deletion of {} was requested", crate::events::display_ref(&about));
-    request.note(txn, &format!("{}.deleting", K::KIND), &about, text)?;
+    let marked = mark_for_deletion(request, txn, old)?;
+    let reference = old.reference();
+    let text = format!("deletion of {} was requested", crate::events::display_ref(&reference));
+    request.note(txn, &format!("{}.deleting", K::KIND), &reference, text)?;
     crate::task::begin(request, txn, novacron_model::task::Action::Delete, &marked, 0)
 }
 
 /// Marks an object for deletion.
-pub(crate) fn mark<K: Kind>(
+pub(crate) fn mark_for_deletion<K: Kind>(
     request: &crate::Request<'_>,
     txn: &mut Txn,
     old: &Object<K>,

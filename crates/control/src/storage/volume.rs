@@ -30,16 +30,16 @@ impl Resource for Volume {
     fn create(request: &mut Request<'_>, draft: Draft<Self>) -> Result<Admitted> {
         let mut txn = Txn::new();
         let mut spec = draft.spec;
-        catalogue::settle(request, &mut txn, &mut spec.image, "spec.image")?;
-        let home = request.home()?;
+        catalogue::resolve_entry(request, &mut txn, &mut spec.image, "spec.image")?;
+        let project = request.home()?;
         let copying =
-            volume_copy::resolve_source(request, &mut txn, &home, &mut spec, "spec", None)?;
-        let rows = resolve_spec(request, &mut txn, &home, &mut spec, "spec")?;
+            volume_copy::resolve_source(request, &mut txn, &project, &mut spec, "spec", None)?;
+        let rows = resolve_spec(request, &mut txn, &project, &mut spec, "spec")?;
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
         let volume = Object::<Self> { meta, spec, status: VolumeStatus::default() };
         request.put_new(&mut txn, &volume, rows)?;
         if let Some(copying) = &copying {
-            volume_copy::begin(&mut txn, request.at, &home, &volume, copying)?;
+            volume_copy::begin(&mut txn, request.at, &project, &volume, copying)?;
         }
         let task = task::begin(request, &mut txn, Action::Create, &volume, 0)?;
         Ok(Admitted::task(txn, task))
@@ -63,20 +63,20 @@ impl Resource for Volume {
         }
         let mut txn = Txn::new();
         if old.spec != new.spec {
-            migration::check_none_of(request.at, &mut txn, &request.home()?, old)?;
+            migration::check_volume_not_migrating(request.at, &mut txn, &request.home()?, old)?;
         }
         if old.spec.size != new.spec.size {
-            check_grown(old, new.spec.size)?;
-            volume_copy::none_from(request.at, &mut txn, old)?;
+            check_new_size(old, new.spec.size)?;
+            volume_copy::require_no_copies(request.at, &mut txn, old)?;
         }
         check_limits(new.spec.limits.as_ref(), "spec.limits")?;
         request.put_changed(&mut txn, old, &new, None)?;
         if old.spec.size == new.spec.size {
             return Ok(Admitted::done(txn));
         }
-        let mut grows = new;
-        grows.meta.generation = old.meta.generation + 1;
-        let task = task::begin(request, &mut txn, Action::Resize, &grows, 0)?;
+        let mut resized = new;
+        resized.meta.generation = old.meta.generation + 1;
+        let task = task::begin(request, &mut txn, Action::Resize, &resized, 0)?;
         Ok(Admitted::task(txn, task))
     }
 
@@ -86,31 +86,32 @@ impl Resource for Volume {
         _options: DeleteOptions,
     ) -> Result<Admitted> {
         if old.meta.deleting.is_some() {
-            return task::again(request, old, Action::Delete);
+            return task::find_or_begin(request, old, Action::Delete);
         }
         let mut txn = Txn::new();
-        held_by_none(request, &mut txn, old)?;
-        volume_copy::none_from(request.at, &mut txn, old)?;
+        require_unattached(request, &mut txn, old)?;
+        volume_copy::require_no_copies(request.at, &mut txn, old)?;
         let task = storage_placement::begin_deletion(request, &mut txn, old)?;
         Ok(Admitted::task(txn, task))
     }
 
     /// Fills in why the volume has not been created yet.
-    fn complete(at: &Snapshot, volume: &mut Object<Self>) {
+    fn complete(state: &Snapshot, volume: &mut Object<Self>) {
         let status = &volume.status;
         if status.state != VolumeState::Creating {
             return;
         }
         if let Some(location) = &status.location {
-            let home = ProjectRef::of(at, volume);
-            let coming =
-                home.and_then(|home| pending_image::to_node(at, &home, volume, &location.node));
-            volume.status.reason = coming.ok().flatten();
+            let project = ProjectRef::of(state, volume);
+            let availability = project.and_then(|project| {
+                pending_image::transfer_reason(state, &project, volume, &location.node)
+            });
+            volume.status.reason = availability.ok().flatten();
             return;
         }
-        let coming =
-            ProjectRef::of(at, volume).and_then(|home| pending_image::of_volume(at, &home, volume));
-        volume.status.reason = match coming {
+        let availability = ProjectRef::of(state, volume)
+            .and_then(|project| pending_image::of_volume(state, &project, volume));
+        volume.status.reason = match availability {
             Ok(SourceState::Waiting(reason)) => Some(reason),
             Ok(SourceState::Failed(error)) => Some(error.message),
             _ => None,
@@ -123,15 +124,16 @@ impl Resource for Volume {
 pub(crate) fn resolve_spec(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     spec: &mut VolumeSpec,
     path: &str,
 ) -> Result<Vec<Row>> {
     check_limits(spec.limits.as_ref(), &format!("{path}.limits"))?;
     reference::pool(request.at, txn, &spec.pool, &format!("{path}.pool"))?;
-    let mut rows = vec![kept_by_project(home), row(index::POOL, &spec.pool)];
+    let mut rows = vec![kept_by_project(project), row(index::POOL, &spec.pool)];
     if let Some(name) = &spec.image {
-        let image = reference::image_to_come(request, txn, home, name, &format!("{path}.image"))?;
+        let image =
+            reference::image_to_come(request, txn, project, name, &format!("{path}.image"))?;
         rows.push(row(index::IMAGE, &image.meta.uid));
         if !is_awaited(&image) {
             spec.size = size_from(&image, spec, path)?;
@@ -178,14 +180,14 @@ fn check_limits(limits: Option<&IoLimits>, path: &str) -> Result<()> {
 }
 
 /// Volumes can only grow, because shrinking would lose data.
-fn check_grown(old: &Object<Volume>, size: Bytes) -> Result<()> {
-    let (name, now) = (old.name(), old.spec.size);
-    if now == Bytes(0) {
+fn check_new_size(old: &Object<Volume>, size: Bytes) -> Result<()> {
+    let (name, current) = (old.name(), old.spec.size);
+    if current == Bytes(0) {
         let message = format!("volume \"{name}\" has no size until its image is imported");
         return Err(Error::conflict(message).at("spec.size").hint("wait until it is ready"));
     }
-    if size < now {
-        let message = format!("volume \"{name}\" has {now} and cannot shrink to {size}");
+    if size < current {
+        let message = format!("volume \"{name}\" has {current} and cannot shrink to {size}");
         return Err(Error::invalid("spec.size", message)
             .hint("create a smaller volume and copy the data to it"));
     }
@@ -194,30 +196,30 @@ fn check_grown(old: &Object<Volume>, size: Bytes) -> Result<()> {
 
 /// The size of a volume made from an image: the image's unless a larger one is asked for.
 pub(crate) fn size_from(image: &Object<Image>, spec: &VolumeSpec, path: &str) -> Result<Bytes> {
-    let (name, asked) = (image.name(), spec.size);
+    let (name, requested) = (image.name(), spec.size);
     refuse_iso(image, &format!("{path}.image"))?;
     let content = image.status.content.as_ref();
     let virtual_size = match &spec.image_disk {
         None => content.map(|content| content.virtual_size).unwrap_or_default(),
         Some(disk) => {
             let machine = content.and_then(|content| content.machine.as_ref());
-            let held = machine.and_then(|machine| machine.disk(disk.as_str()));
+            let image_disk = machine.and_then(|machine| machine.disk(disk.as_str()));
             let message = format!("image \"{name}\" has no disk \"{disk}\"");
-            held.ok_or_else(|| Error::invalid(format!("{path}.image_disk"), message))?.size
+            image_disk.ok_or_else(|| Error::invalid(format!("{path}.image_disk"), message))?.size
         }
     };
     if virtual_size == Bytes(0) {
         let message = format!("image \"{name}\" has no disk");
         return Err(Error::invalid(format!("{path}.image"), message));
     }
-    if asked == Bytes(0) {
+    if requested == Bytes(0) {
         return Ok(virtual_size);
     }
-    if asked < virtual_size {
-        let message = format!("{asked} is less than the {virtual_size} of image \"{name}\"");
+    if requested < virtual_size {
+        let message = format!("{requested} is less than the {virtual_size} of image \"{name}\"");
         return Err(Error::invalid(format!("{path}.size"), message));
     }
-    Ok(asked)
+    Ok(requested)
 }
 
 /// Rejects an ISO image as the source of a disk.
@@ -256,67 +258,75 @@ pub(crate) fn check_free(volume: &Object<Volume>, field: &str) -> Result<()> {
 }
 
 /// Requires that the volume is unattached, now and at commit.
-pub(crate) fn held_by_none(
+pub(crate) fn require_unattached(
     request: &Request<'_>,
     txn: &mut Txn,
     volume: &Object<Volume>,
 ) -> Result<()> {
     check_free(volume, "")?;
-    let family = key::object::<Volume>(Some(request.home()?.uid), volume.name());
-    let attachment = Key::from(key::section(&family, ATTACHMENT));
+    let volume_key = key::object::<Volume>(Some(request.home()?.uid), volume.name());
+    let attachment = Key::from(key::section(&volume_key, ATTACHMENT));
     txn.preconditions.push(Precondition::Absent(attachment));
     Ok(())
 }
 
 /// Attaches a volume to a VM. The commit fails if it is already attached.
-pub(crate) fn attach(txn: &mut Txn, at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<()> {
-    let section = key::section(family, ATTACHMENT);
+pub(crate) fn attach(
+    txn: &mut Txn,
+    state: &Snapshot,
+    volume_key: &str,
+    vm: &Object<Vm>,
+) -> Result<()> {
+    let section = key::section(volume_key, ATTACHMENT);
     txn.preconditions.push(Precondition::Absent(Key::new(section)));
     let attachment = Attachment { vm: Name::new(vm.name())?, vm_uid: vm.meta.uid, leaving: false };
-    object::put_section(txn, at, family, ATTACHMENT, &attachment, Vec::new())
+    object::put_section(txn, state, volume_key, ATTACHMENT, &attachment, Vec::new())
 }
 
 /// Assigns a new volume to a node; removes a deleted volume once its file is gone.
-pub(crate) fn plan(at: &Snapshot, family: &str) -> Result<Plan> {
-    let Some(volume) = object::by_key::<Volume>(at, family)? else { return Ok(Plan::default()) };
+pub(crate) fn plan(state: &Snapshot, volume_key: &str) -> Result<Plan> {
+    let Some(volume) = object::by_key::<Volume>(state, volume_key)? else {
+        return Ok(Plan::default());
+    };
     let location = volume.status.location.as_ref();
     if volume.meta.deleting.is_some() {
-        let txn = storage_placement::finalise(at, &volume, family, &volume.spec.pool, location)?;
+        let txn =
+            storage_placement::finalise(state, &volume, volume_key, &volume.spec.pool, location)?;
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
     if let Some(location) = location {
-        let txn = match volume_copy::finish(family, &volume) {
+        let txn = match volume_copy::finish(volume_key, &volume) {
             Some(txn) => Some(txn),
-            None => reassign(at, &volume, family, location)?,
+            None => reassign(state, &volume, volume_key, location)?,
         };
         return Ok(txn.map(Plan::commit).unwrap_or_default());
     }
-    let home = ProjectRef::of(at, &volume)?;
-    if pending_image::of_volume(at, &home, &volume)? != SourceState::Here {
+    let project = ProjectRef::of(state, &volume)?;
+    if pending_image::of_volume(state, &project, &volume)? != SourceState::Ready {
         return Ok(Plan::default());
     }
-    let Some(node) = node_for(at, &volume)? else { return Ok(Plan::default()) };
+    let Some(node) = node_for(state, &volume)? else { return Ok(Plan::default()) };
     if volume.spec.size == Bytes(0) {
-        let sized = pending_image::size(at, &home, &volume, Bytes(0))?;
+        let sized = pending_image::fill_size(state, &project, &volume, Bytes(0))?;
         return Ok(sized.map(Plan::commit).unwrap_or_default());
     }
     let mut txn = Txn::new();
     // The volume must be on its VM's node, also if it is attached concurrently.
-    require_unchanged_record(&mut txn, at, &key::section(family, ATTACHMENT));
-    storage_placement::locate(&mut txn, at, &volume, family, &node)?;
+    require_unchanged_record(&mut txn, state, &key::section(volume_key, ATTACHMENT));
+    storage_placement::assign_node(&mut txn, state, &volume, volume_key, &node)?;
     Ok(Plan::commit(txn))
 }
 
 /// Reassigns an unattached volume in a shared pool if needed. Attached volumes move with their VM.
 fn reassign(
-    at: &Snapshot,
+    state: &Snapshot,
     volume: &Object<Volume>,
-    family: &str,
+    volume_key: &str,
     location: &Location,
 ) -> Result<Option<Txn>> {
-    match storage_placement::shared(at, &volume.spec.pool)? {
+    match storage_placement::shared(state, &volume.spec.pool)? {
         Some(pool) if volume.status.attachment.is_none() => {
-            storage_placement::reassign(at, volume, family, &pool, location)
+            storage_placement::reassign(state, volume, volume_key, &pool, location)
         }
         _ => Ok(None),
     }
@@ -324,28 +334,30 @@ fn reassign(
 
 /// Chooses a volume's node: its VM's node (the scheduler places both if neither has one), else the
 /// node of its copy source, else the node of its image, else the emptiest node.
-fn node_for(at: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
-    let home = ProjectRef::of(at, volume)?;
+fn node_for(state: &Snapshot, volume: &Object<Volume>) -> Result<Option<Name>> {
+    let project = ProjectRef::of(state, volume)?;
     if let Some(attachment) = &volume.status.attachment {
-        let vm = object::get::<Vm>(at, Some(home.uid), attachment.vm.as_str())?;
+        let vm = object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str())?;
         if let Some(vm) = vm.filter(|vm| vm.meta.uid == attachment.vm_uid) {
             return Ok(vm.status.placement.and_then(|placement| placement.node));
         }
     }
-    if let Some(source) = volume_copy::source(at, &home, volume)? {
+    if let Some(source) = volume_copy::source(state, &project, volume)? {
         return Ok(source.status.location.map(|location| location.node));
     }
-    let pool = storage_placement::shared(at, &volume.spec.pool)?;
+    let pool = storage_placement::shared(state, &volume.spec.pool)?;
     let image = match &volume.spec.image {
-        Some(image) => object::get::<Image>(at, Some(home.uid), image.as_str())?,
+        Some(image) => object::get::<Image>(state, Some(project.uid), image.as_str())?,
         None => None,
     };
-    let near = image.and_then(|image| image.status.location).map(|location| location.node);
+    let image_node = image.and_then(|image| image.status.location).map(|location| location.node);
     let fits = |node: &Name| {
-        let reached =
-            pool.as_ref().is_none_or(|pool| storage_placement::reaches(pool, node.as_str()));
-        reached
-            && storage_placement::ready_nodes(at).iter().any(|ready| ready.name() == node.as_str())
+        let has_access =
+            pool.as_ref().is_none_or(|pool| storage_placement::can_access(pool, node.as_str()));
+        has_access
+            && storage_placement::ready_nodes(state)
+                .iter()
+                .any(|ready| ready.name() == node.as_str())
     };
-    Ok(near.filter(fits).or_else(|| storage_placement::emptiest_node(at, pool.as_ref())))
+    Ok(image_node.filter(fits).or_else(|| storage_placement::emptiest_node(state, pool.as_ref())))
 }

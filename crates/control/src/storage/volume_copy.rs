@@ -14,11 +14,11 @@ mod wait;
 
 use novacron_model::storage::volume::{Copying, VolumeSource};
 use novacron_model::{Error, Kind, Object, Result, Snapshot, Vm, Volume, key};
-use novacron_store::{Key, Precondition, Snapshot as At, Txn, object};
+use novacron_store::{Key, Precondition, Snapshot as StateSnapshot, Txn, object};
 
 pub(crate) use self::admit::resolve_source;
-pub(crate) use self::temp_snapshot::{served, take, taken_for};
-pub(crate) use self::wait::coming;
+pub(crate) use self::temp_snapshot::{delete_if_unused, link_to_clone, take_temporary_snapshot};
+pub(crate) use self::wait::source_state;
 use crate::admission::{ProjectRef, named};
 use crate::events::display_ref;
 use crate::index::{self, row};
@@ -27,22 +27,27 @@ use crate::index::{self, row};
 const COPYING: &str = "copying";
 
 /// A snapshot of this VM, not of an earlier one with its name.
-pub(crate) fn of_vm(
-    at: &At,
-    home: &ProjectRef,
+pub(crate) fn snapshot_of_vm(
+    state: &StateSnapshot,
+    project: &ProjectRef,
     vm: &Object<Vm>,
     name: &str,
 ) -> Result<Option<Object<Snapshot>>> {
-    let family = key::object::<Snapshot>(Some(home.uid), name);
-    let mine = row(index::VM, &vm.meta.uid);
-    let carries = at.get(&family).is_some_and(|record| record.index.contains(&mine));
-    let found = object::get::<Snapshot>(at, Some(home.uid), name)?;
-    Ok(found.filter(|_| carries))
+    let snapshot_key = key::object::<Snapshot>(Some(project.uid), name);
+    let vm_row = row(index::VM, &vm.meta.uid);
+    let belongs_to_vm =
+        state.get(&snapshot_key).is_some_and(|record| record.index.contains(&vm_row));
+    let found = object::get::<Snapshot>(state, Some(project.uid), name)?;
+    Ok(found.filter(|_| belongs_to_vm))
 }
 
-fn holder(at: &At, home: &ProjectRef, volume: &Object<Volume>) -> Result<Option<Object<Vm>>> {
+fn attached_vm(
+    state: &StateSnapshot,
+    project: &ProjectRef,
+    volume: &Object<Volume>,
+) -> Result<Option<Object<Vm>>> {
     let Some(attachment) = &volume.status.attachment else { return Ok(None) };
-    let vm = object::get::<Vm>(at, Some(home.uid), attachment.vm.as_str())?;
+    let vm = object::get::<Vm>(state, Some(project.uid), attachment.vm.as_str())?;
     Ok(vm.filter(|vm| vm.meta.uid == attachment.vm_uid))
 }
 
@@ -50,36 +55,38 @@ fn holder(at: &At, home: &ProjectRef, volume: &Object<Volume>) -> Result<Option<
 /// when the source changes.
 pub(crate) fn begin(
     txn: &mut Txn,
-    at: &At,
-    home: &ProjectRef,
+    state: &StateSnapshot,
+    project: &ProjectRef,
     volume: &Object<Volume>,
     copying: &Copying,
 ) -> Result<()> {
     let Some(source) = &volume.spec.source else { return Ok(()) };
-    let waits_on = key::object::<Volume>(Some(home.uid), source.volume.as_str());
+    let waits_on = key::object::<Volume>(Some(project.uid), source.volume.as_str());
     let mut rows = vec![row(index::COPIES, &copying.volume_uid), row(index::WAITS_ON, &waits_on)];
     if let Some(uid) = &copying.snapshot_uid {
         rows.push(row(index::COPIES, uid));
-        let found = object::get::<Volume>(at, Some(home.uid), source.volume.as_str())?;
+        let found = object::get::<Volume>(state, Some(project.uid), source.volume.as_str())?;
         let name = found.and_then(|found| snapshot_name(&found, source));
         rows.extend(
-            name.map(|name| row(index::WAITS_ON, &key::object::<Snapshot>(Some(home.uid), &name))),
+            name.map(|name| {
+                row(index::WAITS_ON, &key::object::<Snapshot>(Some(project.uid), &name))
+            }),
         );
     }
-    let family = key::object::<Volume>(Some(home.uid), volume.name());
-    object::put_section(txn, at, &family, COPYING, copying, rows)
+    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+    object::put_section(txn, state, &volume_key, COPYING, copying, rows)
 }
 
 /// The source volume of a copy in progress; `None` if the volume is not one.
 pub(crate) fn source(
-    at: &At,
-    home: &ProjectRef,
+    state: &StateSnapshot,
+    project: &ProjectRef,
     volume: &Object<Volume>,
 ) -> Result<Option<Object<Volume>>> {
     let (Some(source), Some(copying)) = (&volume.spec.source, &volume.status.copying) else {
         return Ok(None);
     };
-    let found = object::get::<Volume>(at, Some(home.uid), source.volume.as_str())?;
+    let found = object::get::<Volume>(state, Some(project.uid), source.volume.as_str())?;
     found.filter(|found| found.meta.uid == copying.volume_uid).map(Some).ok_or_else(|| {
         Error::conflict(format!("the source volume \"{}\" no longer exists", source.volume))
     })
@@ -98,16 +105,20 @@ fn failure(source: &Object<Volume>) -> Option<Error> {
 }
 
 /// Releases the source once the copy is ready.
-pub(crate) fn finish(family: &str, volume: &Object<Volume>) -> Option<Txn> {
+pub(crate) fn finish(object_key: &str, volume: &Object<Volume>) -> Option<Txn> {
     volume.status.copying.as_ref()?;
     let ready = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
-    ready.then(|| Txn::new().delete(key::section(family, COPYING)))
+    ready.then(|| Txn::new().delete(key::section(object_key, COPYING)))
 }
 
 /// Requires that no copy is being made from this volume or snapshot, now or at commit.
-pub(crate) fn none_from<K: Kind>(at: &At, txn: &mut Txn, original: &Object<K>) -> Result<()> {
+pub(crate) fn require_no_copies<K: Kind>(
+    state: &StateSnapshot,
+    txn: &mut Txn,
+    original: &Object<K>,
+) -> Result<()> {
     let uid = original.meta.uid.to_string();
-    let mut copies: Vec<Key> = at.indexed(index::COPIES, &uid, "");
+    let mut copies: Vec<Key> = state.indexed(index::COPIES, &uid, "");
     copies.dedup();
     if !copies.is_empty() {
         let (what, into) = (display_ref(&original.reference()), named(&copies));
@@ -118,16 +129,16 @@ pub(crate) fn none_from<K: Kind>(at: &At, txn: &mut Txn, original: &Object<K>) -
     Ok(())
 }
 
-/// Applies [`none_from`] to all disks of a VM.
-pub(crate) fn none_of_disks(
-    at: &At,
+/// Applies [`require_no_copies`] to all disks of a VM.
+pub(crate) fn require_no_disk_copies(
+    state: &StateSnapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<()> {
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        if let Some(volume) = object::get::<Volume>(at, Some(home.uid), name.as_str())? {
-            none_from(at, txn, &volume)?;
+        if let Some(volume) = object::get::<Volume>(state, Some(project.uid), name.as_str())? {
+            require_no_copies(state, txn, &volume)?;
         }
     }
     Ok(())

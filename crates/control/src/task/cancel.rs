@@ -25,11 +25,11 @@ pub fn cancel(request: &mut Request<'_>, task: &Object<Task>) -> Result<Admitted
     undo(request, &mut txn, task)?;
     let mut new = task.clone();
     new.spec.cancel = true;
-    let home = request.home()?;
+    let project = request.home()?;
     // The outcome is a separate record; a task that ends concurrently must keep its result.
-    let family = key::object::<Task>(Some(home.uid), task.name());
-    txn.preconditions.push(Precondition::Present(Key::from(key::section(&family, OPEN))));
-    crate::admission::rewrite(&mut txn, request.at, Some(home.uid), task, &new, None)?;
+    let task_key = key::object::<Task>(Some(project.uid), task.name());
+    txn.preconditions.push(Precondition::Present(Key::from(key::section(&task_key, OPEN))));
+    crate::admission::rewrite(&mut txn, request.at, Some(project.uid), task, &new, None)?;
     let target = &task.spec.target;
     let text = format!("{} of {} was cancelled", goal::noun(task.spec.action), display_ref(target));
     request.note(&mut txn, "task.cancelled", target, text)?;
@@ -43,25 +43,29 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
         (Action::Balance, _) => Ok(()),
         (Action::Create, Volume::KIND) => {
             if let Some(volume) = target::<Volume>(request, task)? {
-                volume::held_by_none(request, txn, &volume)?;
+                volume::require_unattached(request, txn, &volume)?;
             }
-            withdraw::<Volume>(request, txn, task)
+            delete_target::<Volume>(request, txn, task)
         }
         (Action::Create, Vm::KIND) => {
-            target::<Vm>(request, task)?.as_ref().map_or(Ok(()), migration::check_none)?;
-            withdraw::<Vm>(request, txn, task)
+            target::<Vm>(request, task)?.as_ref().map_or(Ok(()), migration::check_not_migrating)?;
+            delete_target::<Vm>(request, txn, task)
         }
         (Action::Import, Image::KIND) => {
             if let Some(image) = target::<Image>(request, task)? {
-                image::used_by_none(request, txn, &image)?;
+                image::require_unused(request, txn, &image)?;
             }
-            withdraw::<Image>(request, txn, task)
+            delete_target::<Image>(request, txn, task)
         }
-        (Action::Snapshot, Snapshot::KIND) => withdraw::<Snapshot>(request, txn, task),
-        (Action::Start, Vm::KIND) => turn(request, txn, task, Run::Stopped),
-        (Action::Stop, Vm::KIND) => turn(request, txn, task, Run::Running),
-        (Action::Drain | Action::Restore, Node::KIND) => maintenance::recall(request, txn, task),
-        (Action::Migrate, Vm::KIND) => migration::recall(request, txn, target(request, task)?),
+        (Action::Snapshot, Snapshot::KIND) => delete_target::<Snapshot>(request, txn, task),
+        (Action::Start, Vm::KIND) => revert_run_state(request, txn, task, Run::Stopped),
+        (Action::Stop, Vm::KIND) => revert_run_state(request, txn, task, Run::Running),
+        (Action::Drain | Action::Restore, Node::KIND) => {
+            maintenance::cancel_maintenance(request, txn, task)
+        }
+        (Action::Migrate, Vm::KIND) => {
+            migration::check_cancellable(request, txn, target(request, task)?)
+        }
         _ => {
             let noun = goal::noun(action);
             Err(Error::conflict(format!("the {noun} cannot be cancelled any more")))
@@ -70,30 +74,35 @@ fn undo(request: &mut Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result
 }
 
 /// Deletes the object that the task was creating.
-fn withdraw<K: Kind>(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
+fn delete_target<K: Kind>(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>) -> Result<()> {
     let Some(target) = target::<K>(request, task)? else { return Ok(()) };
     if target.meta.deleting.is_none() {
-        storage_placement::mark(request, txn, &target)?;
+        storage_placement::mark_for_deletion(request, txn, &target)?;
     }
     Ok(())
 }
 
-fn turn(request: &Request<'_>, txn: &mut Txn, task: &Object<Task>, run: Run) -> Result<()> {
+fn revert_run_state(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    task: &Object<Task>,
+    run: Run,
+) -> Result<()> {
     let Some(target) = target::<Vm>(request, task)? else { return Ok(()) };
-    let settled = match run {
+    let is_finished = match run {
         Run::Stopped => target.status.state == VmState::Running,
         _ => target.status.state == VmState::Stopped,
     };
     let newer = target.meta.deleting.is_some() || target.meta.generation > task.spec.generation;
-    if settled || newer {
+    if is_finished || newer {
         return Ok(());
     }
-    migration::check_none(&target)?;
-    vm::turn(request, txn, &target, run)
+    migration::check_not_migrating(&target)?;
+    vm::set_run_state(request, txn, &target, run)
 }
 
 fn target<K: Kind>(request: &Request<'_>, task: &Object<Task>) -> Result<Option<Object<K>>> {
-    let home = request.home()?;
-    let found = object::get::<K>(request.at, Some(home.uid), &task.spec.target.name)?;
+    let project = request.home()?;
+    let found = object::get::<K>(request.at, Some(project.uid), &task.spec.target.name)?;
     Ok(found.filter(|found| found.meta.uid == task.spec.target.uid))
 }

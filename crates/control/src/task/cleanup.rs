@@ -6,15 +6,15 @@
 
 use novacron_model::task::Action;
 use novacron_model::{Image, Kind, Object, Result, Snapshot, Task, Time};
-use novacron_store::{Precondition, Snapshot as At, Txn, object};
+use novacron_store::{Precondition, Snapshot as StateSnapshot, Txn, object};
 
 use crate::admission::{ProjectRef, require_unchanged, rewrite};
 use crate::events::SCHEDULE;
 use crate::index::{self, row};
 
 pub(super) fn clear(
-    at: &At,
-    home: &ProjectRef,
+    state: &StateSnapshot,
+    project: &ProjectRef,
     task: &Object<Task>,
     now: Time,
     txn: &mut Txn,
@@ -23,31 +23,31 @@ pub(super) fn clear(
         (Action::Import, Image::KIND) => {
             let (name, value) = row(index::IMAGE, &task.spec.target.uid);
             // Keep an image that objects wait for: they continue with the next import of that name.
-            if at.indexed(&name, &value, "").is_empty() {
+            if state.indexed(&name, &value, "").is_empty() {
                 txn.preconditions.push(Precondition::NoIndex(name, value));
-                mark::<Image>(at, home, task, now, txn)?;
+                mark::<Image>(state, project, task, now, txn)?;
             }
             Ok(())
         }
         // A schedule inspects its failed snapshots and deletes them itself.
         (Action::Snapshot, Snapshot::KIND) if task.meta.owner != SCHEDULE => {
-            mark::<Snapshot>(at, home, task, now, txn)
+            mark::<Snapshot>(state, project, task, now, txn)
         }
         _ => Ok(()),
     }
 }
 
 fn mark<K: Kind>(
-    at: &At,
-    home: &ProjectRef,
+    state: &StateSnapshot,
+    project: &ProjectRef,
     task: &Object<Task>,
     now: Time,
     txn: &mut Txn,
 ) -> Result<()> {
     let target = &task.spec.target;
-    let found = object::get::<K>(at, Some(home.uid), &target.name)?;
+    let found = object::get::<K>(state, Some(project.uid), &target.name)?;
     let found = found.filter(|found| found.meta.uid == target.uid && found.meta.deleting.is_none());
     let Some(old) = found else { return Ok(()) };
-    require_unchanged(txn, Some(home.uid), &old);
-    rewrite(txn, at, Some(home.uid), &old, &object::mark_deleting(&old, now), None)
+    require_unchanged(txn, Some(project.uid), &old);
+    rewrite(txn, state, Some(project.uid), &old, &object::mark_deleting(&old, now), None)
 }

@@ -19,7 +19,7 @@ use crate::index;
 use crate::tenancy::quota;
 
 /// How often to call [`plan`]. A change is metered up to this much later than it happened.
-pub const LOOK_EVERY: Seconds = Seconds(10);
+pub const SAMPLE_INTERVAL: Seconds = Seconds(10);
 
 const METERS: &str = "meter/";
 /// A longer gap between samples is treated as a clock error and is not metered.
@@ -43,82 +43,84 @@ struct Meter {
 }
 
 /// Returns one transaction for each meter that needs an update.
-pub fn plan(at: &Snapshot, now: Time) -> Result<Vec<Txn>> {
-    let mut meters: BTreeMap<Uuid, Meter> = meters(at).map(|it| (it.hour.uid, it)).collect();
+pub fn plan(state: &Snapshot, now: Time) -> Result<Vec<Txn>> {
+    let mut meters: BTreeMap<Uuid, Meter> = meters(state).map(|it| (it.hour.uid, it)).collect();
     let mut txns = Vec::new();
-    for project in object::list::<Project>(at, None) {
+    for project in object::list::<Project>(state, None) {
         let (uid, project) = (project.meta.uid, ProjectName::new(project.name())?);
-        let holding = holding(at, &project, uid);
+        let holding = current_resources(state, &project, uid);
         let hour =
             MeterEntry { sequence: 0, time: now, project, uid, used: Consumption::default() };
         let meter =
             meters.remove(&uid).unwrap_or(Meter { hour, since: now, holding: Holding::default() });
-        txns.extend(step(at, meter, holding, now)?);
+        txns.extend(step(state, meter, holding, now)?);
     }
     // Finish the last hour of deleted projects.
     for meter in meters.into_values() {
-        txns.extend(step(at, meter, Holding::default(), now)?);
+        txns.extend(step(state, meter, Holding::default(), now)?);
     }
     Ok(txns)
 }
 
 /// Usage up to `now` that is not in the stream yet.
-pub fn pending(at: &Snapshot, now: Time) -> Vec<MeterEntry> {
-    let hours = meters(at).flat_map(|mut meter| meter.advance(now).into_iter().chain([meter.hour]));
-    hours.filter(counts).collect()
+pub fn pending(state: &Snapshot, now: Time) -> Vec<MeterEntry> {
+    let hours =
+        meters(state).flat_map(|mut meter| meter.advance(now).into_iter().chain([meter.hour]));
+    hours.filter(has_usage).collect()
 }
 
-fn meters(at: &Snapshot) -> impl Iterator<Item = Meter> {
-    at.scan(METERS, METERS).filter_map(|record| serde_json::from_str(record.value.get()).ok())
+fn meters(state: &Snapshot) -> impl Iterator<Item = Meter> {
+    state.scan(METERS, METERS).filter_map(|record| serde_json::from_str(record.value.get()).ok())
 }
 
-fn counts(hour: &MeterEntry) -> bool {
+fn has_usage(hour: &MeterEntry) -> bool {
     hour.used != Consumption::default()
 }
 
-fn holding(at: &Snapshot, project: &ProjectName, uid: Uuid) -> Holding {
+fn current_resources(state: &Snapshot, project: &ProjectName, uid: Uuid) -> Holding {
     /// The hardware of the running guest, if any. The spec may have changed since it started.
     #[derive(Deserialize)]
     struct Runtime {
         hardware: Option<Holding>,
     }
     let storage =
-        quota::used(at, &QuotaSubject::Project(project.clone())).remove(&QuotaResource::Storage);
-    let mut all = Holding { storage: Bytes(storage.unwrap_or(0)), ..Holding::default() };
+        quota::used(state, &QuotaSubject::Project(project.clone())).remove(&QuotaResource::Storage);
+    let mut total = Holding { storage: Bytes(storage.unwrap_or(0)), ..Holding::default() };
     let prefix = key::prefix::<Vm>(Some(uid));
-    for record in at.scan(&prefix, &prefix).filter(|record| record.key.section() == Some("runtime"))
+    for record in
+        state.scan(&prefix, &prefix).filter(|record| record.key.section() == Some("runtime"))
     {
         if let Ok(Runtime { hardware: Some(guest) }) = serde_json::from_str(record.value.get())
-            && !is_lost(at, record.key.object_key())
+            && !is_lost(state, record.key.object_key())
         {
-            all.cpus = all.cpus.saturating_add(guest.cpus);
-            all.memory.0 = all.memory.0.saturating_add(guest.memory.0);
+            total.cpus = total.cpus.saturating_add(guest.cpus);
+            total.memory.0 = total.memory.0.saturating_add(guest.memory.0);
         }
     }
-    all
+    total
 }
 
 /// Whether a VM has no node or a lost one, whose last report may be stale.
-fn is_lost(at: &Snapshot, vm: &str) -> bool {
-    let placement = at.get(&key::section(vm, crate::compute::vm::PLACEMENT));
+fn is_lost(state: &Snapshot, vm: &str) -> bool {
+    let placement = state.get(&key::section(vm, crate::compute::vm::PLACEMENT));
     let node = placement.and_then(|it| it.index.iter().find(|(name, _)| name == index::NODE));
     node.is_none_or(|(_, node)| {
-        let mut lost = at.index_keys(index::LOST, index::OPEN, "");
+        let mut lost = state.index_keys(index::LOST, index::OPEN, "");
         lost.any(|health| health.object_key().rsplit('/').next() == Some(node))
     })
 }
 
-fn step(at: &Snapshot, mut meter: Meter, holding: Holding, now: Time) -> Result<Option<Txn>> {
+fn step(state: &Snapshot, mut meter: Meter, holding: Holding, now: Time) -> Result<Option<Txn>> {
     let ended = meter.advance(now);
     if ended.is_empty() && meter.holding == holding {
         return Ok(None);
     }
     let (mut txn, key) = (Txn::new(), Key::from(format!("{METERS}{}", meter.hour.uid)));
-    require_unchanged_record(&mut txn, at, key.as_str());
-    for hour in ended.into_iter().filter(counts) {
+    require_unchanged_record(&mut txn, state, key.as_str());
+    for hour in ended.into_iter().filter(has_usage) {
         txn.tell(STREAM, KEEP, &hour)?;
     }
-    if holding == Holding::default() && !counts(&meter.hour) {
+    if holding == Holding::default() && !has_usage(&meter.hour) {
         return Ok(Some(txn.delete(key)));
     }
     txn.puts.push(Put::json(key, &Meter { holding, ..meter })?);
@@ -130,17 +132,17 @@ impl Meter {
     /// time that was already metered is not counted again.
     fn advance(&mut self, now: Time) -> Vec<MeterEntry> {
         if now > self.since.plus(GAP_MAX) || self.since > now.plus(GAP_MAX) {
-            return vec![self.begin(now)];
+            return vec![self.reset(now)];
         }
         let mut ended = Vec::new();
         loop {
             let end = UsagePeriod::Hour.start(self.since).plus(HOUR);
-            self.hour.used += self.holding.over(now.min(end).since(self.since));
+            self.hour.used += self.holding.usage_over(now.min(end).since(self.since));
             if now < end {
                 self.since = self.since.max(now);
                 return ended;
             }
-            ended.push(self.begin(end));
+            ended.push(self.reset(end));
             // No sample for a whole hour: the volumes existed, but guests may not have run.
             if end.plus(HOUR) <= now {
                 self.holding = Holding { storage: self.holding.storage, ..Holding::default() };
@@ -149,16 +151,16 @@ impl Meter {
     }
 
     /// Resets the meter at `time` and returns the previous usage.
-    fn begin(&mut self, time: Time) -> MeterEntry {
-        let former = self.hour.clone();
+    fn reset(&mut self, time: Time) -> MeterEntry {
+        let previous = self.hour.clone();
         (self.since, self.hour.time, self.hour.used) = (time, time, Consumption::default());
-        former
+        previous
     }
 }
 
 impl Holding {
     #[expect(clippy::cast_precision_loss, reason = "exact up to 8 PiB")]
-    fn over(self, millis: u64) -> Consumption {
+    fn usage_over(self, millis: u64) -> Consumption {
         let hours = millis as f64 / (HOUR.0 * 1000) as f64;
         let gib = |bytes: Bytes| bytes.0 as f64 / Bytes::gib(1).0 as f64;
         Consumption {

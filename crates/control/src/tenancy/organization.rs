@@ -13,8 +13,8 @@ use crate::tenancy::quota;
 
 /// The index row of an object that belongs to an organization. Requires that the organization is
 /// unchanged at commit.
-pub(crate) fn kept_by(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<Row> {
-    let Some(found) = object::get::<Organization>(at, None, name.as_str())? else {
+pub(crate) fn kept_by(state: &Snapshot, txn: &mut Txn, name: &Name, field: &str) -> Result<Row> {
+    let Some(found) = object::get::<Organization>(state, None, name.as_str())? else {
         return Err(Error::invalid(field, format!("organization \"{name}\" does not exist"))
             .hint("list organizations with `novacron organization list`"));
     };
@@ -23,8 +23,8 @@ pub(crate) fn kept_by(at: &Snapshot, txn: &mut Txn, name: &Name, field: &str) ->
 }
 
 /// Like [`kept_by`], for an optional `spec.organization`.
-pub(crate) fn rows(at: &Snapshot, txn: &mut Txn, name: Option<&Name>) -> Result<Vec<Row>> {
-    name.into_iter().map(|name| kept_by(at, txn, name, "spec.organization")).collect()
+pub(crate) fn rows(state: &Snapshot, txn: &mut Txn, name: Option<&Name>) -> Result<Vec<Row>> {
+    name.into_iter().map(|name| kept_by(state, txn, name, "spec.organization")).collect()
 }
 
 impl Resource for Organization {
@@ -32,8 +32,9 @@ impl Resource for Organization {
         token::check_description(&draft.spec.description)?;
         let mut txn = Txn::new();
         let meta = request.new_meta::<Self>(&mut txn, draft.meta)?;
-        let made = Object::<Self> { meta, spec: draft.spec, status: OrganizationStatus::default() };
-        request.put_new(&mut txn, &made, Vec::new())?;
+        let organization =
+            Object::<Self> { meta, spec: draft.spec, status: OrganizationStatus::default() };
+        request.put_new(&mut txn, &organization, Vec::new())?;
         Ok(Admitted::done(txn))
     }
 
@@ -53,9 +54,9 @@ impl Resource for Organization {
             )));
         }
         let (key, value) = row(index::ORGANIZATION, &old.meta.uid);
-        let inside = request.at.indexed(&key, &value, "");
-        if !inside.is_empty() {
-            let list = named(&inside);
+        let contents = request.at.indexed(&key, &value, "");
+        if !contents.is_empty() {
+            let list = named(&contents);
             return Err(Error::conflict(format!("organization \"{name}\" still has {list}"))
                 .hint("delete them first"));
         }

@@ -1,4 +1,4 @@
-//! What is refused, in which words, and what is filled in.
+//! Admission: validation errors and defaults.
 
 use expect_test::{Expect, expect};
 use novacron_control::Resource;
@@ -7,10 +7,10 @@ use novacron_model::request::{AttachRequest, DetachRequest, DraftMeta};
 use novacron_model::{Bytes, Image, Name, Network, Node, Pool, Project, Task, Token, Vm, Volume};
 use serde_json::{Value, json};
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 fn check<T: std::fmt::Debug>(result: novacron_model::Result<T>, expect: &Expect) {
-    expect.assert_eq(&says(result));
+    expect.assert_eq(&error_text(result));
 }
 
 /// A world with images `debian` (3 GiB) and `micro` (no disk), and a running VM `web`.
@@ -26,7 +26,7 @@ fn world() -> World {
 }
 
 #[test]
-fn a_vm_is_stored_in_full() {
+fn vm_is_stored_with_defaults() {
     let world = world();
     let vm = world.get::<Vm>("web");
     expect![[r#"
@@ -77,14 +77,14 @@ fn a_vm_is_stored_in_full() {
 }
 
 #[test]
-fn a_bundle_without_disk_makes_no_volume() {
+fn bundle_without_disk_creates_no_volume() {
     let mut world = world();
     world.create::<Vm>("tiny", json!({"image": "micro"})).unwrap();
     assert!(world.get::<Vm>("tiny").spec.disks.is_empty());
 }
 
 #[test]
-fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
+fn invalid_vm_error_names_the_field() {
     let mut world = world();
     let mut refused = |spec: Value, expect: Expect| check(world.create::<Vm>("x", spec), &expect);
     refused(
@@ -97,7 +97,7 @@ fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
     );
     refused(
         json!({"memory": 1 << 20}),
-        expect![[r#"invalid spec.memory: 1 MiB of memory is too little; 16 MiB is the least"#]],
+        expect![[r#"invalid spec.memory: 1 MiB of memory is below the minimum of 16 MiB"#]],
     );
     refused(
         json!({"memory": (32 << 20) + 1}),
@@ -205,7 +205,7 @@ fn a_vm_with_a_wrong_field_is_refused_by_its_name() {
 }
 
 #[test]
-fn a_port_of_the_host_leads_to_one_guest() {
+fn host_port_is_forwarded_to_one_guest() {
     let mut world = world();
     let mut refused = |ports: Value, expect: Expect| {
         check(world.create::<Vm>("x", json!({"nics": [{"ports": ports}]})), &expect);
@@ -276,7 +276,7 @@ fn widening_an_address_and_another_claim_cannot_both_commit() {
 }
 
 #[test]
-fn a_name_is_taken_once_and_is_a_label() {
+fn names_are_unique_and_valid() {
     let mut world = world();
     check(
         world.create::<Vm>("web", json!({})),
@@ -306,7 +306,7 @@ fn an_image_must_be_ready_to_be_used() {
 }
 
 #[test]
-fn an_image_comes_from_a_plain_url() {
+fn image_source_is_validated() {
     let mut world = World::single();
     let mut refused =
         |spec: Value, expect: Expect| check(world.create::<Image>("x", spec), &expect);
@@ -331,12 +331,12 @@ fn an_image_comes_from_a_plain_url() {
 }
 
 #[test]
-fn a_password_is_sealed_and_kept() {
+fn password_is_encrypted_and_kept() {
     let mut world = World::single();
     world.create::<Vm>("web", json!({"cloud_init": {"password": "hunter2"}})).unwrap();
     let password = |world: &World| {
-        let told = world.get::<Vm>("web").spec.cloud_init.unwrap();
-        serde_json::to_string(&told.password).unwrap()
+        let cloud_init = world.get::<Vm>("web").spec.cloud_init.unwrap();
+        serde_json::to_string(&cloud_init.password).unwrap()
     };
     assert_eq!(password(&world), r#"{"sealed":"sealed hunter2"}"#);
     world
@@ -348,7 +348,7 @@ fn a_password_is_sealed_and_kept() {
 }
 
 #[test]
-fn nothing_starts_from_an_iso() {
+fn iso_cannot_be_a_disk_source() {
     let mut world = world();
     world.image_of_kind("setup", "iso", Bytes(0));
     check(
@@ -372,7 +372,7 @@ fn nothing_starts_from_an_iso() {
 }
 
 #[test]
-fn what_never_changes_is_named() {
+fn immutable_fields_are_rejected() {
     let mut world = world();
     check(
         world.set::<Vm>("web", &json!({"image": null})),
@@ -400,7 +400,7 @@ fn what_never_changes_is_named() {
     let mut new = old.clone();
     new.meta.name = "other".into();
     check(
-        world.ask(|request| <Vm as novacron_control::Resource>::update(request, &old, new)),
+        world.submit(|request| <Vm as novacron_control::Resource>::update(request, &old, new)),
         &expect![[r#"invalid meta.name: meta.name cannot be changed"#]],
     );
 }
@@ -427,9 +427,9 @@ fn volumes_are_attached_to_one_vm() {
     let undo = || DetachRequest { volume: Name::new("data").unwrap() };
     world.create::<Vm>("db", json!({})).unwrap();
     world.create::<Vm>("db2", json!({})).unwrap();
-    world.verb("db", |request, vm| vm::attach(request, vm, &data())).unwrap();
+    world.vm_action("db", |request, vm| vm::attach(request, vm, &data())).unwrap();
     check(
-        world.verb("db2", |request, vm| vm::attach(request, vm, &data())),
+        world.vm_action("db2", |request, vm| vm::attach(request, vm, &data())),
         &expect![[r#"conflict volume: volume "data" is attached to VM "db"; detach it first"#]],
     );
     check(
@@ -437,16 +437,16 @@ fn volumes_are_attached_to_one_vm() {
         &expect![[r#"conflict volume "data" is attached to VM "db"; detach it first"#]],
     );
     check(
-        world.verb("db2", |request, vm| vm::detach(request, vm, &undo())),
+        world.vm_action("db2", |request, vm| vm::detach(request, vm, &undo())),
         &expect![[r#"conflict volume: volume "data" is not attached to VM "db2""#]],
     );
-    world.verb("db", |request, vm| vm::detach(request, vm, &undo())).unwrap();
-    world.verb("db2", |request, vm| vm::attach(request, vm, &data())).unwrap();
+    world.vm_action("db", |request, vm| vm::detach(request, vm, &undo())).unwrap();
+    world.vm_action("db2", |request, vm| vm::attach(request, vm, &data())).unwrap();
     assert_eq!(world.get::<Volume>("data").status.attachment.unwrap().vm.as_str(), "db2");
 }
 
 #[test]
-fn what_is_in_use_stays_and_names_its_users() {
+fn object_in_use_cannot_be_deleted() {
     let mut world = world();
     world.create::<Pool>("fast", json!({"path": "/srv/fast"})).unwrap();
     world.create::<Volume>("quick", json!({"pool": "fast", "size": 1 << 30})).unwrap();
@@ -495,12 +495,12 @@ fn what_is_in_use_stays_and_names_its_users() {
 }
 
 #[test]
-fn a_project_goes_when_it_is_empty() {
+fn only_an_empty_project_can_be_deleted() {
     let mut world = World::single();
     world.create::<Project>("team", json!({})).unwrap();
-    world.home = "team";
+    world.project_name = "team";
     world.create::<Vm>("web", json!({"nics": []})).unwrap();
-    world.home = "default";
+    world.project_name = "default";
     check(
         world.delete::<Project>("team", false),
         &expect![[r#"conflict project "team" still has VM "web"; delete its resources first"#]],
@@ -508,7 +508,7 @@ fn a_project_goes_when_it_is_empty() {
     world.create::<Project>("empty", json!({})).unwrap();
     let records = |world: &World, uid: uuid::Uuid| {
         world
-            .at()
+            .snapshot()
             .scan("", "")
             .filter(|record| record.key.as_str().contains(&uid.to_string()))
             .count()
@@ -520,11 +520,11 @@ fn a_project_goes_when_it_is_empty() {
 }
 
 #[test]
-fn pools_have_absolute_directories_of_their_own() {
+fn pool_paths_are_absolute_and_unique() {
     let mut world = World::single();
     for path in ["srv", "/", "/a/../b", "/a\n"] {
         assert_eq!(
-            says(world.create::<Pool>("x", json!({"path": path}))),
+            error_text(world.create::<Pool>("x", json!({"path": path}))),
             r#"invalid spec.path: the pool path must be an absolute directory path; write it without "." and "..", such as /srv/novacron"#
         );
     }
@@ -536,7 +536,7 @@ fn pools_have_absolute_directories_of_their_own() {
 }
 
 #[test]
-fn nodes_and_tasks_are_not_created_by_hand() {
+fn nodes_and_tasks_cannot_be_created_directly() {
     let mut world = World::single();
     check(
         world.create::<Node>("n2", json!({})),
@@ -585,7 +585,7 @@ fn volumes_grow_and_never_shrink() {
     world.set::<Volume>("data", &json!({"size": 2 * now})).unwrap();
     let data = world.get::<Volume>("data");
     assert_eq!((data.spec.size.0, data.meta.generation), (2 * now, generation + 1));
-    // That of a VM too, whatever it does.
+    // A volume attached to a running VM can grow too.
     let root = world.get::<Volume>("web-root").spec.size.0;
     world.set::<Volume>("web-root", &json!({"size": 2 * root})).unwrap();
 }

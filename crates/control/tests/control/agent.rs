@@ -1,4 +1,4 @@
-//! Agents without faults: each look does all that is wanted of every node.
+//! Fake agents that never fail: each pass reconciles every node.
 
 use novacron_model::compute::vm::runtime::OrdersDone;
 use novacron_model::compute::vm::{
@@ -11,28 +11,28 @@ use serde_json::json;
 
 use super::fixture::World;
 
-/// Whether there was anything to do.
+/// Runs one pass. Returns whether anything changed.
 pub fn work(world: &mut World) -> bool {
     let mut busy = false;
     for volume in world.list::<Volume>() {
         busy |= work_on_volume(world, &volume);
     }
     for image in world.list::<Image>() {
-        let family = world.key::<Image>(image.name());
+        let image_key = world.key::<Image>(image.name());
         busy |= image.meta.deleting.is_some()
             && image.status.location.is_some()
-            && clean(world, &family, "content");
+            && clean(world, &image_key, "content");
     }
     for snapshot in world.list::<Snapshot>() {
         busy |= work_on_snapshot(world, &snapshot);
     }
     for vm in world.list::<Vm>() {
-        busy |= work_on_vm(world, &vm) | let_go(world, &vm);
+        busy |= work_on_vm(world, &vm) | clean_up_old_nodes(world, &vm);
     }
     busy
 }
 
-/// What a migration's step asks of its two nodes. The source holds still meanwhile.
+/// Reports the next result that the migration's step expects from one of its nodes.
 fn migrate(world: &mut World, vm: &Object<Vm>, migration: &Migration) -> bool {
     let wanted = match migration.step {
         MigrationStep::Prepare => {
@@ -48,24 +48,27 @@ fn migrate(world: &mut World, vm: &Object<Vm>, migration: &Migration) -> bool {
         MigrationStep::Release => vec![("departure", SideState::Back)],
         MigrationStep::Resume => return false,
     };
-    let family = world.key::<Vm>(vm.name());
-    let told = [("departure", &vm.status.departure), ("arrival", &vm.status.arrival)];
-    let news = wanted.into_iter().find(|(side, state)| {
-        let before = told.iter().find(|(name, _)| name == side).and_then(|(_, told)| told.as_ref());
-        before.is_none_or(|told| told.task != migration.task || told.state != *state)
+    let vm_key = world.key::<Vm>(vm.name());
+    let reported = [("departure", &vm.status.departure), ("arrival", &vm.status.arrival)];
+    let next_report = wanted.into_iter().find(|(side, state)| {
+        let before = reported
+            .iter()
+            .find(|(name, _)| name == side)
+            .and_then(|(_, reported)| reported.as_ref());
+        before.is_none_or(|reported| reported.task != migration.task || reported.state != *state)
     });
-    let Some((side, state)) = news else { return false };
-    let told =
+    let Some((side, state)) = next_report else { return false };
+    let reported =
         MigrationSide { task: migration.task, state, error: None, passage: None, pace: None };
-    world.report(&family, side, &told);
+    world.report(&vm_key, side, &reported);
     true
 }
 
 /// Nodes that a VM has left clean up after it.
-fn let_go(world: &mut World, vm: &Object<Vm>) -> bool {
-    let family = world.key::<Vm>(vm.name());
+fn clean_up_old_nodes(world: &mut World, vm: &Object<Vm>) -> bool {
+    let vm_key = world.key::<Vm>(vm.name());
     let sections = vm.status.left.iter().map(|left| format!("left/{}", left.node));
-    let txn = sections.fold(Txn::new(), |txn, name| txn.delete(key::section(&family, &name)));
+    let txn = sections.fold(Txn::new(), |txn, name| txn.delete(key::section(&vm_key, &name)));
     let busy = !txn.is_empty();
     if busy {
         world.commit(&txn).unwrap();
@@ -74,12 +77,12 @@ fn let_go(world: &mut World, vm: &Object<Vm>) -> bool {
 }
 
 pub fn work_on_volume(world: &mut World, volume: &Object<Volume>) -> bool {
-    let family = world.key::<Volume>(volume.name());
+    let volume_key = world.key::<Volume>(volume.name());
     if volume.status.location.is_none() {
         return false;
     }
     if volume.meta.deleting.is_some() {
-        return clean(world, &family, "data");
+        return clean(world, &volume_key, "data");
     }
     if volume.status.data.is_some() {
         return false;
@@ -93,14 +96,14 @@ pub fn work_on_volume(world: &mut World, volume: &Object<Volume>) -> bool {
         limit_error: None,
         observed_generation: volume.meta.generation,
     };
-    world.report(&family, "data", &data);
+    world.report(&volume_key, "data", &data);
     true
 }
 
 fn work_on_snapshot(world: &mut World, snapshot: &Object<Snapshot>) -> bool {
-    let family = world.key::<Snapshot>(snapshot.name());
+    let snapshot_key = world.key::<Snapshot>(snapshot.name());
     if snapshot.meta.deleting.is_some() {
-        return clean(world, &family, "data");
+        return clean(world, &snapshot_key, "data");
     }
     if snapshot.status.data.is_some() {
         return false;
@@ -109,17 +112,17 @@ fn work_on_snapshot(world: &mut World, snapshot: &Object<Snapshot>) -> bool {
     let disks = vm.map(|vm| vm.spec.disks).unwrap_or_default();
     let volumes: Vec<_> = disks.into_iter().filter_map(|disk| disk.volume).collect();
     let data = json!({"taken": world.now.to_string(), "volumes": volumes});
-    world.report(&family, "data", &data);
+    world.report(&snapshot_key, "data", &data);
     true
 }
 
 pub fn work_on_vm(world: &mut World, vm: &Object<Vm>) -> bool {
-    let family = world.key::<Vm>(vm.name());
+    let vm_key = world.key::<Vm>(vm.name());
     let Some(placement) = vm.status.placement.as_ref().filter(|place| place.node.is_some()) else {
         return false;
     };
     if vm.meta.deleting.is_some() {
-        return clean(world, &family, "runtime");
+        return clean(world, &vm_key, "runtime");
     }
     if let Some(migration) = &vm.status.migration
         && migration.step != MigrationStep::Resume
@@ -140,18 +143,18 @@ pub fn work_on_vm(world: &mut World, vm: &Object<Vm>) -> bool {
     };
     let orders = &vm.status.orders;
     let before = vm.status.runtime.clone().unwrap_or_default();
-    let settled = before.observed_generation >= vm.meta.generation;
-    let stays_down = settled && before.state == VmState::Stopped;
+    let is_current = before.observed_generation >= vm.meta.generation;
+    let stays_down = is_current && before.state == VmState::Stopped;
     let state = if stays_down { VmState::Stopped } else { state };
-    let goes_on = before.done.restart >= orders.restart && before.hardware.is_some();
+    let keeps_running = before.done.restart >= orders.restart && before.hardware.is_some();
     let hardware = match state {
         VmState::Stopped => None,
-        // An obedient guest, which takes at once what it can.
-        _ if goes_on => before.hardware.clone().map(|mut has| {
-            while let Some(change) = has.live_changes(&vm.spec.hardware()).first() {
-                has.follow(change);
+        // The guest applies all live changes immediately.
+        _ if keeps_running => before.hardware.clone().map(|mut hardware_now| {
+            while let Some(change) = hardware_now.live_changes(&vm.spec.hardware()).first() {
+                hardware_now.follow(change);
             }
-            has
+            hardware_now
         }),
         _ => Some(vm.spec.hardware()),
     };
@@ -172,7 +175,7 @@ pub fn work_on_vm(world: &mut World, vm: &Object<Vm>) -> bool {
     if vm.status.runtime.as_ref() == Some(&runtime) {
         return false;
     }
-    world.report(&family, "runtime", &runtime);
+    world.report(&vm_key, "runtime", &runtime);
     true
 }
 
@@ -189,18 +192,18 @@ pub fn shut_down_guest(world: &mut World, vm: &Object<Vm>) {
     world.report(&world.key::<Vm>(vm.name()), "runtime", &runtime);
 }
 
-fn clean(world: &mut World, family: &str, section: &str) -> bool {
-    let at = world.at();
-    if at.get(&key::section(family, key::CLEANED)).is_some() {
+fn clean(world: &mut World, object_key: &str, section: &str) -> bool {
+    let state = world.snapshot();
+    if state.get(&key::section(object_key, key::CLEANED)).is_some() {
         return false;
     }
-    let mut txn = Txn::new().delete(Key::from(key::section(family, section)));
-    object::put_section(&mut txn, &at, family, key::CLEANED, &json!({}), vec![]).unwrap();
+    let mut txn = Txn::new().delete(Key::from(key::section(object_key, section)));
+    object::put_section(&mut txn, &state, object_key, key::CLEANED, &json!({}), vec![]).unwrap();
     world.commit(&txn).unwrap();
     true
 }
 
-/// Some object of a kind, if there is any.
+/// The `n`th object of a kind, wrapping around, if there is any.
 pub fn pick<K: Kind>(world: &World, n: usize) -> Option<Object<K>> {
     let mut all = world.list::<K>();
     if all.is_empty() { None } else { Some(all.swap_remove(n % all.len())) }

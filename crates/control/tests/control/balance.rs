@@ -1,4 +1,4 @@
-//! Nodes that differ, and the few moves that help.
+//! Load balancing: proposals and their execution.
 
 use novacron_control::compute::{balance, capacity};
 use novacron_control::task;
@@ -22,40 +22,40 @@ fn world() -> World {
 }
 
 fn launch(world: &mut World, name: &str, spec: &Value) {
-    let mut whole = json!({"run": "running", "cpus": 1, "memory": Bytes::gib(4), "nics": []});
-    whole.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
-    world.create::<Vm>(name, whole).unwrap();
+    let mut full_spec = json!({"run": "running", "cpus": 1, "memory": Bytes::gib(4), "nics": []});
+    full_spec.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+    world.create::<Vm>(name, full_spec).unwrap();
     world.run();
 }
 
 fn propose(world: &World, gain: Option<u32>) -> Balance {
-    balance::propose(&world.at(), &BalanceRequest { gain }, world.now).unwrap()
+    balance::propose(&world.snapshot(), &BalanceRequest { gain }, world.now).unwrap()
 }
 
 fn apply(world: &mut World, gain: Option<u32>) -> Result<Option<Uuid>> {
-    world.ask(|request| balance::apply(request, &BalanceRequest { gain }))
+    world.submit(|request| balance::apply(request, &BalanceRequest { gain }))
 }
 
 #[test]
-fn what_is_predicted_comes_true_and_then_nothing_more_helps() {
+fn applied_proposal_reaches_the_predicted_imbalance() {
     let mut world = world();
-    let before = world.show();
+    let before = world.summary();
     let proposed = propose(&world, None);
-    assert_eq!(world.show(), before, "nothing is changed");
+    assert_eq!(world.summary(), before, "nothing is changed");
     assert_eq!((proposed.before, proposed.predicted, proposed.moves.len()), (444, 55, 5));
     let task = apply(&mut world, None).unwrap();
-    world.drive();
+    world.run_control_loop();
     let vms = world.list::<Vm>();
     assert_eq!(vms.iter().filter(|vm| vm.status.migration.is_some()).count(), 2);
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!(world.outcome(task), "succeeded");
-    let made = world.task(task).status.balance.unwrap();
-    assert_eq!((made.predicted, made.measured), (55, Some(55)));
-    assert_eq!(made.summary, "the imbalance went from 44.4 % to 5.5 %; expected: 5.5 %");
+    let result = world.task(task).status.balance.unwrap();
+    assert_eq!((result.predicted, result.measured), (55, Some(55)));
+    assert_eq!(result.summary, "the imbalance went from 44.4 % to 5.5 %; expected: 5.5 %");
     assert_eq!(propose(&world, None).moves, []);
     assert!(apply(&mut world, None).is_err());
     for node in ["n1", "n2", "n3"] {
-        assert_eq!(capacity::recount(&world.at(), node), [], "{node}");
+        assert_eq!(capacity::recount(&world.snapshot(), node), [], "{node}");
     }
 }
 
@@ -69,29 +69,29 @@ fn a_smaller_gain_takes_fewer_moves() {
 }
 
 #[test]
-fn who_is_bound_or_packed_stays() {
+fn vms_with_local_disks_or_binpacking_are_not_moved() {
     let mut world = World::new(&[("n1", 8, 33)]);
     let disk = json!({"disks": [{"name": "root", "size": 1 << 30}], "memory": Bytes::gib(12)});
     launch(&mut world, "bound", &disk);
     launch(&mut world, "free", &json!({"memory": Bytes::gib(12)}));
     world.add_node("n2", 8, Bytes::gib(33));
     let moved: Vec<String> =
-        propose(&world, None).moves.into_iter().map(|each| each.vm.name).collect();
+        propose(&world, None).moves.into_iter().map(|vm_move| vm_move.vm.name).collect();
     assert_eq!(moved, ["free"]);
     world.set::<Project>("default", &json!({"placement": "binpack"})).unwrap();
     assert_eq!(propose(&world, None).moves, []);
 }
 
 #[test]
-fn a_balance_that_is_cancelled_begins_nothing_more() {
+fn cancelled_balance_starts_no_more_moves() {
     let mut world = world();
     let task = apply(&mut world, None).unwrap();
-    world.settle();
+    world.run_planners();
     let open = world.task(task);
-    world.ask(|request| task::cancel(request, &open)).unwrap();
+    world.submit(|request| task::cancel(request, &open)).unwrap();
     world.run();
     assert_eq!(world.outcome(task), "cancelled");
-    let made = world.task(task).status.balance.unwrap();
-    assert_eq!(made.moves.iter().filter(|each| each.task.is_some()).count(), 2);
-    assert!(made.measured.unwrap() < made.before);
+    let result = world.task(task).status.balance.unwrap();
+    assert_eq!(result.moves.iter().filter(|vm_move| vm_move.task.is_some()).count(), 2);
+    assert!(result.measured.unwrap() < result.before);
 }

@@ -1,4 +1,4 @@
-//! Entries of the catalogue: imported with whoever uses them first, and waited for.
+//! Catalogue entries are imported on first use, and their users wait for the import.
 
 use expect_test::expect;
 use novacron_control::{self as control, Resource, task};
@@ -9,19 +9,19 @@ use novacron_model::{Bytes, Image, Task, Vm, Volume};
 use novacron_store::CommitError;
 use serde_json::{Value, json};
 
-use crate::fixture::{World, says};
+use crate::fixture::{World, error_text};
 
 fn report(world: &mut World, content: &Value) {
     world.report(&world.key::<Image>("debian-12"), "content", content);
-    world.run_driven();
+    world.run_event_driven();
 }
 
-fn arrives(world: &mut World, kind: &str, virtual_size: Bytes) {
+fn finish_import(world: &mut World, kind: &str, virtual_size: Bytes) {
     let ready = world.now.to_string();
     report(world, &json!({"kind": kind, "ready": ready, "virtual_size": virtual_size}));
 }
 
-fn fails(world: &mut World) {
+fn fail_import(world: &mut World) {
     let error = json!({"code": "unavailable", "message": "cannot reach the source of debian/12"});
     report(world, &json!({"kind": "disk", "error": error}));
 }
@@ -33,32 +33,36 @@ fn state(world: &World, name: &str) -> (VmState, String) {
 }
 
 #[test]
-fn a_vm_waits_for_the_image_that_it_brings() {
+fn vm_waits_for_the_image_it_imports() {
     let mut world = World::single();
     let task = world.create::<Vm>("web", json!({"image": "debian/12", "run": "running"})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     let image = world.get::<Image>("debian-12");
     assert_eq!(image.spec.source, ImageSource::Catalogue("debian/12".into()));
     assert!(image.status.location.is_some(), "a node imports it");
     let vm = world.get::<Vm>("web");
-    assert_eq!(vm.spec.image.as_ref().unwrap().as_str(), "debian-12", "stored is the name");
+    assert_eq!(
+        vm.spec.image.as_ref().unwrap().as_str(),
+        "debian-12",
+        "the spec stores the image name"
+    );
     let waiting = (VmState::Pending, r#"waiting for image "debian-12""#.to_owned());
     assert_eq!(state(&world, "web"), waiting);
     assert_eq!(world.outcome(task), "running");
     let target = world.task(task).spec;
     assert_eq!(
-        control::storage::pending_image::awaited_by(&world.at(), &target),
+        control::storage::pending_image::awaited_by(&world.snapshot(), &target),
         Some(image.meta.uid)
     );
 
-    arrives(&mut world, "disk", Bytes::gib(12));
+    finish_import(&mut world, "disk", Bytes::gib(12));
     assert_eq!(state(&world, "web").0, VmState::Running);
     assert_eq!(world.outcome(task), "succeeded");
     assert_eq!(world.get::<Volume>("web-root").spec.size, Bytes::gib(12), "as large as the image");
 }
 
 #[test]
-fn two_vms_at_once_bring_one_image() {
+fn concurrent_vms_share_one_import() {
     let mut world = World::single();
     let draft = |name: &str| Draft::<Vm> {
         meta: DraftMeta { name: name.into(), ..DraftMeta::default() },
@@ -69,23 +73,23 @@ fn two_vms_at_once_bring_one_image() {
     let two = world.admit(|request| Vm::create(request, draft("two"))).unwrap();
     world.commit(&one.txn).unwrap();
     assert!(matches!(world.commit(&two.txn), Err(CommitError::Precondition { .. })));
-    world.ask(|request| Vm::create(request, draft("two"))).unwrap();
+    world.submit(|request| Vm::create(request, draft("two"))).unwrap();
     let imports = world.list::<Image>().len();
     assert_eq!((imports, world.list::<Task>().len()), (1, 3), "one import, two creations");
-    arrives(&mut world, "disk", Bytes::gib(2));
+    finish_import(&mut world, "disk", Bytes::gib(2));
     for name in ["one", "two"] {
         assert_eq!(state(&world, name).0, VmState::Stopped);
     }
 }
 
 #[test]
-fn a_failed_import_is_told_and_whoever_waits_goes_on_with_the_next() {
+fn failed_import_is_reported_and_waiters_use_the_retry() {
     let mut world = World::single();
     let spec = json!({"image": "debian/12", "run": "running"});
     let task = world.create::<Vm>("web", spec.clone()).unwrap();
     let disk = world.create::<Volume>("data", json!({"image": "debian/12"})).unwrap();
-    world.run_driven();
-    fails(&mut world);
+    world.run_event_driven();
+    fail_import(&mut world);
     let reason = "cannot reach the source of debian/12".to_owned();
     assert_eq!(state(&world, "web"), (VmState::Pending, reason));
     for task in [task, disk] {
@@ -93,38 +97,38 @@ fn a_failed_import_is_told_and_whoever_waits_goes_on_with_the_next() {
         assert_eq!(error.hint.unwrap(), "retry with `novacron image import debian/12`");
     }
     let mut data = world.get::<Volume>("data");
-    Volume::complete(&world.at(), &mut data);
+    Volume::complete(&world.snapshot(), &mut data);
     assert_eq!(data.status.reason.unwrap(), "cannot reach the source of debian/12");
     let failed = world.get::<Image>("debian-12");
 
-    // Another file under its name, or another try, is the same image to its users.
+    // A retry or a new upload under the same name keeps the image's uid.
     let again = world.create::<Vm>("again", spec).unwrap();
     assert_eq!(world.get::<Image>("debian-12").status.state, ImageState::Importing);
-    world.run_driven();
-    fails(&mut world);
+    world.run_event_driven();
+    fail_import(&mut world);
     assert!(world.outcome(again).starts_with("failed"));
     world.create::<Image>("debian-12", json!({"source": {"upload": {}}})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!(world.get::<Image>("debian-12").meta.uid, failed.meta.uid);
     assert_eq!(state(&world, "web").1, r#"waiting for image "debian-12""#);
-    arrives(&mut world, "disk", Bytes::gib(2));
+    finish_import(&mut world, "disk", Bytes::gib(2));
     assert_eq!(state(&world, "web").0, VmState::Running);
     assert_eq!(state(&world, "again").0, VmState::Running);
     assert_eq!(world.get::<Volume>("data").spec.size, Bytes::gib(2));
     assert!(world.get::<Volume>("data").status.location.is_some());
-    let users = says(world.delete::<Image>("debian-12", false));
+    let users = error_text(world.delete::<Image>("debian-12", false));
     assert!(users.contains("is used by"), "{users}");
 }
 
 #[test]
-fn what_turns_out_to_have_no_disk_boots_without_one() {
+fn vm_from_an_image_without_disk_boots_without_one() {
     let mut world = World::single();
     let bare = json!({"image": "debian/12", "run": "running"});
     let sized = json!({"image": "debian/12", "disks": [{"name": "root", "size": 1_u64 << 30}]});
     let task = world.create::<Vm>("bare", bare).unwrap();
     world.create::<Vm>("sized", sized).unwrap();
-    world.run_driven();
-    arrives(&mut world, "bundle", Bytes(0));
+    world.run_event_driven();
+    finish_import(&mut world, "bundle", Bytes(0));
     assert_eq!(state(&world, "bare").0, VmState::Running);
     assert_eq!(world.outcome(task), "succeeded");
     assert!(world.get::<Vm>("bare").spec.disks.is_empty());
@@ -134,22 +138,22 @@ fn what_turns_out_to_have_no_disk_boots_without_one() {
 }
 
 #[test]
-fn what_cannot_start_from_the_image_that_came_says_so() {
+fn vm_that_cannot_use_the_imported_image_reports_why() {
     let mut world = World::single();
     let small = json!({"image": "debian/12", "disks": [{"name": "root", "size": 1_u64 << 30}]});
     let task = world.create::<Vm>("web", small).unwrap();
-    world.run_driven();
-    arrives(&mut world, "disk", Bytes::gib(2));
-    let why = r#"1 GiB is less than the 2 GiB of image "debian-12""#.to_owned();
-    assert_eq!(state(&world, "web"), (VmState::Pending, why));
+    world.run_event_driven();
+    finish_import(&mut world, "disk", Bytes::gib(2));
+    let reason = r#"1 GiB is less than the 2 GiB of image "debian-12""#.to_owned();
+    assert_eq!(state(&world, "web"), (VmState::Pending, reason));
     assert!(world.outcome(task).starts_with("failed"));
     world.delete::<Vm>("web", false).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     assert!(world.find::<Vm>("web").is_none() && world.find::<Volume>("web-root").is_none());
 }
 
 #[test]
-fn an_import_that_is_waited_for_is_not_cancelled() {
+fn import_with_waiters_cannot_be_cancelled() {
     let mut world = World::single();
     let import = json!({"source": {"catalogue": "debian/12"}});
     let task = world.create::<Image>("debian-12", import).unwrap();
@@ -158,13 +162,13 @@ fn an_import_that_is_waited_for_is_not_cancelled() {
     expect![[
         r#"conflict image "debian-12" is used by VM "web", volume "web-root"; delete them first"#
     ]]
-    .assert_eq(&says(world.ask(|request| task::cancel(request, &task))));
+    .assert_eq(&error_text(world.submit(|request| task::cancel(request, &task))));
 }
 
 #[test]
-fn an_entry_that_the_catalogue_lacks_is_refused() {
+fn unknown_catalogue_entry_is_rejected() {
     let mut world = World::single();
-    let refused = world.ask(|request| {
+    let refused = world.submit(|request| {
         request.published.entries = Some(Vec::new());
         let meta = DraftMeta { name: "web".into(), ..DraftMeta::default() };
         let spec = serde_json::from_value(json!({"image": "debian/99"})).unwrap();
@@ -173,5 +177,5 @@ fn an_entry_that_the_catalogue_lacks_is_refused() {
     expect![[
         r#"invalid spec.image: the catalogue has no "debian/99"; list its entries with `novacron image catalogue`"#
     ]]
-    .assert_eq(&says(refused));
+    .assert_eq(&error_text(refused));
 }

@@ -1,4 +1,4 @@
-//! Clones of volumes and VMs: what is refused, what waits, what stays until a copy is ready.
+//! Clones of volumes and VMs: validation, waiting for the source, and protection of the source.
 
 use expect_test::{Expect, expect};
 use novacron_control::DeleteOptions;
@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use uuid::Uuid;
 
 use super::agent;
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 /// A stopped VM `web` with root disk and a volume `data`, and a volume `spare`.
 fn world() -> World {
@@ -30,14 +30,14 @@ fn world() -> World {
 }
 
 fn start(world: &mut World) {
-    world.verb("web", vm::start).unwrap();
+    world.vm_action("web", vm::start).unwrap();
     world.run();
 }
 
 fn clone(world: &mut World, name: &str, snapshot: Option<&str>) -> Result<Option<Uuid>, Error> {
     let snapshot = snapshot.map(|name| Name::new(name).unwrap());
     let body = CloneRequest { name: Name::new(name).unwrap(), snapshot, run: Run::Stopped };
-    world.verb("web", |request, vm| vm::clone(request, vm, &body))
+    world.vm_action("web", |request, vm| vm::clone(request, vm, &body))
 }
 
 fn copy(world: &mut World, name: &str, spec: Value) -> Result<Option<Uuid>, Error> {
@@ -45,11 +45,11 @@ fn copy(world: &mut World, name: &str, spec: Value) -> Result<Option<Uuid>, Erro
 }
 
 fn check<T: std::fmt::Debug>(result: Result<T, Error>, expect: &Expect) {
-    expect.assert_eq(&says(result));
+    expect.assert_eq(&error_text(result));
 }
 
 #[test]
-fn a_clone_has_the_machine_and_none_of_what_must_differ() {
+fn clone_copies_the_machine_but_not_its_identity() {
     let mut world = world();
     let task = clone(&mut world, "web2", None).unwrap();
     world.run();
@@ -114,7 +114,7 @@ fn a_clone_has_the_machine_and_none_of_what_must_differ() {
 }
 
 #[test]
-fn what_cannot_be_cloned_is_refused() {
+fn invalid_clones_are_rejected() {
     let mut world = world();
     start(&mut world);
     let of = |name: &str| json!({"source": {"volume": name}});
@@ -146,13 +146,16 @@ fn what_cannot_be_cloned_is_refused() {
             r#"invalid spec.image: a copy inherits the image of its source; omit the image"#
         ]],
     );
-    let at = |name: &str, format: &str| json!({"source": {"volume": name, "snapshot": "s"}, "format": format});
+    let from_snapshot = |name: &str, format: &str| {
+        let source = json!({"volume": name, "snapshot": "s"});
+        json!({"source": source, "format": format})
+    };
     check(
-        copy(&mut world, "x", at("spare", "raw")),
+        copy(&mut world, "x", from_snapshot("spare", "raw")),
         &expect![[r#"conflict spec.source.snapshot: volume "spare" is raw and has no snapshots"#]],
     );
     check(
-        copy(&mut world, "x", at("data", "qcow2")),
+        copy(&mut world, "x", from_snapshot("data", "qcow2")),
         &expect![[r#"not_found spec.source.snapshot: snapshot "web.s" does not exist"#]],
     );
     check(
@@ -179,7 +182,7 @@ fn a_snapshot_of_a_running_vm_is_cloned() {
     let task = clone(&mut world, "web2", Some("before")).unwrap();
     let copy = world.get::<Volume>("web2-root").meta.uid;
     let spec = world.task(task).spec;
-    let awaited = novacron_control::storage::pending_image::awaited_by(&world.at(), &spec);
+    let awaited = novacron_control::storage::pending_image::awaited_by(&world.snapshot(), &spec);
     assert_eq!(awaited, Some(copy), "its progress is the task's");
     let kept = expect![[
         r#"conflict snapshot "web.before" is being copied into volume "web2-data", volume "web2-root"; wait until the copy is ready, or delete it"#
@@ -191,44 +194,44 @@ fn a_snapshot_of_a_running_vm_is_cloned() {
 }
 
 #[test]
-fn a_running_vm_is_cloned_by_a_snapshot_that_goes_again() {
-    for wanted in [true, false] {
+fn running_vm_is_cloned_from_a_temporary_snapshot() {
+    for keep_clone in [true, false] {
         let mut world = world();
         start(&mut world);
         let task = clone(&mut world, "web2", None).unwrap();
         let log: Vec<_> = world.task(task).status.log.into_iter().map(|line| line.text).collect();
         let name = world.list::<Snapshot>()[0].meta.name.clone();
-        let said = format!("temporary snapshot \"{name}\" is taken for the clone");
-        assert_eq!(log.last(), Some(&said));
-        world.drive();
+        let expected = format!("temporary snapshot \"{name}\" is taken for the clone");
+        assert_eq!(log.last(), Some(&expected));
+        world.run_control_loop();
         let place = world.get::<Volume>("web2-root").status.location;
         assert_eq!(place, None, "the snapshot is not taken yet");
         let reason = world.get::<Vm>("web2").status.reason;
         assert_eq!(reason, Some(format!("waiting for snapshot \"{name}\"")));
-        if !wanted {
+        if !keep_clone {
             world.delete::<Vm>("web2", false).unwrap();
         }
-        world.run_driven();
-        assert_eq!(world.outcome(task).starts_with("succeeded"), wanted);
-        assert!(world.list::<Snapshot>().is_empty(), "{}", world.show());
-        assert_eq!(world.find::<Vm>("web2").is_some(), wanted);
+        world.run_event_driven();
+        assert_eq!(world.outcome(task).starts_with("succeeded"), keep_clone);
+        assert!(world.list::<Snapshot>().is_empty(), "{}", world.summary());
+        assert_eq!(world.find::<Vm>("web2").is_some(), keep_clone);
     }
 }
 
 #[test]
-fn a_clone_whose_snapshot_fails_says_so() {
+fn clone_fails_if_its_snapshot_fails() {
     let mut world = world();
     start(&mut world);
     let task = clone(&mut world, "web2", None).unwrap();
     let name = world.list::<Snapshot>()[0].meta.name.clone();
     let error = json!({"error": {"code": "storage_full", "message": "full"}});
     world.report(&world.key::<Snapshot>(&name), "data", &error);
-    world.run_driven();
-    let why = format!("failed: snapshot \"{name}\" cannot be copied: full");
-    assert_eq!(world.outcome(task), why);
+    world.run_event_driven();
+    let reason = format!("failed: snapshot \"{name}\" cannot be copied: full");
+    assert_eq!(world.outcome(task), reason);
     world.delete::<Vm>("web2", false).unwrap();
-    world.run_driven();
-    assert!(world.list::<Snapshot>().is_empty(), "it goes with the clone");
+    world.run_event_driven();
+    assert!(world.list::<Snapshot>().is_empty(), "it is deleted with the clone");
 }
 
 #[test]
@@ -238,7 +241,7 @@ fn a_raw_disk_of_a_running_vm_is_not_cloned() {
     world.create::<Vm>("flat", json!({"disks": disks, "run": "running"})).unwrap();
     world.run();
     let body = CloneRequest { name: Name::new("x").unwrap(), snapshot: None, run: Run::Stopped };
-    let refused = world.verb("flat", |request, vm| vm::clone(request, vm, &body));
+    let refused = world.vm_action("flat", |request, vm| vm::clone(request, vm, &body));
     check(
         refused,
         &expect![[
@@ -248,7 +251,7 @@ fn a_raw_disk_of_a_running_vm_is_not_cloned() {
 }
 
 #[test]
-fn nothing_that_is_being_copied_changes_or_goes() {
+fn source_of_a_copy_cannot_be_changed_or_deleted() {
     let mut world = world();
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
     world.run();
@@ -256,20 +259,20 @@ fn nothing_that_is_being_copied_changes_or_goes() {
     let busy = expect![[
         r#"conflict volume "data" is being copied into volume "copy"; wait until the copy is ready, or delete it"#
     ]];
-    let go = DeleteOptions { force: true, unprotect: true };
-    check(world.delete_with::<Vm>("web", go), &busy);
+    let options = DeleteOptions { force: true, unprotect: true };
+    check(world.delete_with::<Vm>("web", options), &busy);
     check(world.set::<Volume>("data", &json!({"size": 2_u64 << 30})), &busy);
     let body = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: false };
-    check(world.verb("web", |request, vm| vm::restore(request, vm, &body)), &busy);
+    check(world.vm_action("web", |request, vm| vm::restore(request, vm, &body)), &busy);
     copy(&mut world, "copy2", json!({"source": {"volume": "spare"}, "format": "raw"})).unwrap();
     let busy = expect![[
         r#"conflict volume "spare" is being copied into volume "copy2"; wait until the copy is ready, or delete it"#
     ]];
     check(world.delete::<Volume>("spare", false), &busy);
-    // The copy that is no longer wanted gives way.
+    // Deleting the copy releases its source.
     world.delete::<Volume>("copy", false).unwrap();
     world.run();
-    world.delete_with::<Vm>("web", go).unwrap();
+    world.delete_with::<Vm>("web", options).unwrap();
     world.run();
     world.delete::<Volume>("spare", false).unwrap();
     world.run();
@@ -279,9 +282,9 @@ fn nothing_that_is_being_copied_changes_or_goes() {
     );
 }
 
-/// Whoever decides on an older state is refused by the store.
+/// The store rejects the request that was admitted on the older state.
 #[test]
-fn a_deletion_and_a_copy_at_the_same_moment_do_not_both_happen() {
+fn concurrent_deletion_and_copy_conflict() {
     for copy_first in [true, false] {
         let mut world = world();
         let old = world.get::<Volume>("spare");
@@ -310,12 +313,12 @@ fn create(
 }
 
 #[test]
-fn a_copy_waits_for_its_source_and_goes_to_its_node() {
+fn copy_waits_for_its_source_and_uses_its_node() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 64)]);
     world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
     copy(&mut world, "copy", json!({"source": {"volume": "data"}})).unwrap();
     let task = copy(&mut world, "copy2", json!({"source": {"volume": "copy"}})).unwrap();
-    world.settle();
+    world.run_planners();
     let place = |world: &World, name: &str| {
         world.get::<Volume>(name).status.location.map(|location| location.node)
     };
@@ -323,22 +326,22 @@ fn a_copy_waits_for_its_source_and_goes_to_its_node() {
     assert!(node.is_some());
     assert_eq!((place(&world, "copy"), place(&world, "copy2")), (None, None));
     let mut waiting = world.get::<Volume>("copy2");
-    <Volume as novacron_control::Resource>::complete(&world.at(), &mut waiting);
+    <Volume as novacron_control::Resource>::complete(&world.snapshot(), &mut waiting);
     assert_eq!(waiting.status.reason.as_deref(), Some("waiting for volume \"copy\""));
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!((place(&world, "copy"), place(&world, "copy2")), (node.clone(), node));
     assert_eq!(world.outcome(task), "succeeded");
 }
 
 #[test]
-fn a_copy_of_what_could_not_be_made_fails() {
+fn copy_of_a_failed_volume_fails() {
     let mut world = world();
     world.create::<Volume>("bad", json!({"size": 1 << 30})).unwrap();
     let task = copy(&mut world, "copy", json!({"source": {"volume": "bad"}})).unwrap();
     let error = json!({"ready": null, "error": {"code": "storage_full", "message": "full"}});
-    world.drive();
+    world.run_control_loop();
     world.report(&world.key::<Volume>("bad"), "data", &error);
-    world.drive();
+    world.run_control_loop();
     assert_eq!(world.outcome(task), "failed: volume \"bad\" cannot be copied: full");
     check(
         copy(&mut world, "late", json!({"source": {"volume": "bad"}})),
@@ -352,7 +355,7 @@ fn a_schedule_keeps_the_snapshot_that_is_being_copied() {
     world.set::<Vm>("web", &json!({"snapshots": {"hourly": 1}})).unwrap();
     world.run();
     let hour = |world: &mut World| {
-        world.pass(3600);
+        world.advance_clock(3600);
         world.run();
         world.list::<Snapshot>()
     };
@@ -360,14 +363,14 @@ fn a_schedule_keeps_the_snapshot_that_is_being_copied() {
     let short = first.name().split_once('.').unwrap().1.to_owned();
     clone(&mut world, "web2", Some(&short)).unwrap();
     // Its node does nothing for an hour.
-    world.pass(3600);
-    world.settle();
+    world.advance_clock(3600);
+    world.run_planners();
     let taken: Vec<_> = world.list::<Snapshot>();
     assert_eq!(taken.len(), 2);
     let second = taken.iter().find(|snapshot| snapshot.name() != first.name()).unwrap();
     let data = json!({"taken": world.now.to_string(), "volumes": []});
     world.report(&world.key::<Snapshot>(second.name()), "data", &data);
-    world.settle();
+    world.run_planners();
     assert!(world.get::<Snapshot>(first.name()).meta.deleting.is_none(), "it is being copied");
     world.run();
     hour(&mut world);
@@ -375,16 +378,16 @@ fn a_schedule_keeps_the_snapshot_that_is_being_copied() {
 }
 
 #[test]
-fn a_clone_that_is_to_run_does() {
+fn clone_can_start_running() {
     let mut world = world();
     let body = CloneRequest { name: Name::new("web2").unwrap(), snapshot: None, run: Run::Running };
-    let task = world.verb("web", |request, vm| vm::clone(request, vm, &body)).unwrap();
-    world.run_driven();
+    let task = world.vm_action("web", |request, vm| vm::clone(request, vm, &body)).unwrap();
+    world.run_event_driven();
     assert_eq!(world.outcome(task), "succeeded");
     let stop = StopRequest { timeout: None, force: true };
-    world.verb("web2", |request, vm| vm::stop(request, vm, &stop)).unwrap();
+    world.vm_action("web2", |request, vm| vm::stop(request, vm, &stop)).unwrap();
     let body = CloneRequest { run: Run::Paused, ..body };
-    let refused = world.verb("web", |request, vm| vm::clone(request, vm, &body));
+    let refused = world.vm_action("web", |request, vm| vm::clone(request, vm, &body));
     check(refused, &expect![[r#"invalid run: a new VM must be running or stopped"#]]);
     let _ = agent::work(&mut world);
 }
@@ -405,7 +408,7 @@ fn image_of_a_vm(world: &mut World) {
 }
 
 #[test]
-fn a_copy_lies_over_the_same_disk_of_its_image() {
+fn copy_is_backed_by_the_same_image_disk() {
     let mut world = world();
     image_of_a_vm(&mut world);
     let spec = json!({"image": "whole", "image_disk": "data"});
@@ -422,7 +425,7 @@ fn a_copy_lies_over_the_same_disk_of_its_image() {
 }
 
 #[test]
-fn a_vm_of_an_image_that_names_its_disks_gets_no_further_one() {
+fn full_vm_image_adds_no_root_disk() {
     let mut world = world();
     image_of_a_vm(&mut world);
     for name in ["mine", "yours"] {
@@ -436,7 +439,7 @@ fn a_vm_of_an_image_that_names_its_disks_gets_no_further_one() {
 }
 
 #[test]
-fn what_is_being_copied_is_attached_to_no_guest() {
+fn volume_being_copied_cannot_be_attached() {
     let mut world = world();
     world.create::<Volume>("free", json!({"size": 1_u64 << 30})).unwrap();
     world.run();
@@ -447,7 +450,7 @@ fn what_is_being_copied_is_attached_to_no_guest() {
         bus: None,
     };
     check(
-        world.verb("web", |request, vm| vm::attach(request, vm, &body)),
+        world.vm_action("web", |request, vm| vm::attach(request, vm, &body)),
         &expect![[
             r#"conflict volume "free" is being copied into volume "taken"; wait until the copy is ready, or delete it"#
         ]],
@@ -455,11 +458,11 @@ fn what_is_being_copied_is_attached_to_no_guest() {
 }
 
 #[test]
-fn a_snapshot_that_lacks_a_disk_is_not_waited_for() {
+fn clone_fails_if_the_snapshot_lacks_a_disk() {
     let mut world = world();
     start(&mut world);
     let task = clone(&mut world, "web2", None).unwrap();
-    world.settle();
+    world.run_planners();
     let snapshot = world.list::<Snapshot>().remove(0);
     let taken = json!({"taken": world.now.to_string(), "volumes": ["another"]});
     world.report(&world.key::<Snapshot>(snapshot.name()), "data", &taken);

@@ -1,4 +1,4 @@
-//! What a deletion takes along, in which order, and that nothing is left behind.
+//! Cascading deletion: its order, and that nothing leaks.
 
 use expect_test::expect;
 use novacron_control::{Resource, task};
@@ -25,18 +25,18 @@ fn world() -> World {
 }
 
 #[test]
-fn the_preview_tells_what_goes_and_what_stays() {
+fn preview_lists_deleted_and_kept_objects() {
     let world = world();
-    let preview = Vm::preview_delete(&world.at(), &world.get("web"));
+    let preview = Vm::preview_delete(&world.snapshot(), &world.get("web"));
     let names = |list: &[novacron_model::ObjectRef]| {
-        list.iter().map(|each| each.name.clone()).collect::<Vec<_>>()
+        list.iter().map(|object| object.name.clone()).collect::<Vec<_>>()
     };
     assert_eq!(names(&preview.goes), ["web-root", "web.before"]);
     assert_eq!(names(&preview.stays), ["data"]);
 }
 
 #[test]
-fn a_vm_goes_with_its_own_volumes_and_leaves_the_others() {
+fn deleting_a_vm_deletes_only_its_own_volumes() {
     let mut world = world();
     let deletion = world.delete::<Vm>("web", true).unwrap();
     assert_eq!(world.outcome(deletion), "running");
@@ -46,7 +46,7 @@ fn a_vm_goes_with_its_own_volumes_and_leaves_the_others() {
         volume data ready on n1
         image debian ready on n1
     "#]]
-    .assert_eq(&world.show());
+    .assert_eq(&world.summary());
     world.delete::<Image>("debian", false).unwrap();
     world.run();
     assert!(world.find::<Image>("debian").is_none());
@@ -56,10 +56,10 @@ fn a_vm_goes_with_its_own_volumes_and_leaves_the_others() {
 fn a_vm_is_listed_until_its_disks_are_gone() {
     let mut world = world();
     world.delete::<Vm>("web", true).unwrap();
-    world.settle();
+    world.run_planners();
     let vm = world.get::<Vm>("web");
     agent::work_on_vm(&mut world, &vm);
-    world.settle();
+    world.run_planners();
     assert!(world.find::<Vm>("web").is_some(), "its root volume is still there");
     world.run();
     assert!(world.find::<Volume>("web-root").is_none());
@@ -67,51 +67,51 @@ fn a_vm_is_listed_until_its_disks_are_gone() {
 }
 
 #[test]
-fn a_pending_vm_goes_at_once() {
+fn pending_vm_is_deleted_immediately() {
     let mut world = World::new(&[]);
     world.create::<Vm>("a", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();
-    world.settle();
+    world.run_planners();
     let deletion = world.delete::<Vm>("a", false).unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!(world.outcome(deletion), "succeeded");
-    assert_eq!(world.show(), "");
+    assert_eq!(world.summary(), "");
 }
 
 #[test]
-fn asking_twice_is_asking_once() {
+fn repeated_deletion_returns_the_same_task() {
     let mut world = world();
     let once = world.delete::<Vm>("web", true).unwrap();
     let twice = world.delete::<Vm>("web", true).unwrap();
     assert_eq!(once, twice);
     let vm = world.get::<Vm>("web");
-    let home = world.project().meta.uid;
-    assert_eq!(task::open_for(&world.at(), home, &vm, Action::Delete), once);
+    let project_uid = world.project().meta.uid;
+    assert_eq!(task::open_for(&world.snapshot(), project_uid, &vm, Action::Delete), once);
 }
 
 #[test]
-fn a_deleted_snapshot_leaves_when_its_node_has_cleaned_up() {
+fn snapshot_is_removed_after_its_node_cleans_up() {
     let mut world = world();
     let deletion = world.delete::<Snapshot>("web.before", false).unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!(world.outcome(deletion), "running");
     world.run();
     assert_eq!(world.outcome(deletion), "succeeded");
 }
 
 #[test]
-fn sections_of_objects_that_are_gone_are_swept() {
+fn orphaned_sections_are_deleted() {
     let mut world = World::single();
-    let family = world.key::<Vm>("ghost");
-    world.report(&family, "runtime", &json!({"state": "running"}));
-    world.settle();
-    assert!(world.at().object_records(&family).is_empty());
+    let vm_key = world.key::<Vm>("ghost");
+    world.report(&vm_key, "runtime", &json!({"state": "running"}));
+    world.run_planners();
+    assert!(world.snapshot().object_records(&vm_key).is_empty());
 }
 
 #[test]
-fn a_new_object_inherits_nothing_from_one_of_its_name() {
+fn new_object_inherits_no_orphaned_sections() {
     let mut world = World::single();
-    let family = world.key::<Vm>("ghost");
-    world.report(&family, "runtime", &json!({"state": "running"}));
+    let vm_key = world.key::<Vm>("ghost");
+    world.report(&vm_key, "runtime", &json!({"state": "running"}));
     world.create::<Vm>("ghost", json!({})).unwrap();
     assert_eq!(world.get::<Vm>("ghost").status.runtime, None);
 }

@@ -1,7 +1,7 @@
-//! Why a VM is where it is, why not elsewhere, and where it would go without its node.
+//! Placement explanations and node failure dry runs.
 
 use expect_test::{Expect, expect};
-use novacron_control::compute::scheduler::{explain, without};
+use novacron_control::compute::scheduler::{dry_run_node_failure, explain};
 use novacron_model::cluster::node::NodeReport;
 use novacron_model::compute::placement::{Explanation, NodeFit};
 use novacron_model::{Bytes, Node, Project, Vm};
@@ -10,7 +10,7 @@ use serde_json::json;
 use super::fixture::World;
 
 fn explanation(world: &World, vm: &str) -> Explanation {
-    explain(&world.at(), &world.get::<Vm>(vm)).unwrap()
+    explain(&world.snapshot(), &world.get::<Vm>(vm)).unwrap()
 }
 
 fn check(world: &World, vm: &str, expect: &Expect) {
@@ -27,24 +27,24 @@ fn line(fit: &NodeFit) -> String {
     format!("{} {score}: {}", fit.node, facts.join("; "))
 }
 
-fn check_without(world: &World, node: &str, expect: &Expect) {
-    let rehearsal = without(&world.at(), &world.get::<Node>(node)).unwrap();
-    let lines = rehearsal.vms.iter().map(|each| {
-        let next = each.node.as_ref().map(|node| format!("goes to {node}"));
-        format!("\n{} {}", each.vm.name, next.or(each.reason.clone()).unwrap())
+fn check_node_failure(world: &World, node: &str, expect: &Expect) {
+    let dry_run = dry_run_node_failure(&world.snapshot(), &world.get::<Node>(node)).unwrap();
+    let lines = dry_run.vms.iter().map(|entry| {
+        let next = entry.node.as_ref().map(|node| format!("goes to {node}"));
+        format!("\n{} {}", entry.vm.name, next.or(entry.reason.clone()).unwrap())
     });
-    expect.assert_eq(&format!("{}{}", rehearsal.summary, lines.collect::<String>()));
+    expect.assert_eq(&format!("{}{}", dry_run.summary, lines.collect::<String>()));
 }
 
 fn create(world: &mut World, name: &str, spec: &serde_json::Value) {
-    let mut whole = json!({"memory": Bytes::gib(4), "nics": []});
-    whole.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
-    world.create::<Vm>(name, whole).unwrap();
+    let mut full_spec = json!({"memory": Bytes::gib(4), "nics": []});
+    full_spec.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+    world.create::<Vm>(name, full_spec).unwrap();
     world.run();
 }
 
 #[test]
-fn the_points_of_a_placed_vm_are_as_if_it_were_placed_now() {
+fn placed_vm_is_scored_as_if_placed_now() {
     let mut world = World::new(&[("n1", 8, 9), ("n2", 8, 17)]);
     create(&mut world, "a", &json!({}));
     let before = explanation(&world, "a");
@@ -58,7 +58,7 @@ fn the_points_of_a_placed_vm_are_as_if_it_were_placed_now() {
         n1 641: room 500; balance 141
     "#]],
     );
-    // It counts for others, not for itself.
+    // A VM's allocation counts against other VMs, but not against itself.
     create(&mut world, "b", &json!({}));
     check(
         &world,
@@ -81,7 +81,7 @@ fn the_points_of_a_placed_vm_are_as_if_it_were_placed_now() {
 }
 
 #[test]
-fn every_reason_against_a_node_is_said() {
+fn every_rejection_reason_is_listed() {
     let mut world = World::new(&[("n1", 1, 3), ("n2", 8, 9), ("n3", 8, 64)]);
     let report = world.get::<Node>("n3").status.report.unwrap();
     let bare = NodeReport { hypervisors: vec![], ..report };
@@ -100,7 +100,7 @@ fn every_reason_against_a_node_is_said() {
 }
 
 #[test]
-fn zone_and_labels_of_the_node_are_asked_for_or_preferred() {
+fn zone_and_labels_are_required_or_preferred() {
     let mut world = World::new(&[("n1", 8, 13), ("n2", 8, 64)]);
     world.set::<Node>("n1", &json!({"zone": "east"})).unwrap();
     let east = |preferred: bool| json!({"on": {"zone": "east", "preferred": preferred}});
@@ -147,14 +147,14 @@ fn a_project_spreads_its_vms_or_fills_nodes() {
 }
 
 #[test]
-fn firmware_is_looked_for_where_some_node_has_it() {
+fn firmware_constrains_placement_only_if_some_node_has_it() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 16)]);
-    let lack = |world: &mut World, node: &str| {
+    let remove_uefi = |world: &mut World, node: &str| {
         let mut report = world.get::<Node>(node).status.report.unwrap();
         report.hypervisors[0].lacks = vec!["uefi".into(), "uefi_secure".into()];
         world.report(&world.key::<Node>(node), "report", &report);
     };
-    lack(&mut world, "n1");
+    remove_uefi(&mut world, "n1");
     create(&mut world, "a", &json!({"firmware": "uefi"}));
     check(
         &world,
@@ -165,14 +165,14 @@ fn firmware_is_looked_for_where_some_node_has_it() {
         n1 -: it has no UEFI firmware
     "#]],
     );
-    // Where none has it, the VM goes anywhere and says so when it starts.
-    lack(&mut world, "n2");
+    // If no node has the firmware, the VM is placed anywhere and fails when it starts.
+    remove_uefi(&mut world, "n2");
     create(&mut world, "b", &json!({"firmware": "uefi"}));
     assert_eq!(world.get::<Vm>("b").status.placement.unwrap().node.unwrap().as_str(), "n1");
 }
 
 #[test]
-fn a_rehearsal_places_one_after_the_other_and_changes_nothing() {
+fn dry_run_places_vms_in_sequence_and_changes_nothing() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 6)]);
     for name in ["a", "b"] {
         create(&mut world, name, &json!({}));
@@ -182,8 +182,8 @@ fn a_rehearsal_places_one_after_the_other_and_changes_nothing() {
         "disk",
         &json!({"memory": Bytes::gib(1), "disks": [{"name": "root", "size": 1 << 30}]}),
     );
-    let before = world.show();
-    check_without(
+    let before = world.summary();
+    check_node_failure(
         &world,
         "n1",
         &expect![[r#"
@@ -192,12 +192,12 @@ fn a_rehearsal_places_one_after_the_other_and_changes_nothing() {
         b no node fits: n1: it is down; n2: it has less than 4 GiB of memory left
         disk volume "disk-root" is on node "n1""#]],
     );
-    check_without(&world, "n2", &expect![[r#"no VM is on node "n2""#]]);
-    assert_eq!(world.show(), before);
+    check_node_failure(&world, "n2", &expect![[r#"no VM is on node "n2""#]]);
+    assert_eq!(world.summary(), before);
 }
 
 #[test]
-fn of_equal_nodes_the_one_that_has_the_image_is_taken_and_not_filled() {
+fn image_locality_only_breaks_ties() {
     let mut world = World::new(&[("n2", 8, 64)]);
     world.image("debian", Some(2));
     world.add_node("n1", 8, Bytes::gib(64));

@@ -1,4 +1,4 @@
-//! A node is lost, and its VMs go elsewhere or say why not.
+//! Failover from lost and fenced nodes.
 
 use expect_test::{Expect, expect};
 use novacron_model::cluster::node::{Health, NodeState};
@@ -9,39 +9,39 @@ use novacron_model::{Bytes, Group, Name, Node, Object, Pool, Result, Vm, Volume}
 use novacron_store::{Key, Txn, object};
 use serde_json::{Value, json};
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
-/// What the leader says of a node.
-pub fn call(world: &mut World, node: &str, state: NodeState) {
+/// Records a node's health, as the leader does.
+pub fn set_health(world: &mut World, node: &str, state: NodeState) {
     let before = world.get::<Node>(node).status.health.map_or(0, |health| health.losses);
     let losses = before + u64::from(state == NodeState::Lost);
     let health = Health { state, since: world.now, losses };
     let lost = (state == NodeState::Lost).then(|| ("lost".to_owned(), "open".to_owned()));
     let (mut txn, rows) = (Txn::new(), lost.into_iter().collect());
-    let family = world.key::<Node>(node);
-    object::put_section(&mut txn, &world.at(), &family, "health", &health, rows).unwrap();
+    let node_key = world.key::<Node>(node);
+    object::put_section(&mut txn, &world.snapshot(), &node_key, "health", &health, rows).unwrap();
     world.commit(&txn).unwrap();
 }
 
-/// A running VM whose guest ends with the lease if it may be started elsewhere.
+/// Starts a VM. With `ha: restart`, its guest runs under the node's lease.
 fn launch(world: &mut World, name: &str, spec: &Value) {
-    let mut whole = json!({"run": "running", "cpus": 1, "memory": Bytes::gib(1), "nics": []});
+    let mut full_spec = json!({"run": "running", "cpus": 1, "memory": Bytes::gib(1), "nics": []});
     for (field, value) in spec.as_object().unwrap() {
-        whole[field] = value.clone();
+        full_spec[field] = value.clone();
     }
-    world.create::<Vm>(name, whole).unwrap();
+    world.create::<Vm>(name, full_spec).unwrap();
     world.run();
     let mut runtime = world.get::<Vm>(name).status.runtime.unwrap();
     runtime.leased = spec["ha"] == "restart";
     world.report(&world.key::<Vm>(name), "runtime", &runtime);
 }
 
-fn place(world: &World, name: &str) -> (String, u64) {
+fn node_and_epoch(world: &World, name: &str) -> (String, u64) {
     let placement = world.get::<Vm>(name).status.placement.unwrap();
     (placement.node.unwrap().to_string(), placement.epoch)
 }
 
-fn reasons(world: &World, expect: &Expect) {
+fn check_reasons(world: &World, expect: &Expect) {
     let vms = world.list::<Vm>();
     let line = |vm: &Object<Vm>| {
         let node = vm.status.placement.as_ref().unwrap().node.as_ref().unwrap();
@@ -51,17 +51,20 @@ fn reasons(world: &World, expect: &Expect) {
 }
 
 #[test]
-fn vms_of_a_lost_node_go_elsewhere_in_their_order_and_others_say_that_it_is_lost() {
+fn ha_vms_fail_over_in_restart_order_and_others_report_the_loss() {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 4)]);
     launch(&mut world, "late", &json!({"ha": "restart", "restart_order": 9}));
     launch(&mut world, "first", &json!({"ha": "restart", "restart_order": -1, "cpus": 2}));
     launch(&mut world, "large", &json!({"ha": "restart", "memory": Bytes::gib(8)}));
     launch(&mut world, "stays", &json!({}));
-    call(&mut world, "a", NodeState::Lost);
-    world.drive();
-    assert_eq!((place(&world, "first"), place(&world, "late")), (("b".into(), 2), ("b".into(), 2)));
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_control_loop();
+    assert_eq!(
+        (node_and_epoch(&world, "first"), node_and_epoch(&world, "late")),
+        (("b".into(), 2), ("b".into(), 2))
+    );
     assert_eq!(world.get::<Vm>("first").status.state, VmState::Starting);
-    reasons(
+    check_reasons(
         &world,
         &expect![[r#"
             first on b: -
@@ -75,33 +78,36 @@ fn vms_of_a_lost_node_go_elsewhere_in_their_order_and_others_say_that_it_is_lost
     assert!(order("first") < order("late"));
 
     world.add_node("c", 8, Bytes::gib(64));
-    world.drive();
-    assert_eq!(place(&world, "large"), ("c".into(), 2), "there is room now");
-    call(&mut world, "a", NodeState::Ready);
-    world.drive();
+    world.run_control_loop();
+    assert_eq!(node_and_epoch(&world, "large"), ("c".into(), 2), "a node has capacity now");
+    set_health(&mut world, "a", NodeState::Ready);
+    world.run_control_loop();
     assert_eq!(world.get::<Vm>("stays").status.reason, None);
-    assert_eq!(place(&world, "stays"), ("a".into(), 1));
+    assert_eq!(node_and_epoch(&world, "stays"), ("a".into(), 1));
 }
 
 #[test]
-fn a_vm_of_a_lost_node_waits_rather_than_join_one_that_it_is_kept_from() {
+fn failover_respects_anti_affinity() {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 16)]);
     world.create::<Group>("db", json!({"policy": "anti_affinity"})).unwrap();
     for name in ["one", "two"] {
         launch(&mut world, name, &json!({"ha": "restart", "groups": ["db"]}));
     }
-    call(&mut world, "a", NodeState::Lost);
-    world.drive();
-    assert_eq!((place(&world, "one"), place(&world, "two")), (("a".into(), 1), ("b".into(), 1)));
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_control_loop();
+    assert_eq!(
+        (node_and_epoch(&world, "one"), node_and_epoch(&world, "two")),
+        (("a".into(), 1), ("b".into(), 1))
+    );
     let reason = world.get::<Vm>("one").status.reason.unwrap();
     assert!(reason.contains("\"db\""), "{reason}");
     world.add_node("c", 8, Bytes::gib(4));
-    world.drive();
-    assert_eq!(place(&world, "one"), ("c".into(), 2));
+    world.run_control_loop();
+    assert_eq!(node_and_epoch(&world, "one"), ("c".into(), 2));
 }
 
 #[test]
-fn a_guest_that_may_run_on_is_not_started_elsewhere() {
+fn guest_that_may_still_run_does_not_fail_over() {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 8)]);
     launch(&mut world, "bound", &json!({"ha": "restart"}));
     launch(&mut world, "free", &json!({"ha": "restart"}));
@@ -111,102 +117,102 @@ fn a_guest_that_may_run_on_is_not_started_elsewhere() {
     world.report(&world.key::<Vm>("free"), "runtime", &runtime);
     let stop = StopRequest::default();
     world
-        .verb("down", |request, vm| novacron_control::compute::vm::stop(request, vm, &stop))
+        .vm_action("down", |request, vm| novacron_control::compute::vm::stop(request, vm, &stop))
         .unwrap();
     world.run();
-    call(&mut world, "a", NodeState::Lost);
-    world.settle();
-    let nodes = ["bound", "free", "down"].map(|name| place(&world, name).0);
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_planners();
+    let nodes = ["bound", "free", "down"].map(|name| node_and_epoch(&world, name).0);
     assert_eq!(nodes, ["b", "a", "a"]);
-    world.verb("down", novacron_control::compute::vm::start).unwrap();
-    world.settle();
-    assert_eq!(place(&world, "down").0, "b", "whoever wants it up gets it up");
+    world.vm_action("down", novacron_control::compute::vm::start).unwrap();
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "down").0, "b", "starting the VM fails it over");
 }
 
 #[test]
-fn a_vm_that_has_left_the_node_before_is_not_started_elsewhere() {
+fn vm_that_already_migrated_away_does_not_fail_over() {
     let mut world = World::new(&[("a", 8, 64)]);
     launch(&mut world, "web", &json!({"ha": "restart"}));
     world.add_node("b", 8, Bytes::gib(32));
     world.add_node("c", 8, Bytes::gib(16));
     let to = serde_json::from_value(json!({"to": "b"})).unwrap();
     world
-        .verb("web", |request, vm| novacron_control::compute::vm::migrate(request, vm, &to))
+        .vm_action("web", |request, vm| novacron_control::compute::vm::migrate(request, vm, &to))
         .unwrap();
-    while place(&world, "web").0 == "a" {
-        world.settle();
+    while node_and_epoch(&world, "web").0 == "a" {
+        world.run_planners();
         super::agent::work(&mut world);
     }
     let left = json!({"node": "a"});
-    let family = world.key::<Vm>("web");
+    let vm_key = world.key::<Vm>("web");
     let mut txn = Txn::new();
     let rows = vec![("node".to_owned(), "a".to_owned())];
-    object::put_section(&mut txn, &world.at(), &family, "left/a", &left, rows).unwrap();
+    object::put_section(&mut txn, &world.snapshot(), &vm_key, "left/a", &left, rows).unwrap();
     world.commit(&txn).unwrap();
-    call(&mut world, "a", NodeState::Lost);
-    world.settle();
-    assert_eq!(place(&world, "web"), ("b".into(), 2));
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "web"), ("b".into(), 2));
     assert_eq!(world.get::<Vm>("web").status.reason, None);
 }
 
 #[test]
-fn a_node_that_comes_back_in_the_same_moment_keeps_its_vms_or_not() {
-    for (section, wins) in [("health", "the leader's word"), ("runtime", "the node's own")] {
+fn failover_is_rejected_if_the_node_returns_first() {
+    for (section, wins) in [("health", "the health change"), ("runtime", "the runtime report")] {
         let mut world = World::new(&[("a", 8, 64), ("b", 8, 4)]);
         launch(&mut world, "web", &json!({"ha": "restart"}));
-        call(&mut world, "a", NodeState::Lost);
-        let late = world.at();
+        set_health(&mut world, "a", NodeState::Lost);
+        let old_state = world.snapshot();
         if section == "health" {
-            call(&mut world, "a", NodeState::Ready);
+            set_health(&mut world, "a", NodeState::Ready);
         } else {
             let runtime = world.get::<Vm>("web").status.runtime.unwrap();
             world.report(&world.key::<Vm>("web"), "runtime", &runtime);
         }
-        world.behind = Some(late);
-        let family = Key::from(world.key::<Node>("a"));
-        assert!(world.plan(&family), "it wants to move the VM");
-        world.behind = None;
-        assert_eq!(place(&world, "web"), ("a".into(), 1), "{wins} comes first");
+        world.stale_snapshot = Some(old_state);
+        let object_key = Key::from(world.key::<Node>("a"));
+        assert!(world.plan(&object_key), "the planner attempts a failover");
+        world.stale_snapshot = None;
+        assert_eq!(node_and_epoch(&world, "web"), ("a".into(), 1), "{wins} comes first");
     }
 }
 
-/// A pool that `a` and `b` reach, and a disk there.
-fn share(world: &mut World) -> Value {
+/// Creates a pool shared by `a` and `b`, and returns a disk list that uses it.
+fn shared_disks(world: &mut World) -> Value {
     world.create::<Pool>("nfs", json!({"path": "/srv/nfs", "shared": true})).unwrap();
     for node in ["a", "b"] {
-        let said = PoolNode { node: Name::new(node).unwrap(), usage: PoolUsage::default() };
-        world.report(&world.key::<Pool>("nfs"), &format!("nodes/{node}"), &said);
+        let report = PoolNode { node: Name::new(node).unwrap(), usage: PoolUsage::default() };
+        world.report(&world.key::<Pool>("nfs"), &format!("nodes/{node}"), &report);
     }
     json!([{"name": "root", "size": 1 << 30, "pool": "nfs"}])
 }
 
 fn fence(world: &mut World, node: &str) -> Result<()> {
     let node = world.get::<Node>(node);
-    world.ask(|request| novacron_control::cluster::fence::fence(request, &node)).map(drop)
+    world.submit(|request| novacron_control::cluster::fence::fence(request, &node)).map(drop)
 }
 
 #[test]
-fn vms_of_a_fenced_node_start_elsewhere_whatever_they_say_and_local_disks_hold_theirs_back() {
+fn fencing_fails_over_all_vms_without_local_state() {
     let mut world = World::new(&[("a", 8, 64)]);
-    let shared = share(&mut world);
+    let shared = shared_disks(&mut world);
     launch(&mut world, "web", &json!({"disks": shared}));
     launch(&mut world, "db", &json!({"disks": [{"name": "root", "size": 1 << 30}]}));
     launch(&mut world, "win", &json!({"tpm": true}));
     launch(&mut world, "down", &json!({}));
     let stop = StopRequest::default();
     world
-        .verb("down", |request, vm| novacron_control::compute::vm::stop(request, vm, &stop))
+        .vm_action("down", |request, vm| novacron_control::compute::vm::stop(request, vm, &stop))
         .unwrap();
     world.run();
     world.add_node("b", 8, Bytes::gib(32));
-    call(&mut world, "a", NodeState::Lost);
-    world.drive();
-    assert_eq!(place(&world, "web"), ("a".into(), 1), "nobody knows whether it runs still");
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_control_loop();
+    assert_eq!(node_and_epoch(&world, "web"), ("a".into(), 1), "the guest may still be running");
     fence(&mut world, "a").unwrap();
     fence(&mut world, "a").unwrap();
-    world.drive();
+    world.run_control_loop();
     assert_eq!(world.get::<Node>("a").status.state, NodeState::Fenced);
-    reasons(
+    check_reasons(
         &world,
         &expect![[r#"
         db on a: node "a" is fenced; no node fits: a: it is not ready; b: volume "db-root" is on node "a"
@@ -214,19 +220,19 @@ fn vms_of_a_fenced_node_start_elsewhere_whatever_they_say_and_local_disks_hold_t
         web on b: -
         win on a: node "a" is fenced; its TPM state is stored on that node"#]],
     );
-    assert_eq!(place(&world, "web"), ("b".into(), 2));
-    world.verb("down", novacron_control::compute::vm::start).unwrap();
-    world.settle();
-    assert_eq!(place(&world, "down").0, "b", "whoever wants it up gets it up");
+    assert_eq!(node_and_epoch(&world, "web"), ("b".into(), 2));
+    world.vm_action("down", novacron_control::compute::vm::start).unwrap();
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "down").0, "b", "starting the VM fails it over");
 }
 
 #[test]
-fn only_a_node_that_is_lost_is_fenced_and_only_for_that_loss() {
+fn only_a_lost_node_can_be_fenced_and_only_for_that_loss() {
     let mut world = World::new(&[("a", 8, 64)]);
     let mut refused = Vec::new();
     for state in [NodeState::Suspect, NodeState::Unknown, NodeState::Ready] {
-        call(&mut world, "a", state);
-        refused.push(says(fence(&mut world, "a")) + "\n");
+        set_health(&mut world, "a", state);
+        refused.push(error_text(fence(&mut world, "a")) + "\n");
     }
     expect![[r#"
         conflict node "a" is not responding, but is not lost yet; try again in a few seconds
@@ -235,87 +241,91 @@ fn only_a_node_that_is_lost_is_fenced_and_only_for_that_loss() {
     "#]].assert_eq(&refused.concat());
     launch(&mut world, "web", &json!({}));
     world.add_node("b", 8, Bytes::gib(32));
-    call(&mut world, "a", NodeState::Lost);
-    let late = world.at();
-    call(&mut world, "a", NodeState::Ready);
-    world.behind = Some(late);
+    set_health(&mut world, "a", NodeState::Lost);
+    let old_state = world.snapshot();
+    set_health(&mut world, "a", NodeState::Ready);
+    world.stale_snapshot = Some(old_state);
     let node = world.get::<Node>("a");
     let admitted =
         world.admit(|request| novacron_control::cluster::fence::fence(request, &node)).unwrap();
-    world.behind = None;
-    assert!(world.commit(&admitted.txn).is_err(), "it answers again in that moment");
+    world.stale_snapshot = None;
+    assert!(world.commit(&admitted.txn).is_err(), "the node returned before the commit");
 
-    call(&mut world, "a", NodeState::Lost);
+    set_health(&mut world, "a", NodeState::Lost);
     fence(&mut world, "a").unwrap();
-    let family = Key::from(world.key::<Node>("a"));
-    let late = world.at();
-    call(&mut world, "a", NodeState::Ready);
-    world.behind = Some(late);
-    assert!(world.plan(&family), "it wants to move the VM");
-    world.behind = None;
-    world.settle();
-    assert_eq!(place(&world, "web"), ("a".into(), 1), "it runs where it was");
+    let object_key = Key::from(world.key::<Node>("a"));
+    let old_state = world.snapshot();
+    set_health(&mut world, "a", NodeState::Ready);
+    world.stale_snapshot = Some(old_state);
+    assert!(world.plan(&object_key), "the planner attempts a failover");
+    world.stale_snapshot = None;
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "web"), ("a".into(), 1), "it runs where it was");
     assert_eq!(
         world.get::<Node>("a").status.state,
         NodeState::Fenced,
-        "not before it has seen to it"
+        "the agent has not acknowledged the fence yet"
     );
-    call(&mut world, "a", NodeState::Lost);
-    world.settle();
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_planners();
     assert_eq!(world.get::<Node>("a").status.state, NodeState::Lost);
-    assert_eq!(place(&world, "web"), ("a".into(), 1), "its machine was on since");
+    assert_eq!(
+        node_and_epoch(&world, "web"),
+        ("a".into(), 1),
+        "the fence applied to the earlier loss"
+    );
     fence(&mut world, "a").unwrap();
-    world.settle();
-    assert_eq!(place(&world, "web").0, "b");
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "web").0, "b");
 }
 
 #[test]
-fn a_vm_of_a_fenced_node_can_be_deleted_and_disks_there_wait_for_the_machine() {
+fn vm_on_a_fenced_node_can_be_deleted_and_local_disks_wait() {
     let mut world = World::new(&[("a", 8, 64)]);
-    let mut disks = share(&mut world);
+    let mut disks = shared_disks(&mut world);
     disks.as_array_mut().unwrap().push(json!({"name": "data", "size": 1 << 30}));
     launch(&mut world, "web", &json!({"disks": disks}));
     world.add_node("b", 8, Bytes::gib(32));
-    call(&mut world, "a", NodeState::Lost);
+    set_health(&mut world, "a", NodeState::Lost);
     world.delete::<Vm>("web", true).unwrap();
-    world.settle();
-    assert!(world.find::<Vm>("web").is_some(), "its guest may run still");
+    world.run_planners();
+    assert!(world.find::<Vm>("web").is_some(), "the guest may still be running");
     fence(&mut world, "a").unwrap();
-    world.settle();
+    world.run_planners();
     let root = world.get::<Volume>("web-root");
     assert_eq!(root.status.location.as_ref().unwrap().node.as_str(), "b");
     super::agent::work_on_volume(&mut world, &root);
-    world.settle();
+    world.run_planners();
     assert!(world.find::<Vm>("web").is_none());
     assert_eq!(world.get::<Volume>("web-data").status.attachment, None);
     assert!(world.counters().iter().all(|(name, _)| name.starts_with("tasks/")));
-    call(&mut world, "a", NodeState::Ready);
+    set_health(&mut world, "a", NodeState::Ready);
     world.run();
     assert_eq!(world.list::<Volume>().len(), 0);
 }
 
 #[test]
-fn only_what_other_nodes_reach_can_be_started_there() {
+fn ha_requires_shared_storage() {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 32)]);
     let local = json!({"ha": "restart", "disks": [{"name": "root", "size": 1 << 30}]});
     assert_eq!(
-        says(world.create::<Vm>("web", local)),
+        error_text(world.create::<Vm>("web", local)),
         r#"conflict spec.ha: disk "root" is on local pool "default"; move it to a shared pool"#
     );
     world.create::<Vm>("web", json!({"disks": [{"name": "root", "size": 1 << 30}]})).unwrap();
-    let refused = says(world.set::<Vm>("web", &json!({"ha": "restart"})));
+    let refused = error_text(world.set::<Vm>("web", &json!({"ha": "restart"})));
     assert!(refused.contains("move it to a shared pool"), "{refused}");
 
-    let shared = share(&mut world);
+    let shared = shared_disks(&mut world);
     launch(&mut world, "db", &json!({"ha": "restart", "disks": shared}));
     world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
     let attach = serde_json::from_value(json!({"volume": "data"})).unwrap();
-    let refused = says(
-        world.verb("db", |request, vm| novacron_control::compute::vm::attach(request, vm, &attach)),
-    );
+    let refused = error_text(world.vm_action("db", |request, vm| {
+        novacron_control::compute::vm::attach(request, vm, &attach)
+    }));
     assert!(refused.starts_with(r#"conflict volume: disk "data" is on local pool"#), "{refused}");
-    call(&mut world, "a", NodeState::Lost);
-    world.settle();
-    assert_eq!(place(&world, "db").0, "b");
+    set_health(&mut world, "a", NodeState::Lost);
+    world.run_planners();
+    assert_eq!(node_and_epoch(&world, "db").0, "b");
     assert_eq!(world.get::<Volume>("db-root").status.location.unwrap().node.as_str(), "b");
 }

@@ -1,4 +1,4 @@
-//! A cluster in memory: a state, a clock that stands still, and whoever acts on it.
+//! An in-memory cluster with a manual clock, and helpers to run requests and planners on it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -12,7 +12,7 @@ use novacron_model::{
     Bytes, Error, Event, Image, Kind, Meta, Name, Node, Object, Project, Result, Secret, Snapshot,
     Task, Time, Vm, Volume, key,
 };
-use novacron_store::{CommitError, Key, Snapshot as At, State, Txn, object};
+use novacron_store::{CommitError, Key, Snapshot as StateSnapshot, State, Txn, object};
 use serde_json::{Value, json};
 use uuid::Uuid;
 
@@ -22,10 +22,10 @@ pub struct World {
     state: Arc<State>,
     pub now: Time,
     /// The project that requests name.
-    pub home: &'static str,
-    /// An older state that requests and planners are made to look at.
-    pub behind: Option<At>,
-    /// Families changed since [`World::drive`] has looked.
+    pub project_name: &'static str,
+    /// If set, requests and planners read this stale snapshot.
+    pub stale_snapshot: Option<StateSnapshot>,
+    /// Keys of the objects that changed since [`World::run_control_loop`] last ran.
     touched: BTreeSet<Key>,
     uids: u128,
 }
@@ -37,13 +37,13 @@ impl World {
         let mut world = Self {
             state,
             now: Time(1_800_000_000_000),
-            home: "default",
-            behind: None,
+            project_name: "default",
+            stale_snapshot: None,
             touched: BTreeSet::new(),
             uids: 0,
         };
-        let (at, now) = (world.at(), world.now);
-        let txn = control::bootstrap(&at, now, &mut || world.fresh_uid()).unwrap();
+        let (snapshot, now) = (world.snapshot(), world.now);
+        let txn = control::bootstrap(&snapshot, now, &mut || world.fresh_uid()).unwrap();
         world.commit(&txn).unwrap();
         for (name, cpus, memory) in nodes {
             world.add_node(name, *cpus, Bytes::gib(*memory));
@@ -51,21 +51,22 @@ impl World {
         world
     }
 
-    /// One roomy node.
+    /// A cluster with one large node.
     pub fn single() -> Self {
         Self::new(&[("n1", 8, 64)])
     }
 
-    /// Another world that begins as this one is.
+    /// An independent copy of this world.
     pub fn fork(&self) -> Self {
-        Self { state: self.state.clone(), behind: None, touched: BTreeSet::new(), ..*self }
+        Self { state: self.state.clone(), stale_snapshot: None, touched: BTreeSet::new(), ..*self }
     }
 
     pub fn add_node(&mut self, name: &str, cpus: u32, memory: Bytes) {
         let uid = self.fresh_uid();
         let name = Name::new(name).unwrap();
         let spec = NodeSpec::default();
-        let txn = control::cluster::node::register(&self.at(), self.now, uid, &name, spec).unwrap();
+        let txn =
+            control::cluster::node::register(&self.snapshot(), self.now, uid, &name, spec).unwrap();
         self.commit(&txn).unwrap();
         let driver = HypervisorReport {
             driver: "sim".into(),
@@ -89,12 +90,12 @@ impl World {
             remarks: vec![],
             simulated: true,
         };
-        let family = key::object::<Node>(None, name.as_str());
-        self.report(&family, "report", &report);
+        let node_key = key::object::<Node>(None, name.as_str());
+        self.report(&node_key, "report", &report);
     }
 
-    /// The node tells of so many NUMA cells, each with an equal part of it.
-    pub fn split(&mut self, node: &str, cells: u32) {
+    /// Reports that the node consists of `cells` equal NUMA cells.
+    pub fn set_numa_cells(&mut self, node: &str, cells: u32) {
         let mut report = self.get::<Node>(node).status.report.unwrap();
         let cpus = report.cpus / cells;
         let cell = |cell: u32| Cell {
@@ -107,8 +108,8 @@ impl World {
         self.report(&self.key::<Node>(node), "report", &report);
     }
 
-    pub fn at(&self) -> At {
-        self.behind.clone().unwrap_or_else(|| At::new(self.state.clone()))
+    pub fn snapshot(&self) -> StateSnapshot {
+        self.stale_snapshot.clone().unwrap_or_else(|| StateSnapshot::new(self.state.clone()))
     }
 
     pub fn fresh_uid(&mut self) -> Uuid {
@@ -116,7 +117,7 @@ impl World {
         Uuid::from_u128(0x0190_0000_0000_7000_8000_0000_0000_0000 + self.uids)
     }
 
-    /// Applies a transaction, and holds it to the promise that a second time changes nothing.
+    /// Applies a transaction, and asserts that applying it again would change nothing.
     pub fn commit(&mut self, txn: &Txn) -> Result<(), CommitError> {
         let mut next = State::clone(&self.state);
         let touched = next.apply(txn)?;
@@ -132,17 +133,18 @@ impl World {
     /// Commits a status section, as an agent does.
     pub fn report<T: serde::Serialize + serde::de::DeserializeOwned>(
         &mut self,
-        family: &str,
+        object_key: &str,
         section: &str,
         value: &T,
     ) {
         let mut txn = Txn::new();
-        object::put_section(&mut txn, &self.at(), family, section, value, vec![]).unwrap();
+        object::put_section(&mut txn, &self.snapshot(), object_key, section, value, vec![])
+            .unwrap();
         self.commit(&txn).unwrap();
     }
 
     pub fn project(&self) -> Object<Project> {
-        object::expect(&self.at(), None, self.home).unwrap()
+        object::expect(&self.snapshot(), None, self.project_name).unwrap()
     }
 
     fn scope<K: Kind>(&self) -> Option<Uuid> {
@@ -154,11 +156,11 @@ impl World {
     }
 
     pub fn find<K: Kind>(&self, name: &str) -> Option<Object<K>> {
-        object::get(&self.at(), self.scope::<K>(), name).unwrap()
+        object::get(&self.snapshot(), self.scope::<K>(), name).unwrap()
     }
 
     pub fn list<K: Kind>(&self) -> Vec<Object<K>> {
-        object::list(&self.at(), self.scope::<K>())
+        object::list(&self.snapshot(), self.scope::<K>())
     }
 
     pub fn key<K: Kind>(&self, name: &str) -> String {
@@ -166,7 +168,7 @@ impl World {
     }
 
     /// Admits and commits a request; the task's uid, if it made one.
-    pub fn ask(
+    pub fn submit(
         &mut self,
         admit: impl FnOnce(&mut Request<'_>) -> Result<Admitted>,
     ) -> Result<Option<Uuid>> {
@@ -180,13 +182,13 @@ impl World {
         &mut self,
         admit: impl FnOnce(&mut Request<'_>) -> Result<Admitted>,
     ) -> Result<Admitted> {
-        let (at, now, project) = (self.at(), self.now, self.project());
+        let (state, now, project) = (self.snapshot(), self.now, self.project());
         let seal = |secret: &Secret| match secret {
             Secret::Plain(plain) => Ok(Secret::Sealed { sealed: format!("sealed {plain}") }),
             other => Ok(other.clone()),
         };
         let mut request = Request {
-            at: &at,
+            at: &state,
             now,
             actor: ACTOR,
             owner: ACTOR,
@@ -196,18 +198,18 @@ impl World {
             published: control::storage::catalogue::Published::default(),
         };
         let mut admitted = admit(&mut request)?;
-        control::tenancy::quota::charge(&at, &mut admitted.txn, now)?;
+        control::tenancy::quota::charge(&state, &mut admitted.txn, now)?;
         Ok(admitted)
     }
 
     pub fn create<K: Resource>(&mut self, name: &str, spec: Value) -> Result<Option<Uuid>> {
-        let made = self.make::<K>(name, spec)?;
-        self.commit(&made.txn).map_err(|error| control::commit_error(&error))?;
-        Ok(made.task)
+        let admitted = self.admit_create::<K>(name, spec)?;
+        self.commit(&admitted.txn).map_err(|error| control::commit_error(&error))?;
+        Ok(admitted.task)
     }
 
     /// Admits the creation of an object without committing it.
-    pub fn make<K: Resource>(&mut self, name: &str, spec: Value) -> Result<Admitted> {
+    pub fn admit_create<K: Resource>(&mut self, name: &str, spec: Value) -> Result<Admitted> {
         let spec =
             serde_json::from_value(spec).map_err(|error| Error::internal(error.to_string()))?;
         let meta = DraftMeta { name: name.to_owned(), ..DraftMeta::default() };
@@ -223,7 +225,7 @@ impl World {
             spec[field] = value.clone();
         }
         new.spec = serde_json::from_value(spec).unwrap();
-        self.ask(|request| K::update(request, &old, new)).map(drop)
+        self.submit(|request| K::update(request, &old, new)).map(drop)
     }
 
     pub fn delete<K: Resource>(&mut self, name: &str, force: bool) -> Result<Option<Uuid>> {
@@ -236,17 +238,17 @@ impl World {
         options: DeleteOptions,
     ) -> Result<Option<Uuid>> {
         let old = self.get::<K>(name);
-        self.ask(|request| K::delete(request, &old, options))
+        self.submit(|request| K::delete(request, &old, options))
     }
 
-    /// A verb of a VM.
-    pub fn verb(
+    /// Submits an action on a VM.
+    pub fn vm_action(
         &mut self,
         name: &str,
-        verb: impl FnOnce(&mut Request<'_>, &Object<Vm>) -> Result<Admitted>,
+        action: impl FnOnce(&mut Request<'_>, &Object<Vm>) -> Result<Admitted>,
     ) -> Result<Option<Uuid>> {
         let vm = self.get::<Vm>(name);
-        self.ask(|request| verb(request, &vm))
+        self.submit(|request| action(request, &vm))
     }
 
     /// An image with a disk of this many GiB (none: a bundle without disk), imported.
@@ -258,84 +260,87 @@ impl World {
     /// Any image, imported.
     pub fn image_of_kind(&mut self, name: &str, kind: &str, virtual_size: Bytes) {
         self.create::<Image>(name, json!({"source": {"upload": {}}})).unwrap();
-        self.settle();
+        self.run_planners();
         let ready = self.now.to_string();
         let content = json!({"kind": kind, "ready": ready, "virtual_size": virtual_size});
         self.report(&self.key::<Image>(name), "content", &content);
         self.run();
     }
 
-    /// One planner's look at one family; whether it changed anything.
-    pub fn plan(&mut self, family: &Key) -> bool {
-        match control::plan_all(&self.at(), family, self.now).txn {
+    /// Reconciles one object. Returns whether the plan had a transaction.
+    pub fn plan(&mut self, object_key: &Key) -> bool {
+        match control::plan_all(&self.snapshot(), object_key, self.now).txn {
             None => false,
             Some(txn) => {
                 let committed = self.commit(&txn);
-                assert!(committed.is_ok() || self.behind.is_some(), "{family}: {committed:?}");
+                assert!(
+                    committed.is_ok() || self.stale_snapshot.is_some(),
+                    "{object_key}: {committed:?}"
+                );
                 true
             }
         }
     }
 
-    /// All planners look at one state; those that come too late with their plans are refused.
+    /// Plans all objects on one snapshot; conflicting plans are rejected at commit.
     pub fn plan_together(&mut self) {
-        self.behind = Some(self.at());
-        for family in control::object_keys(&self.at()) {
-            self.plan(&family);
+        self.stale_snapshot = Some(self.snapshot());
+        for object_key in control::object_keys(&self.snapshot()) {
+            self.plan(&object_key);
         }
-        self.behind = None;
+        self.stale_snapshot = None;
     }
 
-    /// Planners until none of them wants anything.
-    pub fn settle(&mut self) {
+    /// Runs the planners until all are idle.
+    pub fn run_planners(&mut self) {
         for _ in 0..64 {
-            let families = control::object_keys(&self.at());
-            if families.iter().filter(|family| self.plan(family)).count() == 0 {
+            let keys = control::object_keys(&self.snapshot());
+            if keys.iter().filter(|object_key| self.plan(object_key)).count() == 0 {
                 return;
             }
         }
-        panic!("the planners do not come to rest");
+        panic!("the planners do not converge");
     }
 
-    /// Planners as the driver loop calls them: what has changed, and what is related to it.
-    pub fn drive(&mut self) {
+    /// Runs the planners as the control loop does: for changed objects and their related objects.
+    pub fn run_control_loop(&mut self) {
         for _ in 0..1024 {
-            let Some(family) = self.touched.pop_first() else { return };
-            for related in control::related(&self.at(), &family) {
+            let Some(object_key) = self.touched.pop_first() else { return };
+            for related in control::related(&self.snapshot(), &object_key) {
                 if self.plan(&related) {
                     self.touched.insert(related);
                 }
             }
-            if self.plan(&family) {
-                self.touched.insert(family);
+            if self.plan(&object_key) {
+                self.touched.insert(object_key);
             }
         }
-        panic!("the driver does not come to rest");
+        panic!("the control loop does not converge");
     }
 
-    /// The driver loop and agents until nothing is left to do.
-    pub fn run_driven(&mut self) {
+    /// Runs the control loop and the agents until both are idle.
+    pub fn run_event_driven(&mut self) {
         for _ in 0..64 {
-            self.drive();
+            self.run_control_loop();
             if !super::agent::work(self) {
                 return;
             }
         }
-        panic!("the driven world does not come to rest");
+        panic!("the control loop and agents do not converge");
     }
 
-    /// Planners and agents until nothing is left to do.
+    /// Runs all planners and the agents until both are idle.
     pub fn run(&mut self) {
         for _ in 0..64 {
-            self.settle();
+            self.run_planners();
             if !super::agent::work(self) {
                 return;
             }
         }
-        panic!("the world does not come to rest");
+        panic!("the planners and agents do not converge");
     }
 
-    pub fn pass(&mut self, seconds: i64) {
+    pub fn advance_clock(&mut self, seconds: i64) {
         self.now = Time(self.now.0 + seconds * 1000);
     }
 
@@ -346,17 +351,23 @@ impl World {
     /// `succeeded`, or `failed: why`.
     pub fn outcome(&self, uid: Option<Uuid>) -> String {
         let Some(outcome) = self.task(uid).status.outcome else { return "running".into() };
-        let state = word(outcome.state);
+        let state = variant_name(outcome.state);
         outcome.error.map_or(state.clone(), |error| format!("{state}: {error}"))
     }
 
     /// All objects that users care about, and what the nodes' counters say.
-    pub fn show(&self) -> String {
+    pub fn summary(&self) -> String {
         let mut text = String::new();
         for vm in self.list::<Vm>() {
             let place = vm.status.placement.as_ref().and_then(|placement| placement.node.clone());
             let place = place.map_or(String::new(), |node| format!(" on {node}"));
-            line(&mut text, &vm, &word(vm.status.state), &place, vm.status.reason.as_deref());
+            line(
+                &mut text,
+                &vm,
+                &variant_name(vm.status.state),
+                &place,
+                vm.status.reason.as_deref(),
+            );
         }
         for volume in self.list::<Volume>() {
             let place = volume.status.location.as_ref();
@@ -364,15 +375,15 @@ impl World {
             if let Some(attachment) = &volume.status.attachment {
                 write!(place, " for {}", attachment.vm).unwrap();
             }
-            line(&mut text, &volume, &word(volume.status.state), &place, None);
+            line(&mut text, &volume, &variant_name(volume.status.state), &place, None);
         }
         for image in self.list::<Image>() {
             let place = image.status.location.as_ref();
             let place = place.map_or(String::new(), |place| format!(" on {}", place.node));
-            line(&mut text, &image, &word(image.status.state), &place, None);
+            line(&mut text, &image, &variant_name(image.status.state), &place, None);
         }
         for snapshot in self.list::<Snapshot>() {
-            line(&mut text, &snapshot, &word(snapshot.status.state), "", None);
+            line(&mut text, &snapshot, &variant_name(snapshot.status.state), "", None);
         }
         for (name, value) in self.counters().iter().filter(|(name, _)| !name.starts_with("tasks/"))
         {
@@ -383,15 +394,15 @@ impl World {
 
     pub fn events(&self) -> String {
         let mut text = String::new();
-        let at = self.at();
-        for entry in at.stream(event::STREAM, 0) {
+        let state = self.snapshot();
+        for entry in state.stream(event::STREAM, 0) {
             let event: Event = serde_json::from_str(entry.value.get()).unwrap();
             writeln!(text, "{} {}: {}", event.actor, event.kind, event.text).unwrap();
         }
         text
     }
 
-    /// Those of quotas, which count everything there is, are left out.
+    /// All counters except quota counters.
     pub fn counters(&self) -> Vec<(String, i64)> {
         let all = self.state.counters("").filter(|(name, _)| !name.starts_with("quota/"));
         all.map(|(name, value)| (name.to_owned(), value)).collect()
@@ -403,14 +414,14 @@ fn line<K: Kind>(
     object: &Object<K>,
     state: &str,
     place: &str,
-    why: Option<&str>,
+    reason: Option<&str>,
 ) {
     let Meta { name, .. } = &object.meta;
-    let why = why.map_or(String::new(), |why| format!(": {why}"));
-    writeln!(text, "{} {name} {state}{place}{why}", K::KIND).unwrap();
+    let reason = reason.map_or(String::new(), |reason| format!(": {reason}"));
+    writeln!(text, "{} {name} {state}{place}{reason}", K::KIND).unwrap();
 }
 
-pub fn word(value: impl serde::Serialize) -> String {
+pub fn variant_name(value: impl serde::Serialize) -> String {
     serde_json::to_value(value).unwrap().as_str().unwrap().to_owned()
 }
 
@@ -426,10 +437,10 @@ fn contents(state: &State) -> String {
     items.collect::<Vec<_>>().join("\n")
 }
 
-/// An error as a user sees it.
-pub fn says<T: std::fmt::Debug>(result: Result<T>) -> String {
+/// The error of a result, formatted with its code, field and hint.
+pub fn error_text<T: std::fmt::Debug>(result: Result<T>) -> String {
     let error = result.unwrap_err();
     let field = error.field.map_or(String::new(), |field| format!("{field}: "));
     let hint = error.hint.map_or(String::new(), |hint| format!("; {hint}"));
-    format!("{} {field}{}{hint}", word(error.code), error.message)
+    format!("{} {field}{}{hint}", variant_name(error.code), error.message)
 }

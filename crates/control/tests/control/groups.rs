@@ -1,4 +1,4 @@
-//! Placement groups: rules that hold also when VMs are placed at the same moment.
+//! Placement group rules, including under concurrent placement.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,7 +7,7 @@ use novacron_model::{Bytes, Group, Node, Object, Vm};
 use proptest::prelude::*;
 use serde_json::{Value, json};
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 fn create(world: &mut World, name: &str, groups: &[&str]) {
     let spec = json!({"memory": Bytes::gib(1), "nics": [], "groups": groups});
@@ -25,8 +25,9 @@ fn node(vm: &Object<Vm>) -> Option<String> {
 /// `a n1, b -: why`
 fn places(world: &World) -> String {
     let place = |vm: &Object<Vm>| {
-        let why = vm.status.reason.as_deref().map_or(String::new(), |reason| format!(": {reason}"));
-        format!("{} {}{why}", vm.name(), node(vm).unwrap_or("-".into()))
+        let cause =
+            vm.status.reason.as_deref().map_or(String::new(), |reason| format!(": {reason}"));
+        format!("{} {}{cause}", vm.name(), node(vm).unwrap_or("-".into()))
     };
     world.list::<Vm>().iter().map(place).collect::<Vec<_>>().join("\n")
 }
@@ -53,9 +54,9 @@ fn vms_of_a_strict_anti_affinity_never_share_a_node() {
         c -: no node fits: n1: VM "b" of its group "db" is there; n2: VM "a" of its group "db" is there"#]],
     );
     world.add_node("n3", 8, Bytes::gib(8));
-    world.run_driven();
-    assert_eq!(node(&world.get("c")).as_deref(), Some("n3"), "a node that comes is heard of");
-    assert!(says(world.delete::<Group>("db", false)).contains("group \"db\" has VM \"a\""));
+    world.run_event_driven();
+    assert_eq!(node(&world.get("c")).as_deref(), Some("n3"), "a new node wakes the pending VM");
+    assert!(error_text(world.delete::<Group>("db", false)).contains("group \"db\" has VM \"a\""));
 }
 
 #[test]
@@ -86,7 +87,7 @@ fn vms_of_a_strict_affinity_follow_the_first() {
 }
 
 #[test]
-fn zones_are_places_too() {
+fn anti_affinity_applies_to_zones() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 32), ("n3", 8, 16), ("n4", 8, 64)]);
     for (node, zone) in [("n1", "east"), ("n2", "east"), ("n3", "west")] {
         world.set::<Node>(node, &json!({"zone": zone})).unwrap();
@@ -103,14 +104,14 @@ fn zones_are_places_too() {
             b n2
             c -: no node fits: n1: VM "b" of its group "db" is in the same zone; n2: VM "b" of its group "db" is in the same zone; n3: VM "a" of its group "db" is in the same zone; n4: it has no zone, which group "db" requires"#]],
     );
-    // Once the node that has one of them belongs to another zone, its former one is free.
+    // Moving a member's node to another zone frees its former zone.
     world.set::<Node>("n2", &json!({"zone": "north"})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!(node(&world.get("c")).as_deref(), Some("n1"));
 }
 
 #[test]
-fn what_is_preferred_gives_way_to_room() {
+fn preferred_rule_yields_to_capacity() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 3)]);
     group(&mut world, "db", json!({"policy": "anti_affinity", "preferred": true}));
     for name in ["a", "b", "c", "d"] {
@@ -127,22 +128,22 @@ fn what_is_preferred_gives_way_to_room() {
     );
     let group = |world: &World| {
         let mut group = world.get::<Group>("db");
-        <Group as novacron_control::Resource>::complete(&world.at(), &mut group);
+        <Group as novacron_control::Resource>::complete(&world.snapshot(), &mut group);
         (group.status.vms, group.status.reason)
     };
     assert_eq!(group(&world), (4, Some("3 of its VMs are on node \"n1\"".into())));
 }
 
 #[test]
-fn groups_of_a_placed_vm_change_and_who_waits_hears_of_it() {
+fn group_changes_wake_pending_vms() {
     let mut world = World::new(&[("n1", 8, 64)]);
     group(&mut world, "db", json!({"policy": "anti_affinity"}));
     create(&mut world, "a", &[]);
-    world.run_driven();
+    world.run_event_driven();
     world.set::<Vm>("a", &json!({"groups": ["db"]})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     create(&mut world, "b", &["db"]);
-    world.run_driven();
+    world.run_event_driven();
     check(
         &world,
         &expect![[r#"
@@ -150,35 +151,35 @@ fn groups_of_a_placed_vm_change_and_who_waits_hears_of_it() {
         b -: no node fits: n1: VM "a" of its group "db" is there"#]],
     );
     world.set::<Group>("db", &json!({"preferred": true})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!(node(&world.get("b")).as_deref(), Some("n1"));
-    let error = says(world.set::<Vm>("a", &json!({"groups": ["nobody"]})));
+    let error = error_text(world.set::<Vm>("a", &json!({"groups": ["nobody"]})));
     assert!(error.contains("spec.groups[0]: group \"nobody\" does not exist"), "{error}");
 }
 
 #[derive(Debug, Clone)]
-enum Deed {
+enum Operation {
     Create(u8, Vec<usize>),
     Delete(u8),
     Plan(usize),
     Together,
-    Settle,
+    Converge,
 }
 
 const GROUPS: [&str; 3] = ["apart", "zones", "together"];
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn operation() -> impl Strategy<Value = Operation> {
     let groups = proptest::sample::subsequence(vec![0, 1, 2], 0..=2);
     prop_oneof![
-        6 => (0_u8..12, groups).prop_map(|(name, groups)| Deed::Create(name, groups)),
-        1 => (0_u8..12).prop_map(Deed::Delete),
-        4 => (0_usize..64).prop_map(Deed::Plan),
-        3 => Just(Deed::Together),
-        1 => Just(Deed::Settle),
+        6 => (0_u8..12, groups).prop_map(|(name, groups)| Operation::Create(name, groups)),
+        1 => (0_u8..12).prop_map(Operation::Delete),
+        4 => (0_usize..64).prop_map(Operation::Plan),
+        3 => Just(Operation::Together),
+        1 => Just(Operation::Converge),
     ]
 }
 
-/// Places of the VMs of a group that have one.
+/// The nodes or zones of a group's placed VMs.
 fn places_of(world: &World, group: &str, zone: bool) -> Vec<String> {
     let members = world.list::<Vm>().into_iter();
     let members = members.filter(|vm| vm.spec.groups.iter().any(|name| name.as_str() == group));
@@ -191,8 +192,8 @@ fn places_of(world: &World, group: &str, zone: bool) -> Vec<String> {
 
 proptest! {
     #[test]
-    fn strict_rules_hold_under_planners_that_decide_on_old_states(
-        deeds in proptest::collection::vec(deed(), 1..40),
+    fn strict_rules_hold_with_stale_planners(
+        operations in proptest::collection::vec(operation(), 1..40),
     ) {
         let mut world = World::new(&[("n1", 8, 9), ("n2", 8, 9), ("n3", 8, 9), ("n4", 8, 9)]);
         for (node, zone) in [("n1", "east"), ("n2", "east"), ("n3", "west"), ("n4", "north")] {
@@ -201,24 +202,24 @@ proptest! {
         group(&mut world, "apart", json!({"policy": "anti_affinity"}));
         group(&mut world, "zones", json!({"policy": "anti_affinity", "over": "zone"}));
         group(&mut world, "together", json!({"policy": "affinity"}));
-        for deed in deeds {
-            match deed {
-                Deed::Create(name, groups) => {
+        for operation in operations {
+            match operation {
+                Operation::Create(name, groups) => {
                     let groups: Vec<&str> = groups.into_iter().map(|n| GROUPS[n]).collect();
                     let spec = json!({"memory": Bytes::gib(2), "nics": [], "groups": groups});
                     let _ = world.create::<Vm>(&format!("m{name}"), spec);
                 }
-                Deed::Delete(name) => {
+                Operation::Delete(name) => {
                     if let Some(vm) = world.find::<Vm>(&format!("m{name}")) {
                         let _ = world.delete::<Vm>(vm.name(), true);
                     }
                 }
-                Deed::Plan(n) => {
-                    let families = novacron_control::object_keys(&world.at());
-                    world.plan(&families[n % families.len()]);
+                Operation::Plan(n) => {
+                    let keys = novacron_control::object_keys(&world.snapshot());
+                    world.plan(&keys[n % keys.len()]);
                 }
-                Deed::Together => world.plan_together(),
-                Deed::Settle => world.run(),
+                Operation::Together => world.plan_together(),
+                Operation::Converge => world.run(),
             }
             for (group, zone) in [("apart", false), ("zones", true)] {
                 let places = places_of(&world, group, zone);

@@ -1,4 +1,4 @@
-//! The machine of a VM: what is refused, what waits for a restart, what is given back and when.
+//! VM hardware: validation, pending changes and the release of resources.
 
 use expect_test::expect;
 use novacron_control::DeleteOptions;
@@ -7,7 +7,7 @@ use novacron_model::Vm;
 use novacron_model::request::{AttachRequest, DetachRequest, StopRequest};
 use serde_json::{Value, json};
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 const GIB: i64 = 1 << 30;
 
@@ -26,7 +26,7 @@ fn pending(world: &World) -> Vec<String> {
     world.get::<Vm>("web").status.pending.into_iter().map(|pending| pending.text).collect()
 }
 
-fn share(world: &World) -> Vec<i64> {
+fn allocation(world: &World) -> Vec<i64> {
     let counters = world.counters();
     let of_node = counters.into_iter().filter(|(name, _)| name.ends_with("/n1"));
     of_node.map(|(_, count)| count).collect()
@@ -38,40 +38,42 @@ fn set(world: &mut World, change: &Value) {
 }
 
 fn stop(world: &mut World) {
-    world.verb("web", |request, vm| vm::stop(request, vm, &StopRequest::default())).unwrap();
+    world.vm_action("web", |request, vm| vm::stop(request, vm, &StopRequest::default())).unwrap();
     world.run();
 }
 
 #[test]
-fn what_a_live_guest_cannot_take_waits_for_its_restart() {
+fn changes_that_cannot_be_applied_live_wait_for_a_restart() {
     let mut world = world();
-    assert_eq!(share(&world), [2000, 2 * GIB, 1]);
+    assert_eq!(allocation(&world), [2000, 2 * GIB, 1]);
     set(&mut world, &json!({"cpus": 4, "memory": GIB}));
     assert_eq!(pending(&world), ["CPUs 2 → 4", "memory 2 → 1 GiB"]);
-    // It may grow into more CPUs at any moment, and keeps its memory until then.
-    assert_eq!(share(&world), [4000, 2 * GIB, 1]);
-    world.verb("web", |request, vm| vm::restart(request, vm, &StopRequest::default())).unwrap();
+    // Added CPUs are allocated immediately; removed memory stays allocated until the restart.
+    assert_eq!(allocation(&world), [4000, 2 * GIB, 1]);
+    world
+        .vm_action("web", |request, vm| vm::restart(request, vm, &StopRequest::default()))
+        .unwrap();
     world.run();
     assert!(pending(&world).is_empty());
-    assert_eq!(share(&world), [4000, GIB, 1]);
+    assert_eq!(allocation(&world), [4000, GIB, 1]);
 }
 
 #[test]
-fn what_waits_can_be_taken_back() {
+fn pending_changes_can_be_reverted() {
     let mut world = world();
-    let refused = world.verb("web", vm::revert);
-    expect![[r#"conflict VM "web" has no pending changes"#]].assert_eq(&says(refused));
+    let refused = world.vm_action("web", vm::revert);
+    expect![[r#"conflict VM "web" has no pending changes"#]].assert_eq(&error_text(refused));
     set(&mut world, &json!({"cpus": 4, "firmware": "uefi", "notes": "kept"}));
     assert_eq!(pending(&world), ["CPUs 2 → 4", "firmware bios → uefi"]);
-    world.verb("web", vm::revert).unwrap();
+    world.vm_action("web", vm::revert).unwrap();
     world.run();
     assert!(pending(&world).is_empty());
-    assert_eq!(share(&world), [2000, 2 * GIB, 1]);
+    assert_eq!(allocation(&world), [2000, 2 * GIB, 1]);
     assert_eq!(world.get::<Vm>("web").spec.notes, "kept");
 }
 
 #[test]
-fn a_live_guest_holds_its_ports_until_it_has_gone() {
+fn running_guest_keeps_its_ports_until_it_stops() {
     let mut world = world();
     set(&mut world, &json!({"nics": []}));
     assert_eq!(pending(&world), ["NICs 1 → 0"]);
@@ -80,30 +82,30 @@ fn a_live_guest_holds_its_ports_until_it_has_gone() {
     expect![[
         r#"conflict spec.nics[0].ports[0]: port 8080 on 127.0.0.1 is used by VM "web"; choose another host port"#
     ]]
-    .assert_eq(&says(other));
+    .assert_eq(&error_text(other));
     stop(&mut world);
     world.create::<Vm>("other", json!({"nics": nics})).unwrap();
 }
 
 #[test]
-fn a_guest_that_is_ending_holds_what_it_was_given() {
+fn stopping_guest_keeps_its_resources() {
     let mut world = world();
     set(&mut world, &json!({"nics": [], "memory": GIB}));
-    let family = world.key::<Vm>("web");
+    let vm_key = world.key::<Vm>("web");
     let mut runtime = world.get::<Vm>("web").status.runtime.unwrap();
     runtime.state = novacron_model::compute::vm::VmState::Stopping;
     for hardware in [runtime.hardware.clone(), None] {
         runtime.hardware = hardware;
-        world.report(&family, "runtime", &runtime);
-        world.settle();
-        assert_eq!(share(&world), [2000, 2 * GIB, 1]);
+        world.report(&vm_key, "runtime", &runtime);
+        world.run_planners();
+        assert_eq!(allocation(&world), [2000, 2 * GIB, 1]);
         let nics = json!([{"ports": [{"host": 8080, "guest": 80}]}]);
-        assert!(says(world.create::<Vm>("other", json!({"nics": nics}))).contains("8080"));
+        assert!(error_text(world.create::<Vm>("other", json!({"nics": nics}))).contains("8080"));
     }
 }
 
 #[test]
-fn a_drive_that_goes_leaves_the_boot_order() {
+fn detached_drive_leaves_the_boot_order() {
     let mut world = world();
     stop(&mut world);
     let name = |name: &str| novacron_model::Name::new(name).unwrap();
@@ -111,30 +113,30 @@ fn a_drive_that_goes_leaves_the_boot_order() {
     world.run();
     set(&mut world, &json!({"cdroms": [{"name": "cd0"}]}));
     let body = AttachRequest { volume: name("data"), disk: Some(name("cd0")), bus: None };
-    let refused = world.verb("web", |request, vm| vm::attach(request, vm, &body));
-    assert!(says(refused).contains("two drives are named \"cd0\""));
+    let refused = world.vm_action("web", |request, vm| vm::attach(request, vm, &body));
+    assert!(error_text(refused).contains("two drives are named \"cd0\""));
     let body = AttachRequest { volume: name("data"), disk: None, bus: None };
-    world.verb("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
+    world.vm_action("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
     set(&mut world, &json!({"boot": ["data", "root"]}));
     let body = DetachRequest { volume: name("data") };
-    world.verb("web", |request, vm| vm::detach(request, vm, &body)).unwrap();
+    world.vm_action("web", |request, vm| vm::detach(request, vm, &body)).unwrap();
     assert_eq!(world.get::<Vm>("web").spec.boot, ["root"]);
 }
 
 #[test]
-fn a_vm_that_is_down_changes_at_once() {
+fn stopped_vm_changes_immediately() {
     let mut world = world();
     stop(&mut world);
     set(&mut world, &json!({"cpus": 4, "memory": GIB, "nics": []}));
     assert!(pending(&world).is_empty());
-    assert_eq!(share(&world), [4000, GIB, 1]);
+    assert_eq!(allocation(&world), [4000, GIB, 1]);
 }
 
 #[test]
-fn odd_machines_are_refused() {
+fn invalid_hardware_is_rejected() {
     let mut world = world();
-    let mut refused = |change: Value, words: expect_test::Expect| {
-        words.assert_eq(&says(world.set::<Vm>("web", &change)));
+    let mut refused = |change: Value, expected: expect_test::Expect| {
+        expected.assert_eq(&error_text(world.set::<Vm>("web", &change)));
     };
     refused(
         json!({"cdroms": [{"name": "root"}]}),
@@ -167,24 +169,24 @@ fn odd_machines_are_refused() {
 }
 
 #[test]
-fn an_iso_in_a_drive_is_kept() {
+fn inserted_iso_cannot_be_deleted() {
     let mut world = world();
     set(&mut world, &json!({"cdroms": [{"name": "cd0", "image": "dvd"}]}));
     let refused = world.delete::<novacron_model::Image>("dvd", false);
-    assert!(says(refused).contains("VM \"web\""));
+    assert!(error_text(refused).contains("VM \"web\""));
     set(&mut world, &json!({"cdroms": [{"name": "cd0"}]}));
     stop(&mut world);
     world.delete::<novacron_model::Image>("dvd", false).unwrap();
 }
 
 #[test]
-fn a_protected_vm_stays() {
+fn protected_vm_cannot_be_deleted() {
     let mut world = world();
     set(&mut world, &json!({"protected": true}));
     expect![[
         r#"conflict spec.protected: VM "web" is protected against deletion; to delete it anyway, use --unprotect"#
     ]]
-    .assert_eq(&says(world.delete::<Vm>("web", true)));
+    .assert_eq(&error_text(world.delete::<Vm>("web", true)));
     set(&mut world, &json!({"protected": false}));
     world.delete::<Vm>("web", true).unwrap();
     world.run();
@@ -192,11 +194,11 @@ fn a_protected_vm_stays() {
 }
 
 #[test]
-fn a_protected_vm_goes_in_one_step_if_that_is_meant() {
+fn unprotect_option_deletes_a_protected_vm() {
     let mut world = world();
     set(&mut world, &json!({"protected": true}));
     let unprotect = DeleteOptions { unprotect: true, ..DeleteOptions::default() };
-    assert!(says(world.delete_with::<Vm>("web", unprotect)).contains("is running"));
+    assert!(error_text(world.delete_with::<Vm>("web", unprotect)).contains("is running"));
     assert!(world.get::<Vm>("web").spec.protected, "a refused deletion changes nothing");
     world.delete_with::<Vm>("web", DeleteOptions { force: true, ..unprotect }).unwrap();
     world.run();

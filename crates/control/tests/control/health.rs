@@ -1,4 +1,4 @@
-//! Nodes that answer, nodes that do not, and leaders that come and go.
+//! Failure detection: leases, planned absences and leader changes.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use serde_json::json;
 use super::fixture::World;
 
 /// Nodes `a`, `b` and `c`, all of them members.
-fn three() -> World {
+fn three_nodes() -> World {
     let mut world = World::new(&[("a", 8, 64), ("b", 8, 64), ("c", 8, 64)]);
     for (number, name) in (1..).zip(["a", "b", "c"]) {
         let meta = json!({
@@ -31,22 +31,26 @@ fn three() -> World {
     world
 }
 
-fn at(seconds: u64) -> Duration {
+fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
 fn elect(world: &mut World, leader: &str, now: Duration) -> LeaseTable {
     world.commit(&begin(leader, world.now).unwrap()).unwrap();
-    let tenure: Revision = world.at().get("leader/tenure").unwrap().revision;
-    assert!(is_current(&world.at(), tenure));
+    let tenure: Revision = world.snapshot().get("leader/tenure").unwrap().revision;
+    assert!(is_current(&world.snapshot(), tenure));
     LeaseTable::new(tenure, now)
 }
 
-/// Carries out what `a`, the leader, finds.
-fn judge(world: &mut World, roster: &mut LeaseTable, now: Duration) -> Result<(), CommitError> {
-    for verdict in roster.judge(&world.at(), "a", now, world.now) {
-        world.commit(&verdict.txn)?;
-        roster.stored(&verdict);
+/// Commits the health changes that the leader `a` finds.
+fn update_health(
+    world: &mut World,
+    leases: &mut LeaseTable,
+    now: Duration,
+) -> Result<(), CommitError> {
+    for change in leases.evaluate_health(&world.snapshot(), "a", now, world.now) {
+        world.commit(&change.txn)?;
+        leases.mark_committed(&change);
     }
     Ok(())
 }
@@ -56,15 +60,15 @@ fn states(world: &World) -> [NodeState; 3] {
 }
 
 #[test]
-fn a_silent_node_is_suspect_then_lost_and_back_once_the_store_says_so() {
-    let mut world = three();
-    let mut roster = elect(&mut world, "a", at(0));
+fn silent_node_becomes_suspect_then_lost_then_ready_again() {
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(0));
     for second in 0..9 {
-        assert!(roster.ask(&world.at(), "c", at(second)).is_some());
+        assert!(leases.renew_lease(&world.snapshot(), "c", secs(second)).is_some());
         if second <= 1 {
-            assert_eq!(roster.ask(&world.at(), "b", at(second)), Some(0));
+            assert_eq!(leases.renew_lease(&world.snapshot(), "b", secs(second)), Some(0));
         }
-        judge(&mut world, &mut roster, at(second)).unwrap();
+        update_health(&mut world, &mut leases, secs(second)).unwrap();
         let of_b = match second {
             0..3 => Ready,
             3..7 => Suspect,
@@ -72,91 +76,99 @@ fn a_silent_node_is_suspect_then_lost_and_back_once_the_store_says_so() {
         };
         assert_eq!(states(&world), [Ready, of_b, Ready], "after {second} s");
     }
-    assert_eq!(roster.ask(&world.at(), "b", at(9)), None, "it is lost as far as others know");
-    judge(&mut world, &mut roster, at(9)).unwrap();
+    assert_eq!(
+        leases.renew_lease(&world.snapshot(), "b", secs(9)),
+        None,
+        "the store still records it as lost"
+    );
+    update_health(&mut world, &mut leases, secs(9)).unwrap();
     assert_eq!(states(&world), [Ready; 3]);
-    assert_eq!(roster.ask(&world.at(), "b", at(9)), Some(1), "what it had before is void");
+    assert_eq!(
+        leases.renew_lease(&world.snapshot(), "b", secs(9)),
+        Some(1),
+        "its earlier lease is invalid"
+    );
 }
 
 #[test]
-fn a_new_leader_waits_a_whole_lease_before_it_calls_anybody_lost() {
-    let mut world = three();
-    let mut roster = elect(&mut world, "a", at(100));
+fn new_leader_waits_a_full_lease_before_declaring_nodes_lost() {
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(100));
     for second in 100..=105 {
-        judge(&mut world, &mut roster, at(second)).unwrap();
+        update_health(&mut world, &mut leases, secs(second)).unwrap();
         assert_ne!(states(&world)[1], Lost, "after {} s", second - 100);
     }
-    judge(&mut world, &mut roster, at(106)).unwrap();
+    update_health(&mut world, &mut leases, secs(106)).unwrap();
     assert_eq!(states(&world), [Ready, Lost, Lost]);
-    // The next one does not take them for well because it has not waited yet.
-    let mut next = elect(&mut world, "a", at(200));
-    judge(&mut world, &mut next, at(201)).unwrap();
+    // A new leader does not mark lost nodes as ready during its first lease period.
+    let mut next = elect(&mut world, "a", secs(200));
+    update_health(&mut world, &mut next, secs(201)).unwrap();
     assert_eq!(states(&world), [Ready, Lost, Lost]);
 }
 
 #[test]
-fn a_deposed_leader_judges_nobody() {
-    let mut world = three();
-    let mut deposed = elect(&mut world, "a", at(0));
-    elect(&mut world, "b", at(1));
-    assert!(!is_current(&world.at(), deposed.tenure()));
-    let refused = judge(&mut world, &mut deposed, at(60));
+fn deposed_leader_cannot_change_health() {
+    let mut world = three_nodes();
+    let mut deposed = elect(&mut world, "a", secs(0));
+    elect(&mut world, "b", secs(1));
+    assert!(!is_current(&world.snapshot(), deposed.tenure()));
+    let refused = update_health(&mut world, &mut deposed, secs(60));
     assert!(matches!(refused, Err(CommitError::Precondition { .. })), "{refused:?}");
     assert_eq!(states(&world), [Ready; 3]);
 }
 
 #[test]
-fn whoever_asks_while_its_loss_is_on_its_way_waits_until_that_cannot_come_any_more() {
-    let mut world = three();
-    let mut roster = elect(&mut world, "a", at(0));
-    roster.ask(&world.at(), "c", at(6));
-    let lost = roster.judge(&world.at(), "a", at(6), world.now);
-    assert_eq!(lost.iter().map(|verdict| verdict.state).collect::<Vec<_>>(), [Lost]);
-    assert_eq!(roster.ask(&world.at(), "b", at(6)), None);
-    judge(&mut world, &mut roster, at(6)).unwrap();
-    assert_eq!(roster.ask(&world.at(), "b", at(6)), Some(0));
-    assert!(world.commit(&lost[0].txn).is_err(), "it comes too late");
+fn renewal_is_denied_while_a_loss_may_still_commit() {
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(0));
+    leases.renew_lease(&world.snapshot(), "c", secs(6));
+    let lost = leases.evaluate_health(&world.snapshot(), "a", secs(6), world.now);
+    assert_eq!(lost.iter().map(|change| change.state).collect::<Vec<_>>(), [Lost]);
+    assert_eq!(leases.renew_lease(&world.snapshot(), "b", secs(6)), None);
+    update_health(&mut world, &mut leases, secs(6)).unwrap();
+    assert_eq!(leases.renew_lease(&world.snapshot(), "b", secs(6)), Some(0));
+    assert!(world.commit(&lost[0].txn).is_err(), "the stale change is rejected");
 }
 
 #[test]
-fn a_node_that_has_announced_its_absence_is_waited_for_by_every_leader() {
-    let mut world = three();
-    let mut roster = elect(&mut world, "a", at(0));
-    let lost = roster.judge(&world.at(), "a", at(6), world.now);
+fn every_leader_honours_a_planned_absence() {
+    let mut world = three_nodes();
+    let mut leases = elect(&mut world, "a", secs(0));
+    let lost = leases.evaluate_health(&world.snapshot(), "a", secs(6), world.now);
     let absence = Absence { seconds: Seconds(60) };
     world.report(&world.key::<Node>("b"), "absence", &absence);
-    let too_late = lost.iter().find(|verdict| verdict.node == "b").unwrap();
-    assert!(world.commit(&too_late.txn).is_err(), "it was announced before");
-    for (leader, begun) in [("a", 10), ("c", 100)] {
-        let mut roster = elect(&mut world, leader, at(begun));
+    let too_late = lost.iter().find(|change| change.node == "b").unwrap();
+    assert!(world.commit(&too_late.txn).is_err(), "the absence was announced first");
+    for (leader, started) in [("a", 10), ("c", 100)] {
+        let mut leases = elect(&mut world, leader, secs(started));
         for second in [0, 5, 61] {
-            judge(&mut world, &mut roster, at(begun + second)).unwrap();
+            update_health(&mut world, &mut leases, secs(started + second)).unwrap();
             assert_ne!(states(&world)[1], Lost, "after {second} s under {leader}");
         }
     }
-    let mut roster = elect(&mut world, "a", at(200));
+    let mut leases = elect(&mut world, "a", secs(200));
     for second in [0, 62] {
-        judge(&mut world, &mut roster, at(200 + second)).unwrap();
+        update_health(&mut world, &mut leases, secs(200 + second)).unwrap();
     }
     assert_eq!(states(&world)[1], Lost, "it has not come back");
 }
 
 #[test]
-fn a_node_that_is_alone_is_never_lost_and_a_stranger_is_not_known() {
+fn single_node_is_never_lost_and_non_member_is_unknown() {
     let mut world = World::new(&[("a", 8, 64)]);
-    let mut roster = elect(&mut world, "a", at(0));
-    judge(&mut world, &mut roster, at(1000)).unwrap();
+    let mut leases = elect(&mut world, "a", secs(0));
+    update_health(&mut world, &mut leases, secs(1000)).unwrap();
     assert_eq!(world.get::<Node>("a").status.state, Ready);
 
-    let mut world = three();
+    let mut world = three_nodes();
     let member = world.get::<Member>("c");
     let mut txn = Txn::new();
-    object::remove(&mut txn, &world.at(), None, &member);
+    object::remove(&mut txn, &world.snapshot(), None, &member);
     world.commit(&txn).unwrap();
     let mut node = world.get::<Node>("c").status.report.unwrap();
     node.simulated = false;
     world.report(&world.key::<Node>("c"), "report", &node);
-    let mut roster = elect(&mut world, "a", at(0));
-    judge(&mut world, &mut roster, at(1)).unwrap();
+    let mut leases = elect(&mut world, "a", secs(0));
+    update_health(&mut world, &mut leases, secs(1)).unwrap();
     assert_eq!(states(&world)[2], Unknown);
 }

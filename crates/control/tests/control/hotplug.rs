@@ -1,4 +1,4 @@
-//! Volumes that come to a VM and leave it while its guest runs.
+//! Attaching and detaching volumes while the guest runs.
 
 use expect_test::expect;
 use novacron_control::compute::vm;
@@ -8,7 +8,7 @@ use novacron_model::{Code, Error, Image, Name, Result, Snapshot, Vm, Volume};
 use serde_json::json;
 use uuid::Uuid;
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 const GIB: i64 = 1 << 30;
 
@@ -29,49 +29,49 @@ fn data() -> Name {
 
 fn attach(world: &mut World, to: &str) -> Result<Option<Uuid>> {
     let body = AttachRequest { volume: data(), disk: None, bus: None };
-    world.verb(to, |request, vm| vm::attach(request, vm, &body))
+    world.vm_action(to, |request, vm| vm::attach(request, vm, &body))
 }
 
 fn detach(world: &mut World, from: &str) -> Result<Option<Uuid>> {
     let body = DetachRequest { volume: data() };
-    world.verb(from, |request, vm| vm::detach(request, vm, &body))
+    world.vm_action(from, |request, vm| vm::detach(request, vm, &body))
 }
 
-/// Whose volume it is, and whether it is leaving.
+/// The VM that the volume is attached to, and whether it is being detached.
 fn holder(world: &World) -> Option<(String, bool)> {
     let attachment = world.get::<Volume>("data").status.attachment?;
     Some((attachment.vm.to_string(), attachment.leaving))
 }
 
-/// The node says that the guest of `web` does not take the change of its disk `data`.
+/// Reports that the guest of `web` rejected the change to its disk `data`.
 fn refuse(world: &mut World, code: Code) {
     let vm = world.get::<Vm>("web");
-    let error = Error::new(code, "the guest does not let go of the disk");
+    let error = Error::new(code, "the guest did not release the disk");
     let (device, generation) = ("data".to_owned(), vm.meta.generation);
     let refused = vec![RefusedChange { device, generation, error }];
     let observed_generation = vm.meta.generation;
     let runtime = Runtime { refused, observed_generation, ..vm.status.runtime.unwrap() };
     world.report(&world.key::<Vm>("web"), "runtime", &runtime);
-    world.settle();
+    world.run_planners();
 }
 
 #[test]
-fn a_running_guest_gets_a_volume_and_gives_it_up() {
+fn volume_is_hot_plugged_and_unplugged() {
     let mut world = world();
     let task = attach(&mut world, "web").unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!(world.outcome(task), "running", "the guest does not have it yet");
     world.run();
     assert_eq!(world.outcome(task), "succeeded");
     let task = detach(&mut world, "web").unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!(
         (world.outcome(task).as_str(), holder(&world)),
         ("running", Some(("web".into(), true)))
     );
-    // Nobody else gets it, and nothing takes it away, while the guest may have it open.
+    // It cannot be attached elsewhere or deleted while the guest may have it open.
     expect![[r#"conflict volume: volume "data" is still being detached from VM "web"; wait until the guest has released it, or stop the VM"#]]
-        .assert_eq(&says(attach(&mut world, "db")));
+        .assert_eq(&error_text(attach(&mut world, "db")));
     assert!(world.delete::<Volume>("data", false).is_err());
     let again = detach(&mut world, "web").unwrap();
     world.run();
@@ -84,32 +84,32 @@ fn a_running_guest_gets_a_volume_and_gives_it_up() {
 }
 
 #[test]
-fn a_guest_that_clings_to_its_volume_keeps_it_until_it_ends() {
+fn unreleased_volume_stays_attached_until_the_guest_stops() {
     let mut world = world();
     attach(&mut world, "web").unwrap();
     world.run();
     let task = detach(&mut world, "web").unwrap();
     refuse(&mut world, Code::Timeout);
-    expect![[r#"failed: the guest of VM "web": the guest does not let go of the disk; the disk will be detached when the guest releases it, or at its next start"#]]
+    expect![[r#"failed: the guest of VM "web": the guest did not release the disk; the disk will be detached when the guest releases it, or at its next start"#]]
         .assert_eq(&world.outcome(task));
     assert_eq!(holder(&world), Some(("web".into(), true)));
-    world.verb("web", |request, vm| vm::stop(request, vm, &StopRequest::default())).unwrap();
+    world.vm_action("web", |request, vm| vm::stop(request, vm, &StopRequest::default())).unwrap();
     world.run();
     assert_eq!(holder(&world), None);
 }
 
 #[test]
-fn a_volume_that_a_guest_does_not_take_comes_with_its_next_start() {
+fn rejected_hot_plug_waits_for_the_next_start() {
     let mut world = world();
-    // Not now, but perhaps later; and not before its next start, as other changes of the machine.
+    // A temporary error fails the task; an unsupported change succeeds and stays pending.
     let task = attach(&mut world, "web").unwrap();
     refuse(&mut world, Code::Conflict);
-    expect![[r#"failed: the guest of VM "web": the guest does not let go of the disk; the disk will be attached at its next start"#]]
+    expect![[r#"failed: the guest of VM "web": the guest did not release the disk; the disk will be attached at its next start"#]]
         .assert_eq(&world.outcome(task));
     detach(&mut world, "web").unwrap();
     world.run();
     let body = AttachRequest { volume: data(), disk: None, bus: Some(DiskBus::Sata) };
-    let task = world.verb("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
+    let task = world.vm_action("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
     refuse(&mut world, Code::Unsupported);
     assert_eq!(world.outcome(task), "succeeded");
     let bus = world.get::<Vm>("web").spec.disks.last().and_then(|disk| disk.bus);
@@ -119,78 +119,85 @@ fn a_volume_that_a_guest_does_not_take_comes_with_its_next_start() {
     assert!(pending[0].reason.is_some());
     // It was never open: it is free at once.
     let task = detach(&mut world, "web").unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!((world.outcome(task).as_str(), holder(&world)), ("succeeded", None));
 }
 
 #[test]
-fn a_disk_that_the_guest_keeps_until_its_next_start_can_be_kept() {
+fn unsupported_unplug_can_be_reverted() {
     let mut world = world();
     attach(&mut world, "web").unwrap();
     world.run();
     let boot = json!(["data", "root"]);
     world.set::<Vm>("web", &json!({"boot": boot})).unwrap();
     world.run();
-    world.verb("web", |request, vm| vm::restart(request, vm, &StopRequest::default())).unwrap();
+    world
+        .vm_action("web", |request, vm| vm::restart(request, vm, &StopRequest::default()))
+        .unwrap();
     world.run();
-    let had = world.get::<Vm>("web").spec;
+    let before = world.get::<Vm>("web").spec;
     let root = Name::new("web-root").unwrap();
-    let gives_up = DetachRequest { volume: root.clone() };
-    world.verb("web", |request, vm| vm::detach(request, vm, &gives_up)).unwrap();
+    let detach_root = DetachRequest { volume: root.clone() };
+    world.vm_action("web", |request, vm| vm::detach(request, vm, &detach_root)).unwrap();
     let vm = world.get::<Vm>("web");
     let refuse = |world: &mut World, code| {
-        let error = Error::new(code, "the disk sits where it cannot be taken out now");
+        let error = Error::new(code, "the disk's bus does not support unplugging");
         let generation = vm.meta.generation;
         let refused = vec![RefusedChange { device: "root".to_owned(), generation, error }];
         let runtime = Runtime { refused, ..vm.status.runtime.clone().unwrap() };
         world.report(&world.key::<Vm>("web"), "runtime", &runtime);
-        world.settle();
+        world.run_planners();
     };
-    let keeps = AttachRequest { volume: root, disk: None, bus: None };
+    let attach_root = AttachRequest { volume: root, disk: None, bus: None };
     refuse(&mut world, Code::Timeout);
-    let at_any_moment = world.verb("web", |request, vm| vm::attach(request, vm, &keeps));
-    assert_eq!(at_any_moment.unwrap_err().code, Code::Conflict);
+    let may_still_unplug =
+        world.vm_action("web", |request, vm| vm::attach(request, vm, &attach_root));
+    assert_eq!(may_still_unplug.unwrap_err().code, Code::Conflict);
     refuse(&mut world, Code::Unsupported);
-    let task = world.verb("web", |request, vm| vm::attach(request, vm, &keeps)).unwrap();
-    world.settle();
+    let task = world.vm_action("web", |request, vm| vm::attach(request, vm, &attach_root)).unwrap();
+    world.run_planners();
     assert_eq!(world.outcome(task), "succeeded");
     let spec = world.get::<Vm>("web").spec;
     let names = |spec: &VmSpec| spec.disks.iter().map(|disk| disk.name.clone()).collect::<Vec<_>>();
-    assert_eq!((names(&spec), &spec.boot), (names(&had), &had.boot));
-    assert!(!spec.disks[0].owned, "what was detached outlives its VM");
+    assert_eq!((names(&spec), &spec.boot), (names(&before), &before.boot));
+    assert!(!spec.disks[0].owned, "a volume that was detached outlives its VM");
     let attachment = world.get::<Volume>("web-root").status.attachment.unwrap();
     assert!(!attachment.leaving);
 }
 
 #[test]
-fn a_port_that_a_guest_has_given_up_is_free_whatever_else_is_pending() {
+fn released_port_is_free_despite_other_pending_changes() {
     let mut world = world();
     let nics = |host: u16| json!([{"ports": [{"host": host, "guest": 80}]}]);
     world.set::<Vm>("web", &json!({"nics": nics(8080)})).unwrap();
     world.run();
     world.set::<Vm>("web", &json!({"memory": 1 << 30})).unwrap();
-    world.settle();
+    world.run_planners();
     let before = world.get::<Vm>("web").status.runtime.unwrap();
     world.set::<Vm>("web", &json!({"nics": nics(9090)})).unwrap();
-    world.settle();
+    world.run_planners();
     let other = |world: &mut World| world.set::<Vm>("db", &json!({"nics": nics(8080)}));
-    assert_eq!(other(&mut world).unwrap_err().code, Code::Conflict, "the guest has it still");
+    assert_eq!(
+        other(&mut world).unwrap_err().code,
+        Code::Conflict,
+        "the guest still uses the port"
+    );
     let mut hardware = before.hardware.clone().unwrap();
     hardware.nics = world.get::<Vm>("web").spec.hardware().nics;
     let runtime = Runtime { hardware: Some(hardware), ..before };
     world.report(&world.key::<Vm>("web"), "runtime", &runtime);
-    world.settle();
+    world.run_planners();
     assert!(!world.get::<Vm>("web").status.pending.is_empty(), "memory waits for a restart");
     other(&mut world).unwrap();
 }
 
 #[test]
-fn a_volume_whose_image_does_not_come_is_not_waited_for() {
+fn attach_fails_if_the_image_import_fails() {
     let mut world = world();
     world.create::<Volume>("more", json!({"image": "debian/12"})).unwrap();
     let body = AttachRequest { volume: Name::new("more").unwrap(), disk: None, bus: None };
-    let task = world.verb("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
-    world.settle();
+    let task = world.vm_action("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
+    world.run_planners();
     assert_eq!(world.outcome(task), "running");
     let error = Error::unavailable("the source is gone");
     world.report(
@@ -198,30 +205,30 @@ fn a_volume_whose_image_does_not_come_is_not_waited_for() {
         "content",
         &json!({"kind": "disk", "error": error}),
     );
-    world.settle();
+    world.run_planners();
     let outcome = world.outcome(task);
     assert!(outcome.starts_with("failed: the source is gone"), "{outcome}");
 }
 
 #[test]
-fn a_volume_that_could_not_be_made_is_not_waited_for() {
+fn attach_fails_if_volume_creation_fails() {
     let mut world = world();
     let vm = world.get::<Vm>("web");
     let runtime = vm.status.runtime.clone();
     world.create::<Volume>("more", json!({"size": GIB})).unwrap();
     let body = AttachRequest { volume: Name::new("more").unwrap(), disk: None, bus: None };
-    let task = world.verb("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
-    world.settle();
+    let task = world.vm_action("web", |request, vm| vm::attach(request, vm, &body)).unwrap();
+    world.run_planners();
     let error = Error::unavailable("the pool is full");
     let failed = json!({"ready": null, "error": error});
     world.report(&world.key::<Volume>("more"), "data", &failed);
-    world.settle();
+    world.run_planners();
     assert_eq!(world.outcome(task), "failed: the pool is full");
     assert_eq!(world.get::<Vm>("web").status.runtime, runtime);
 }
 
 #[test]
-fn a_disk_that_is_being_plugged_in_is_held() {
+fn disk_being_plugged_in_stays_attached() {
     let mut world = world();
     attach(&mut world, "web").unwrap();
     let vm = world.get::<Vm>("web");
@@ -229,41 +236,41 @@ fn a_disk_that_is_being_plugged_in_is_held() {
     let runtime = Runtime { plugging, ..vm.status.runtime.unwrap() };
     world.report(&world.key::<Vm>("web"), "runtime", &runtime);
     detach(&mut world, "web").unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!(holder(&world), Some(("web".into(), true)));
     world.report(&world.key::<Vm>("web"), "runtime", &Runtime { plugging: None, ..runtime });
-    world.settle();
+    world.run_planners();
     assert_eq!(holder(&world), None);
 }
 
 #[test]
-fn an_attachment_that_another_vm_has_overtaken_is_cancelled() {
+fn attach_superseded_by_another_vm_is_cancelled() {
     let mut world = world();
     let first = attach(&mut world, "db").unwrap();
     detach(&mut world, "db").unwrap();
     let second = attach(&mut world, "web").unwrap();
-    world.settle();
+    world.run_planners();
     let outcome = world.outcome(first);
     assert!(outcome.starts_with("cancelled"), "{outcome}");
     assert_eq!(world.outcome(second), "running");
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!(world.outcome(second), "succeeded");
 }
 
 #[test]
-fn all_that_a_guest_has_let_go_of_is_free_at_once() {
+fn all_released_volumes_are_freed_together() {
     let mut world = world();
     attach(&mut world, "web").unwrap();
-    world.run_driven();
+    world.run_event_driven();
     detach(&mut world, "web").unwrap();
     let root = DetachRequest { volume: Name::new("web-root").unwrap() };
-    let root = world.verb("web", |request, vm| vm::detach(request, vm, &root)).unwrap();
-    world.run_driven();
+    let root = world.vm_action("web", |request, vm| vm::detach(request, vm, &root)).unwrap();
+    world.run_event_driven();
     assert_eq!((world.outcome(root).as_str(), holder(&world)), ("succeeded", None));
 }
 
 #[test]
-fn a_leaving_volume_outlives_its_vm() {
+fn detaching_volume_outlives_its_vm() {
     let mut world = world();
     attach(&mut world, "web").unwrap();
     world.run();
@@ -275,7 +282,7 @@ fn a_leaving_volume_outlives_its_vm() {
 }
 
 #[test]
-fn what_a_snapshot_covers_stays_and_what_it_does_not_comes_and_goes() {
+fn volume_in_a_snapshot_cannot_be_detached() {
     let mut world = world();
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
     world.run();
@@ -285,7 +292,9 @@ fn what_a_snapshot_covers_stays_and_what_it_does_not_comes_and_goes() {
     world.run();
     let root = DetachRequest { volume: Name::new("web-root").unwrap() };
     expect![[r#"conflict volume: volume "web-root" is part of snapshot "web.before" of VM "web"; delete the snapshot first"#]]
-        .assert_eq(&says(world.verb("web", |request, vm| vm::detach(request, vm, &root))));
+        .assert_eq(&error_text(
+            world.vm_action("web", |request, vm| vm::detach(request, vm, &root)),
+        ));
     detach(&mut world, "web").unwrap();
     world.run();
     assert_eq!(holder(&world), None);
@@ -296,9 +305,9 @@ fn limits_are_checked_and_changed() {
     let mut world = world();
     let set = |world: &mut World, limits| world.set::<Volume>("data", &json!({"limits": limits}));
     expect!["invalid spec.limits.iops: the IOPS limit must be between 10 and 1000000"]
-        .assert_eq(&says(set(&mut world, json!({"iops": 1}))));
+        .assert_eq(&error_text(set(&mut world, json!({"iops": 1}))));
     expect!["invalid spec.limits.bandwidth: the limit must be 1 MiB to 1 TiB per second"]
-        .assert_eq(&says(set(&mut world, json!({"bandwidth": 1000}))));
+        .assert_eq(&error_text(set(&mut world, json!({"bandwidth": 1000}))));
     set(&mut world, json!({"iops": 500, "bandwidth": 100 << 20})).unwrap();
     set(&mut world, json!({"bandwidth": 100 << 20})).unwrap();
     let limits = world.get::<Volume>("data").spec.limits.unwrap();

@@ -1,7 +1,7 @@
-//! Admission and planners on a store in memory, with nodes that do at once what they are told.
+//! Admission and planners on an in-memory store, with fake agents that respond immediately.
 
 #![expect(clippy::unwrap_used, reason = "a world that cannot be built fails the test")]
-#![expect(clippy::needless_raw_string_hashes, reason = "expect-test writes its strings so")]
+#![expect(clippy::needless_raw_string_hashes, reason = "expect-test generates these raw strings")]
 
 mod admission;
 mod agent;

@@ -1,4 +1,4 @@
-//! Nodes join, vote, and leave.
+//! Cluster membership: joining, roles, removal, recovery and versions.
 
 use expect_test::expect;
 use novacron_control::Admitted;
@@ -16,21 +16,21 @@ use novacron_store::CommitError;
 use novacron_store::version::KNOWN;
 use serde_json::json;
 
-use super::failover::call;
-use super::fixture::{World, says};
+use super::failover::set_health;
+use super::fixture::{World, error_text};
 
 /// Node `n1` with its member.
-fn alone() -> World {
+fn one_member() -> World {
     let mut world = World::single();
     register(&mut world, "n1", 1, "10.0.0.1:7601").unwrap();
     world
 }
 
 /// Members `n1`, `n2`, `n3` with their nodes.
-fn three() -> World {
-    let mut world = alone();
+fn three_members() -> World {
+    let mut world = one_member();
     for (name, secret) in [("n2", "aa"), ("n3", "bb")] {
-        invite(&mut world, secret, JoinTokenSpec::default()).unwrap();
+        issue_token(&mut world, secret, JoinTokenSpec::default()).unwrap();
         join(&mut world, secret, name).unwrap();
         world.add_node(name, 8, Bytes::gib(64));
     }
@@ -39,13 +39,13 @@ fn three() -> World {
 
 fn register(world: &mut World, name: &str, number: u64, address: &str) -> Result<()> {
     let (uid, name) = (world.fresh_uid(), Name::new(name)?);
-    let txn = member::register(&world.at(), world.now, uid, &name, number, address)?;
+    let txn = member::register(&world.snapshot(), world.now, uid, &name, number, address)?;
     world.commit(&txn).map_err(|error| novacron_control::commit_error(&error))
 }
 
-fn invite(world: &mut World, secret: &str, spec: JoinTokenSpec) -> Result<()> {
+fn issue_token(world: &mut World, secret: &str, spec: JoinTokenSpec) -> Result<()> {
     let meta = DraftMeta { name: format!("join-{secret}"), ..DraftMeta::default() };
-    world.ask(|request| join_token::issue(request, Draft { meta, spec }, secret)).map(drop)
+    world.submit(|request| join_token::issue(request, Draft { meta, spec }, secret)).map(drop)
 }
 
 fn joining(name: &str) -> Joining {
@@ -64,20 +64,20 @@ fn join(world: &mut World, secret: &str, name: &str) -> Result<(u64, MemberRole)
 }
 
 fn join_as(world: &mut World, secret: &str, joining: &Joining) -> Result<(u64, MemberRole)> {
-    let mut told = None;
-    world.ask(|request| {
+    let mut result = None;
+    world.submit(|request| {
         let joined = member::join(request, secret, joining)?;
-        told = Some((joined.number, joined.role));
+        result = Some((joined.number, joined.role));
         Ok(Admitted { txn: joined.txn, task: None })
     })?;
-    told.ok_or_else(|| Error::internal("nothing was told"))
+    result.ok_or_else(|| Error::internal("the join returned no result"))
 }
 
 fn remove(world: &mut World, name: &str, force: bool) -> Result<()> {
     world.delete::<Member>(name, force).map(drop)
 }
 
-fn roster(world: &World) -> String {
+fn member_list(world: &World) -> String {
     let line = |member: &novacron_model::Object<Member>| {
         let spec = &member.spec;
         format!("{} {} {} {:?}\n", spec.number, member.name(), spec.address, spec.role)
@@ -87,13 +87,13 @@ fn roster(world: &World) -> String {
 
 #[test]
 fn a_cluster_grows_from_one_node() {
-    let world = three();
+    let world = three_members();
     expect![[r#"
         1 n1 10.0.0.1:7601 Auto
         2 n2 10.0.0.2:7601 Auto
         3 n3 10.0.0.3:7601 Auto
     "#]]
-    .assert_eq(&roster(&world));
+    .assert_eq(&member_list(&world));
     expect![[r#"
         node n1 node.joined: node "n1" joined
         node n1 member.joined: node "n1" formed the cluster
@@ -108,7 +108,7 @@ fn a_cluster_grows_from_one_node() {
 }
 
 #[test]
-fn a_node_tells_its_address_when_it_starts() {
+fn node_registers_its_address_at_startup() {
     let mut world = World::single();
     register(&mut world, "n1", 1, "").unwrap();
     assert_eq!(world.get::<Member>("n1").spec.address, "");
@@ -116,27 +116,30 @@ fn a_node_tells_its_address_when_it_starts() {
     register(&mut world, "n1", 1, "").unwrap();
     assert_eq!(world.get::<Member>("n1").spec.address, "n1.example.org:7601");
     let wrong = register(&mut world, "n1", 1, "0.0.0.0:7601");
-    expect![[r#"invalid address: "0.0.0.0:7601" is not a valid node address: it is a wildcard address; write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601"#]].assert_eq(&says(wrong));
+    expect![[r#"invalid address: "0.0.0.0:7601" is not a valid node address: it is a wildcard address; write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601"#]].assert_eq(&error_text(wrong));
     let renamed = register(&mut world, "other", 1, "");
     expect![[
         r#"conflict this node is member "n1"; a member keeps its name: start it with --name n1"#
     ]]
-    .assert_eq(&says(renamed));
-    let stranger = register(&mut world, "n9", 9, "");
-    expect![[r#"conflict node "n9" does not belong to the cluster; it was removed; join it again with an empty data directory"#]].assert_eq(&says(stranger));
+    .assert_eq(&error_text(renamed));
+    let non_member = register(&mut world, "n9", 9, "");
+    expect![[r#"conflict node "n9" does not belong to the cluster; it was removed; join it again with an empty data directory"#]].assert_eq(&error_text(non_member));
 }
 
 #[test]
 fn a_join_token_admits_as_many_nodes_as_it_has_uses() {
-    let mut world = alone();
+    let mut world = one_member();
     let with_uses = |uses| JoinTokenSpec { uses: Some(uses), ..JoinTokenSpec::default() };
     for uses in [0, 1001] {
-        assert!(says(invite(&mut world, "aa", with_uses(uses))).contains("from 1 to 1000 uses"));
+        assert!(
+            error_text(issue_token(&mut world, "aa", with_uses(uses)))
+                .contains("from 1 to 1000 uses")
+        );
     }
-    invite(&mut world, "aa", with_uses(3)).unwrap();
+    issue_token(&mut world, "aa", with_uses(3)).unwrap();
     let joined = ["n2", "n3", "n4"].map(|name| join(&mut world, "aa", name).unwrap());
     assert_eq!(join(&mut world, "aa", "n3").unwrap(), joined[1], "a retry uses nothing up");
-    assert!(says(join(&mut world, "aa", "n5")).contains("used up: 3 nodes joined"));
+    assert!(error_text(join(&mut world, "aa", "n5")).contains("used up: 3 nodes joined"));
     let token = world.get::<JoinToken>("join-aa");
     let members: Vec<&str> = token.status.uses().map(|used| used.member.as_str()).collect();
     assert_eq!(members, ["n2", "n3", "n4"]);
@@ -144,125 +147,126 @@ fn a_join_token_admits_as_many_nodes_as_it_has_uses() {
 
 #[test]
 fn a_removed_worker_does_not_get_the_role_of_a_voter_that_took_its_name() {
-    let mut world = alone();
+    let mut world = one_member();
     let spec = JoinTokenSpec { role: MemberRole::Worker, ..JoinTokenSpec::default() };
-    invite(&mut world, "aa", spec).unwrap();
+    issue_token(&mut world, "aa", spec).unwrap();
     let worker = Joining { remote: true, key: "f".repeat(64), ..joining("n2") };
     join_as(&mut world, "aa", &worker).unwrap();
     remove(&mut world, "n2", true).unwrap();
     world.now = world.now.plus(Seconds(1));
-    invite(&mut world, "bb", JoinTokenSpec::default()).unwrap();
+    issue_token(&mut world, "bb", JoinTokenSpec::default()).unwrap();
     join(&mut world, "bb", "n2").unwrap();
-    assert!(says(join_as(&mut world, "aa", &worker)).contains("was removed"));
+    assert!(error_text(join_as(&mut world, "aa", &worker)).contains("was removed"));
 }
 
 #[test]
-fn a_join_token_is_good_for_one_node() {
-    let mut world = alone();
+fn join_token_is_single_use_by_default() {
+    let mut world = one_member();
     let spec = JoinTokenSpec { role: MemberRole::Witness, ..JoinTokenSpec::default() };
-    invite(&mut world, "aa", spec).unwrap();
+    issue_token(&mut world, "aa", spec).unwrap();
     let first = join(&mut world, "aa", "n2").unwrap();
     assert_eq!(first, (2, MemberRole::Witness));
     let events = world.events();
-    assert_eq!(join(&mut world, "aa", "n2").unwrap(), first, "the answer was lost");
+    assert_eq!(join(&mut world, "aa", "n2").unwrap(), first, "a retry gets the same response");
     assert_eq!(world.events(), events, "nothing is done again");
     expect![[r#"unauthenticated the join token is used up: "n2" joined; `novacron cluster token create` on a member makes a new one"#]]
-        .assert_eq(&says(join(&mut world, "aa", "n3")));
-    let thief = Joining { key: "f".repeat(64), ..joining("n2") };
-    assert!(join_as(&mut world, "aa", &thief).is_err(), "the name alone does not do");
+        .assert_eq(&error_text(join(&mut world, "aa", "n3")));
+    let impostor = Joining { key: "f".repeat(64), ..joining("n2") };
+    assert!(join_as(&mut world, "aa", &impostor).is_err(), "a retry needs the same key");
     let used = world.get::<JoinToken>("join-aa").status.used.unwrap();
     assert_eq!((used.member.as_str(), used.key), ("n2", "2".repeat(64)));
     remove(&mut world, "n2", false).unwrap();
     expect![[r#"unauthenticated member "n2" joined with this token and was removed; `novacron cluster token create` on a member makes a new one"#]]
-        .assert_eq(&says(join(&mut world, "aa", "n2")));
+        .assert_eq(&error_text(join(&mut world, "aa", "n2")));
 }
 
 #[test]
-fn a_worker_gets_no_copy_of_the_state_whatever_it_says_of_itself() {
-    let mut world = alone();
+fn worker_never_gets_a_replica() {
+    let mut world = one_member();
     let spec = JoinTokenSpec { role: MemberRole::Worker, ..JoinTokenSpec::default() };
-    invite(&mut world, "aa", spec).unwrap();
+    issue_token(&mut world, "aa", spec).unwrap();
     expect![[r#"conflict a worker gets no replica of the state, and this node's version needs one; install the cluster's version there"#]]
-        .assert_eq(&says(join(&mut world, "aa", "n2")));
+        .assert_eq(&error_text(join(&mut world, "aa", "n2")));
     let remote = Joining { remote: true, ..joining("n2") };
     assert_eq!(join_as(&mut world, "aa", &remote).unwrap(), (2, MemberRole::Worker));
     assert!(!world.get::<Member>("n2").spec.replica);
 }
 
 #[test]
-fn there_are_seven_copies_with_members_that_may_vote() {
-    let mut world = alone();
-    let gets_copy = |world: &mut World, name: &str| {
-        invite(world, name, JoinTokenSpec::default()).unwrap();
+fn seven_eligible_members_get_replicas() {
+    let mut world = one_member();
+    let gets_replica = |world: &mut World, name: &str| {
+        issue_token(world, name, JoinTokenSpec::default()).unwrap();
         join_as(world, name, &Joining { remote: true, ..joining(name) }).unwrap();
         world.get::<Member>(name).spec.replica
     };
     for name in ["n2", "n3", "n4", "n5", "n6", "n7"] {
-        assert!(gets_copy(&mut world, name), "{name}");
+        assert!(gets_replica(&mut world, name), "{name}");
     }
-    assert!(!gets_copy(&mut world, "n8"));
+    assert!(!gets_replica(&mut world, "n8"));
     let demoted = world.get::<Member>("n7");
-    world.ask(|request| member::demote(request, &demoted)).unwrap();
+    world.submit(|request| member::demote(request, &demoted)).unwrap();
     assert!(world.get::<Member>("n7").spec.replica);
-    assert!(gets_copy(&mut world, "n9"), "a lost voter is to be replaced");
+    assert!(gets_replica(&mut world, "n9"), "a lost voter is to be replaced");
 }
 
-/// Who gets a copy of the state now.
-fn recruits(world: &mut World) -> Vec<String> {
-    let mut lacking = world.list::<Member>();
+/// Adds all due learners and returns their names.
+fn add_learners(world: &mut World) -> Vec<String> {
+    let mut members = world.list::<Member>();
     loop {
-        let txn = member::add_learner(&world.at(), world.now, &world.list()).unwrap();
+        let txn = member::add_learner(&world.snapshot(), world.now, &world.list()).unwrap();
         if txn.is_empty() {
-            lacking.retain(|it| !it.spec.replica && world.get::<Member>(it.name()).spec.replica);
-            return lacking.iter().map(|it| it.name().to_owned()).collect();
+            members.retain(|it| !it.spec.replica && world.get::<Member>(it.name()).spec.replica);
+            return members.iter().map(|it| it.name().to_owned()).collect();
         }
         world.commit(&txn).unwrap();
     }
 }
 
-/// `n1` to `n7` with a copy; `n8` and `n9` without, and so `n0`, which is a worker by its role and came before them.
-fn ten() -> World {
-    let mut world = alone();
+/// `n1` to `n7` have replicas and `n8` and `n9` do not. `n0` has the worker role and joined before
+/// those two.
+fn ten_members() -> World {
+    let mut world = one_member();
     for name in ["n2", "n3", "n4", "n5", "n6", "n7", "n0", "n8", "n9"] {
         let role = if name == "n0" { MemberRole::Worker } else { MemberRole::Auto };
-        invite(&mut world, name, JoinTokenSpec { role, ..JoinTokenSpec::default() }).unwrap();
+        issue_token(&mut world, name, JoinTokenSpec { role, ..JoinTokenSpec::default() }).unwrap();
         join_as(&mut world, name, &Joining { remote: true, ..joining(name) }).unwrap();
         world.add_node(name, 8, Bytes::gib(64));
     }
-    assert!(recruits(&mut world).is_empty());
+    assert!(add_learners(&mut world).is_empty());
     world
 }
 
 #[test]
-fn a_member_that_answers_takes_the_place_of_a_removed_voter() {
-    let mut world = ten();
-    call(&mut world, "n2", NodeState::Lost);
-    call(&mut world, "n8", NodeState::Lost);
-    assert!(recruits(&mut world).is_empty(), "it may come back");
+fn responsive_member_replaces_a_removed_voter() {
+    let mut world = ten_members();
+    set_health(&mut world, "n2", NodeState::Lost);
+    set_health(&mut world, "n8", NodeState::Lost);
+    assert!(add_learners(&mut world).is_empty(), "it may come back");
     world.delete::<Member>("n2", false).unwrap();
-    assert_eq!(recruits(&mut world), ["n9"]);
+    assert_eq!(add_learners(&mut world), ["n9"]);
 }
 
 #[test]
-fn a_zone_without_a_vote_gets_a_copy_and_a_worker_only_when_promoted() {
-    let mut world = ten();
-    let holders = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"].map(|node| (node, "x"));
-    for (node, zone) in [("n9", "y"), ("n0", "z")].into_iter().chain(holders) {
-        assert!(recruits(&mut world).is_empty(), "the zone of {node} is not told yet");
+fn zone_without_voter_gets_a_learner_and_a_worker_only_when_promoted() {
+    let mut world = ten_members();
+    let replicas = ["n1", "n2", "n3", "n4", "n5", "n6", "n7"].map(|node| (node, "x"));
+    for (node, zone) in [("n9", "y"), ("n0", "z")].into_iter().chain(replicas) {
+        assert!(add_learners(&mut world).is_empty(), "the zone of {node} is not set yet");
         world.set::<Node>(node, &json!({"zone": zone})).unwrap();
     }
-    assert_eq!(recruits(&mut world), ["n9"]);
-    call(&mut world, "n0", NodeState::Lost);
+    assert_eq!(add_learners(&mut world), ["n9"]);
+    set_health(&mut world, "n0", NodeState::Lost);
     let worker = world.get::<Member>("n0");
-    world.ask(|request| member::promote(request, &worker)).unwrap();
-    assert_eq!(recruits(&mut world), ["n0"]);
+    world.submit(|request| member::promote(request, &worker)).unwrap();
+    assert_eq!(add_learners(&mut world), ["n0"]);
 }
 
 #[test]
-fn of_two_that_join_at_once_each_gets_its_own_number() {
-    let mut world = alone();
+fn concurrent_joins_get_distinct_numbers() {
+    let mut world = one_member();
     for secret in ["aa", "bb"] {
-        invite(&mut world, secret, JoinTokenSpec::default()).unwrap();
+        issue_token(&mut world, secret, JoinTokenSpec::default()).unwrap();
     }
     let admit = |world: &mut World, secret: &str, name: &str| {
         let joining = joining(name);
@@ -284,23 +288,23 @@ fn of_two_that_join_at_once_each_gets_its_own_number() {
 }
 
 #[test]
-fn a_number_is_never_given_again() {
-    let mut world = three();
+fn member_numbers_are_never_reused() {
+    let mut world = three_members();
     remove(&mut world, "n3", false).unwrap();
-    invite(&mut world, "cc", JoinTokenSpec::default()).unwrap();
+    issue_token(&mut world, "cc", JoinTokenSpec::default()).unwrap();
     assert_eq!(join(&mut world, "cc", "n3").unwrap().0, 4);
 }
 
 #[test]
-fn who_cannot_join_is_told_why() {
-    let mut world = three();
-    invite(&mut world, "cc", JoinTokenSpec::default()).unwrap();
+fn rejected_join_explains_why() {
+    let mut world = three_members();
+    issue_token(&mut world, "cc", JoinTokenSpec::default()).unwrap();
     let mut refused = |secret: &str, change: &dyn Fn(&mut Joining)| {
         let mut joining = joining("n4");
         change(&mut joining);
-        says(join_as(&mut world, secret, &joining))
+        error_text(join_as(&mut world, secret, &joining))
     };
-    let told = [
+    let result = [
         refused("dd", &|_| ()),
         refused("cc", &|it| it.name = Name::new("n2").unwrap()),
         refused("cc", &|it| it.address = "10.0.0.2:7601".into()),
@@ -313,23 +317,23 @@ fn who_cannot_join_is_told_why() {
         conflict address: "10.0.0.2:7601" is the address of member "n2"
         invalid address: "10.0.0.4" is not a valid node address: the port is missing; write HOST:PORT, such as 10.0.0.1:7601 or [2001:db8::1]:7601
         invalid key: the public key's SHA-256 is 64 hex digits"#]]
-    .assert_eq(&("\n".to_owned() + &told.join("\n"))[1..]);
+    .assert_eq(&("\n".to_owned() + &result.join("\n"))[1..]);
     assert_eq!(join(&mut world, "cc", "n4").unwrap().0, 4, "a refusal uses nothing up");
 }
 
 #[test]
-fn a_join_token_lives_as_long_as_it_was_told_to() {
-    let mut world = alone();
-    invite(&mut world, "aa", JoinTokenSpec::default()).unwrap();
+fn join_token_expires_as_requested() {
+    let mut world = one_member();
+    issue_token(&mut world, "aa", JoinTokenSpec::default()).unwrap();
     let hour = world.now.plus(Seconds(3600));
     assert_eq!(world.get::<JoinToken>("join-aa").spec.expires, Some(hour));
     join(&mut world, "aa", "n2").unwrap();
-    world.pass(3599);
-    world.settle();
-    assert!(join(&mut world, "aa", "n2").is_ok(), "a used one may be asked again");
-    world.pass(1);
+    world.advance_clock(3599);
+    world.run_planners();
+    assert!(join(&mut world, "aa", "n2").is_ok(), "a used token allows retries");
+    world.advance_clock(1);
     assert!(join(&mut world, "aa", "n2").is_err());
-    world.settle();
+    world.run_planners();
     assert!(world.find::<JoinToken>("join-aa").is_none());
     let now = world.now;
     let lasting = |seconds: i64| JoinTokenSpec {
@@ -340,43 +344,43 @@ fn a_join_token_lives_as_long_as_it_was_told_to() {
         expect![[
             r#"invalid spec.expires: a join token is valid for between a minute and seven days"#
         ]]
-        .assert_eq(&says(invite(&mut world, "bb", lasting(seconds))));
+        .assert_eq(&error_text(issue_token(&mut world, "bb", lasting(seconds))));
     }
-    invite(&mut world, "bb", lasting(60)).unwrap();
-    invite(&mut world, "cc", lasting(7 * 86_400)).unwrap();
+    issue_token(&mut world, "bb", lasting(60)).unwrap();
+    issue_token(&mut world, "cc", lasting(7 * 86_400)).unwrap();
 }
 
 #[test]
-fn roles_change_as_long_as_somebody_may_vote() {
-    let mut world = three();
-    let deed = |world: &mut World, name: &str, promote: bool| {
+fn last_voter_cannot_be_demoted_or_removed() {
+    let mut world = three_members();
+    let set_role = |world: &mut World, name: &str, promote: bool| {
         let member = world.get::<Member>(name);
         let verb = if promote { member::promote } else { member::demote };
-        world.ask(|request| verb(request, &member)).map(drop)
+        world.submit(|request| verb(request, &member)).map(drop)
     };
-    deed(&mut world, "n1", true).unwrap();
+    set_role(&mut world, "n1", true).unwrap();
     for worker in ["n2", "n3"] {
-        deed(&mut world, worker, false).unwrap();
+        set_role(&mut world, worker, false).unwrap();
     }
-    let last = deed(&mut world, "n1", false);
-    expect![[r#"conflict spec.role: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote`"#]].assert_eq(&says(last));
+    let last = set_role(&mut world, "n1", false);
+    expect![[r#"conflict spec.role: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote`"#]].assert_eq(&error_text(last));
     expect![[r#"conflict name: "n1" is the only member that can vote; join another node, or promote a worker with `novacron cluster promote`"#]]
-        .assert_eq(&says(remove(&mut world, "n1", true)));
-    deed(&mut world, "n2", true).unwrap();
-    deed(&mut world, "n1", false).unwrap();
+        .assert_eq(&error_text(remove(&mut world, "n1", true)));
+    set_role(&mut world, "n2", true).unwrap();
+    set_role(&mut world, "n1", false).unwrap();
 
     for (field, value) in [("number", json!(9)), ("address", json!("n9:7601"))] {
         let refused = world.set::<Member>("n3", &json!({field: value}));
         assert_eq!(refused.unwrap_err().field, Some(format!("spec.{field}")));
     }
     world.set::<Member>("n3", &json!({"role": "witness"})).unwrap();
-    let by_hand = world.create::<Member>("n9", json!({"number": 9}));
-    expect![[r#"unsupported members cannot be created directly; run `novacron cluster token create`, then `novacron server --join`"#]].assert_eq(&says(by_hand));
+    let direct = world.create::<Member>("n9", json!({"number": 9}));
+    expect![[r#"unsupported members cannot be created directly; run `novacron cluster token create`, then `novacron server --join`"#]].assert_eq(&error_text(direct));
 }
 
 #[test]
-fn two_that_go_at_once_do_not_leave_nobody() {
-    let mut world = three();
+fn concurrent_demotions_leave_a_voter() {
+    let mut world = three_members();
     remove(&mut world, "n3", false).unwrap();
     let (one, two) = (world.get::<Member>("n1"), world.get::<Member>("n2"));
     let first = world.admit(|request| member::demote(request, &one)).unwrap();
@@ -386,8 +390,8 @@ fn two_that_go_at_once_do_not_leave_nobody() {
 }
 
 #[test]
-fn a_witness_is_given_nothing_to_run() {
-    let mut world = three();
+fn witness_runs_no_vms() {
+    let mut world = three_members();
     for witness in ["n1", "n3"] {
         world.set::<Member>(witness, &json!({"role": "witness"})).unwrap();
     }
@@ -397,77 +401,77 @@ fn a_witness_is_given_nothing_to_run() {
         world.run();
     }
     let nodes = world.list::<Node>();
-    let held = |name: &str| {
+    let vm_count = |name: &str| {
         let node = nodes.iter().find(|node| node.name() == name).unwrap();
-        novacron_control::compute::capacity::allocated(&world.at(), node.name()).vms
+        novacron_control::compute::capacity::allocated(&world.snapshot(), node.name()).vms
     };
-    assert_eq!(["n1", "n2", "n3"].map(held), [0, 3, 0]);
+    assert_eq!(["n1", "n2", "n3"].map(vm_count), [0, 3, 0]);
     expect![[r#"conflict node "n2" runs 3 VMs; move or delete them first"#]]
-        .assert_eq(&says(world.set::<Member>("n2", &json!({"role": "witness"}))));
+        .assert_eq(&error_text(world.set::<Member>("n2", &json!({"role": "witness"}))));
 }
 
 #[test]
-fn a_node_that_holds_something_stays() {
-    let mut world = three();
+fn node_with_objects_cannot_be_removed() {
+    let mut world = three_members();
     world
         .create::<Vm>("web", json!({"nics": [], "disks": [{"name": "root", "size": 1 << 20}]}))
         .unwrap();
     world.run();
-    let home = world.get::<Vm>("web").status.placement.unwrap().node.unwrap();
-    let home = home.as_str();
+    let node = world.get::<Vm>("web").status.placement.unwrap().node.unwrap();
+    let node = node.as_str();
     expect![[r#"conflict node "n1" runs 1 VM; move or delete them first"#]]
-        .assert_eq(&says(remove(&mut world, home, false)));
+        .assert_eq(&error_text(remove(&mut world, node, false)));
     world.delete::<Vm>("web", true).unwrap();
     world.run();
     world.image("debian", Some(1));
-    let home = world.get::<Image>("debian").status.location.unwrap().node;
-    let refused = says(remove(&mut world, home.as_str(), false));
+    let node = world.get::<Image>("debian").status.location.unwrap().node;
+    let refused = error_text(remove(&mut world, node.as_str(), false));
     assert!(refused.contains("holds image \"debian\"; move or delete it first"), "{refused}");
     let direct = world.delete::<Node>("n2", true);
     expect![[
         r#"unsupported node "n2" can be deleted only by removing its cluster member; `novacron cluster remove n2`"#
     ]]
-    .assert_eq(&says(direct));
+    .assert_eq(&error_text(direct));
 }
 
 #[test]
-fn what_lay_on_a_lost_node_can_be_deleted_without_it() {
-    let mut world = three();
+fn objects_of_a_removed_node_can_be_deleted() {
+    let mut world = three_members();
     world
         .create::<Vm>("web", json!({"nics": [], "disks": [{"name": "root", "size": 1 << 20}]}))
         .unwrap();
     world.create::<Volume>("data", json!({"size": 1 << 20})).unwrap();
     world.run();
-    let home = world.get::<Vm>("web").status.placement.unwrap().node.unwrap();
-    let beside = world.get::<Volume>("data").status.location.unwrap().node;
-    remove(&mut world, home.as_str(), true).unwrap();
-    if beside != home {
-        remove(&mut world, beside.as_str(), true).unwrap();
+    let node = world.get::<Vm>("web").status.placement.unwrap().node.unwrap();
+    let volume_node = world.get::<Volume>("data").status.location.unwrap().node;
+    remove(&mut world, node.as_str(), true).unwrap();
+    if volume_node != node {
+        remove(&mut world, volume_node.as_str(), true).unwrap();
     }
-    assert!(world.find::<Member>(home.as_str()).is_none());
-    assert!(world.find::<Node>(home.as_str()).is_none());
-    invite(&mut world, "cc", JoinTokenSpec::default()).unwrap();
-    let back = says(join(&mut world, "cc", home.as_str()));
+    assert!(world.find::<Member>(node.as_str()).is_none());
+    assert!(world.find::<Node>(node.as_str()).is_none());
+    issue_token(&mut world, "cc", JoinTokenSpec::default()).unwrap();
+    let back = error_text(join(&mut world, "cc", node.as_str()));
     assert!(back.contains("held VM \"web\""), "{back}");
     world.delete::<Vm>("web", true).unwrap();
     world.delete::<Volume>("data", true).unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!((world.list::<Vm>().len(), world.list::<Volume>().len()), (0, 0));
     assert!(world.counters().iter().all(|(name, _)| name.starts_with("tasks/")));
-    join(&mut world, "cc", home.as_str()).unwrap();
+    join(&mut world, "cc", node.as_str()).unwrap();
 }
 
 #[test]
-fn after_a_recovery_the_others_are_awaited_and_what_they_have_decided_since_is_older() {
-    let mut world = three();
+fn recovery_awaits_other_members_and_supersedes_their_epochs() {
+    let mut world = three_members();
     world.create::<Vm>("web", json!({"nics": []})).unwrap();
     world.run();
     let before = world.get::<Vm>("web").status.placement.unwrap();
-    let txn = member::recover(&world.at(), world.now, "n2").unwrap();
+    let txn = member::recover(&world.snapshot(), world.now, "n2").unwrap();
     world.commit(&txn).unwrap();
     let after = world.get::<Vm>("web").status.placement.unwrap();
     assert_eq!(after.node, before.node);
-    assert!(after.is_of(before.epoch), "its guest goes on");
+    assert!(after.is_of(before.epoch), "its guest keeps running");
     for moved in 1..100 {
         let epoch = before.epoch + moved;
         assert!(epoch < after.epoch && !after.is_of(epoch), "one that moved since does not");
@@ -481,16 +485,16 @@ fn after_a_recovery_the_others_are_awaited_and_what_they_have_decided_since_is_o
     };
     assert_eq!(awaited(&world), ["n1", "n3"]);
     world.create::<Vm>("late", json!({"nics": []})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     let placement = world.get::<Vm>("late").status.placement.unwrap();
-    assert_eq!(placement.node.unwrap().as_str(), "n2", "whom nobody waits for");
+    assert_eq!(placement.node.unwrap().as_str(), "n2", "the only node that is not awaited");
     remove(&mut world, "n1", true).unwrap();
     assert_eq!(awaited(&world), ["n3"], "an operator knows that it is dead");
 }
 
-fn tell(world: &mut World, names: &[&str], knows: u32) -> Result<()> {
+fn report_versions(world: &mut World, names: &[&str], supported: u32) -> Result<()> {
     for name in names {
-        let txn = version::report_version(&world.at(), &Name::new(*name)?, knows)?;
+        let txn = version::report_version(&world.snapshot(), &Name::new(*name)?, supported)?;
         world.commit(&txn).unwrap();
     }
     Ok(())
@@ -501,39 +505,45 @@ fn activation(world: &mut World) -> Result<Admitted> {
 }
 
 #[test]
-fn a_version_is_activated_once_every_member_knows_it_and_older_ones_stay_out() {
-    let mut world = three();
+fn version_activates_once_all_members_support_it() {
+    let mut world = three_members();
     assert!(activation(&mut world).unwrap().txn.is_empty(), "a cluster begins with the newest");
-    tell(&mut world, &["n1"], KNOWN + 1).unwrap();
-    assert!(says(activation(&mut world)).contains(r#"waits for node "n2" and 1 more"#));
-    tell(&mut world, &["n2", "n3"], KNOWN + 1).unwrap();
+    report_versions(&mut world, &["n1"], KNOWN + 1).unwrap();
+    assert!(error_text(activation(&mut world)).contains(r#"waits for node "n2" and 1 more"#));
+    report_versions(&mut world, &["n2", "n3"], KNOWN + 1).unwrap();
     let txn = activation(&mut world).unwrap().txn;
     world.commit(&txn).unwrap();
-    assert_eq!(version::of(&world.at(), &world.list()).active, KNOWN + 1);
-    assert!(says(tell(&mut world, &["n2"], KNOWN)).contains(r#"node "n2" supports only"#));
+    assert_eq!(version::of(&world.snapshot(), &world.list()).active, KNOWN + 1);
+    assert!(
+        error_text(report_versions(&mut world, &["n2"], KNOWN))
+            .contains(r#"node "n2" supports only"#)
+    );
 }
 
 #[test]
-fn no_member_falls_behind_in_the_moment_of_an_activation() {
-    let mut world = three();
-    tell(&mut world, &["n1", "n2", "n3"], KNOWN + 1).unwrap();
+fn activation_conflicts_with_a_downgrade_or_join() {
+    let mut world = three_members();
+    report_versions(&mut world, &["n1", "n2", "n3"], KNOWN + 1).unwrap();
     let up = activation(&mut world).unwrap().txn;
-    let back = version::report_version(&world.at(), &Name::new("n3").unwrap(), KNOWN).unwrap();
+    let back =
+        version::report_version(&world.snapshot(), &Name::new("n3").unwrap(), KNOWN).unwrap();
     for [first, second] in [[&up, &back], [&back, &up]] {
-        assert!(world.at().after(first).unwrap().after(second).is_err());
+        assert!(world.snapshot().after(first).unwrap().after(second).is_err());
     }
-    invite(&mut world, "cc", JoinTokenSpec::default()).unwrap();
+    issue_token(&mut world, "cc", JoinTokenSpec::default()).unwrap();
     join(&mut world, "cc", "n4").unwrap();
-    assert!(world.commit(&up).is_err(), "nobody has asked the new one");
+    assert!(world.commit(&up).is_err(), "the new member has not reported");
 }
 
 #[test]
-fn who_joined_after_a_backup_counts_as_removed_where_that_is_restored() {
+fn member_that_joined_after_a_backup_counts_as_removed_after_restore() {
     let (mut world, name) = (World::single(), Name::new("a").unwrap());
-    // The first time it is the founder, the second time a backup of that.
+    // The first pass founds the cluster; the second restores a backup of it.
     for is_restored in [false, true] {
         let uid = world.fresh_uid();
-        world.commit(&member::start_over(&world.at(), world.now, uid, &name, 1).unwrap()).unwrap();
-        assert_eq!(member::was_given(&world.at(), 2), is_restored);
+        world
+            .commit(&member::start_over(&world.snapshot(), world.now, uid, &name, 1).unwrap())
+            .unwrap();
+        assert_eq!(member::was_assigned(&world.snapshot(), 2), is_restored);
     }
 }

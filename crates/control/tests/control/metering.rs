@@ -1,4 +1,4 @@
-//! Meters: what counts, and that no hour does twice.
+//! Usage metering: what is counted, and that no hour is counted twice.
 
 use novacron_control::tenancy::metering;
 use novacron_model::tenancy::usage::{MeterEntry, STREAM};
@@ -14,62 +14,62 @@ fn busy() -> World {
     world.create::<Vm>("web", vm).unwrap();
     world.create::<Volume>("data", json!({"size": 10_u64 << 30})).unwrap();
     world.run();
-    assert_eq!(look(&mut world, 0), 1);
+    assert_eq!(sample(&mut world, 0), 1);
     world
 }
 
-/// The leader looks after so many minutes; says how many commits that took.
-fn look(world: &mut World, minutes: i64) -> usize {
-    world.pass(minutes * 60);
-    let txns = metering::plan(&world.at(), world.now).unwrap();
+/// Advances the clock and samples usage. Returns the number of commits.
+fn sample(world: &mut World, minutes: i64) -> usize {
+    world.advance_clock(minutes * 60);
+    let txns = metering::plan(&world.snapshot(), world.now).unwrap();
     for txn in &txns {
         world.commit(txn).unwrap();
-        assert!(world.commit(txn).is_err(), "as by a leader who is none any more");
+        assert!(world.commit(txn).is_err(), "a deposed leader's duplicate is rejected");
     }
     txns.len()
 }
 
-/// vCPUs, memory and storage of each hour that was told.
+/// vCPUs, memory and storage of each hour in the usage stream.
 fn hours(world: &World) -> Vec<[f64; 3]> {
-    let at = world.at();
-    let told = at
+    let state = world.snapshot();
+    let entries = state
         .stream(STREAM, 0)
         .map(|it| serde_json::from_str::<MeterEntry>(it.value.get()).unwrap().used);
-    told.map(|used| [used.vcpu_hours, used.memory_gib_hours, used.storage_gib_hours]).collect()
+    entries.map(|used| [used.vcpu_hours, used.memory_gib_hours, used.storage_gib_hours]).collect()
 }
 
 #[test]
-fn guests_count_as_they_run_and_volumes_as_long_as_they_are_there() {
+fn running_guests_and_existing_volumes_are_metered() {
     let mut world = busy();
     world.set::<Vm>("web", &json!({"cpus": 1})).unwrap();
     world.run();
-    assert_eq!(look(&mut world, 30), 0, "the guest has what it had");
+    assert_eq!(sample(&mut world, 30), 0, "the running guest is unchanged");
     world.set::<Vm>("web", &json!({"run": "stopped"})).unwrap();
     world.run();
-    look(&mut world, 60);
+    sample(&mut world, 60);
     world.delete::<Volume>("data", true).unwrap();
     world.run();
-    look(&mut world, 15);
-    look(&mut world, 15);
+    sample(&mut world, 15);
+    sample(&mut world, 15);
     assert_eq!(hours(&world), [[2.0, 4.0, 10.0], [1.0, 2.0, 7.5]]);
-    assert_eq!(look(&mut world, 600), 0);
+    assert_eq!(sample(&mut world, 600), 0);
 }
 
 #[test]
 fn hours_without_a_leader_count_storage_alone() {
     let mut world = busy();
-    look(&mut world, 180);
-    look(&mut world, 60);
+    sample(&mut world, 180);
+    sample(&mut world, 60);
     let (all, storage) = ([2.0, 4.0, 10.0], [0.0, 0.0, 10.0]);
     assert_eq!(hours(&world), [all, storage, storage, all]);
 }
 
 #[test]
-fn a_wrong_clock_counts_nothing_twice_and_no_years() {
+fn clock_jumps_add_no_usage() {
     let mut world = busy();
     let year = 365 * 24 * 60;
     for minutes in [60, -30, 30, year, -year, 60] {
-        look(&mut world, minutes);
+        sample(&mut world, minutes);
     }
     assert_eq!(hours(&world), [[2.0, 4.0, 10.0]; 2]);
 }

@@ -1,4 +1,4 @@
-//! Networks on bridges: what is refused, and where VMs on them go.
+//! Bridge networks: validation and placement.
 
 use expect_test::{Expect, expect};
 use novacron_model::network::NetworkNode;
@@ -13,16 +13,16 @@ fn refused<T>(result: Result<T, Error>, expect: &Expect) {
     expect.assert_eq(&format!("{field}: {}; {hint}", error.message));
 }
 
-/// A node says whether it has a network.
-fn say(world: &mut World, network: &str, node: &str, ready: bool) {
+/// Reports whether a node has a network.
+fn report_network(world: &mut World, network: &str, node: &str, ready: bool) {
     let reason = (!ready).then(|| format!("bridge \"br0\" does not exist on node \"{node}\""));
-    let said = NetworkNode { node: Name::new(node).unwrap(), ready, reason };
-    let family = world.key::<Network>(network);
-    world.report(&family, &format!("nodes/{node}"), &said);
+    let report = NetworkNode { node: Name::new(node).unwrap(), ready, reason };
+    let network_key = world.key::<Network>(network);
+    world.report(&network_key, &format!("nodes/{node}"), &report);
 }
 
 #[test]
-fn kind_and_bridge_go_together_and_stay() {
+fn kind_and_bridge_must_match_and_are_immutable() {
     let mut world = World::single();
     refused(
         world.create::<Network>("lan", json!({"kind": "bridge"})),
@@ -62,7 +62,7 @@ fn a_bridge_forwards_no_ports() {
 }
 
 #[test]
-fn a_vm_goes_where_its_bridge_is_and_anywhere_if_it_is_nowhere() {
+fn vm_is_placed_where_its_bridge_exists_or_anywhere_if_none_does() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 16)]);
     world.create::<Network>("lan", json!({"kind": "bridge", "bridge": "br0"})).unwrap();
     let spec = || json!({"nics": [{"network": "lan"}]});
@@ -70,13 +70,13 @@ fn a_vm_goes_where_its_bridge_is_and_anywhere_if_it_is_nowhere() {
         let placement = world.get::<Vm>(vm).status.placement.unwrap();
         placement.node.map(|node| node.to_string())
     };
-    say(&mut world, "lan", "n1", false);
-    say(&mut world, "lan", "n2", true);
+    report_network(&mut world, "lan", "n1", false);
+    report_network(&mut world, "lan", "n2", true);
     world.create::<Vm>("there", spec()).unwrap();
     world.run();
     assert_eq!(node(&world, "there").as_deref(), Some("n2"));
-    say(&mut world, "lan", "n2", false);
+    report_network(&mut world, "lan", "n2", false);
     world.create::<Vm>("nowhere", spec()).unwrap();
     world.run();
-    assert_eq!(node(&world, "nowhere").as_deref(), Some("n1"), "the roomiest, which will say why");
+    assert_eq!(node(&world, "nowhere").as_deref(), Some("n1"), "the emptiest node is used");
 }

@@ -1,4 +1,4 @@
-//! Which NUMA cells and which CPUs VMs get, and why some get none.
+//! NUMA cell allocation and CPU pinning.
 
 use expect_test::{Expect, expect};
 use novacron_control::compute::scheduler::explain;
@@ -7,34 +7,34 @@ use novacron_model::{Bytes, Node, Vm};
 use novacron_store::{Txn, object};
 use serde_json::{Value, json};
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
-/// Nodes with two cells of four CPUs and 8 GiB each, none of which the host keeps.
+/// Nodes with two cells of four CPUs and 8 GiB each, and no memory reserved for the host.
 fn world(nodes: &[&str]) -> World {
     let mut world = World::new(&[]);
     for node in nodes {
         world.add_node(node, 8, Bytes::gib(16));
-        world.split(node, 2);
+        world.set_numa_cells(node, 2);
         world.set::<Node>(node, &json!({"memory_reserved": 0})).unwrap();
     }
     world
 }
 
 fn create(world: &mut World, name: &str, gib: u64, spec: &Value) {
-    let mut whole = json!({"memory": Bytes::gib(gib), "nics": []});
-    whole.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
-    world.create::<Vm>(name, whole).unwrap();
+    let mut full_spec = json!({"memory": Bytes::gib(gib), "nics": []});
+    full_spec.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+    world.create::<Vm>(name, full_spec).unwrap();
     world.run();
 }
 
-/// What each VM has of which cell, or why it has none.
+/// Checks each VM's cell allocations, or the reason why it is pending.
 fn check(world: &World, expect: &Expect) {
     let line = |vm: &novacron_model::Object<Vm>| {
         let placement = vm.status.placement.clone().unwrap_or_default();
         let share = |share: &novacron_model::compute::vm::CellShare| {
-            let (gib, own) = (share.memory.0 >> 30, share.pinned.to_string());
-            let own = if own.is_empty() { own } else { format!(" on {own}") };
-            format!("{}: {} CPUs{own}, {gib} GiB", share.cell, share.cpus)
+            let (gib, pinned) = (share.memory.0 >> 30, share.pinned.to_string());
+            let pinned = if pinned.is_empty() { pinned } else { format!(" on {pinned}") };
+            format!("{}: {} CPUs{pinned}, {gib} GiB", share.cell, share.cpus)
         };
         let shares: Vec<String> = placement.cells.iter().map(share).collect();
         let node = placement.node.map_or("-".to_owned(), |node| node.to_string());
@@ -46,7 +46,7 @@ fn check(world: &World, expect: &Expect) {
 }
 
 #[test]
-fn a_strict_vm_lies_in_one_cell_or_waits() {
+fn strict_vm_fits_in_one_cell_or_stays_pending() {
     let mut world = world(&["n1"]);
     for name in ["a", "b", "c"] {
         create(&mut world, name, 5, &json!({"numa": "strict"}));
@@ -58,7 +58,7 @@ fn a_strict_vm_lies_in_one_cell_or_waits() {
             b n1 1: 2 CPUs, 5 GiB
             c - no node fits: n1: no NUMA cell has 5 GiB left"#]],
     );
-    // What asks for less is content with what is left.
+    // A VM without a strict policy uses the remaining capacity.
     create(&mut world, "d", 5, &json!({}));
     world.delete::<Vm>("a", true).unwrap();
     world.run();
@@ -72,7 +72,7 @@ fn a_strict_vm_lies_in_one_cell_or_waits() {
 }
 
 #[test]
-fn what_is_larger_than_a_cell_is_split_and_interleaving_uses_all() {
+fn large_vm_is_split_and_interleave_uses_all_cells() {
     let mut world = world(&["n1"]);
     create(&mut world, "large", 10, &json!({"numa": "strict", "cpus": 3}));
     create(&mut world, "wide", 2, &json!({"numa": "interleave"}));
@@ -87,7 +87,7 @@ fn what_is_larger_than_a_cell_is_split_and_interleaving_uses_all() {
 }
 
 #[test]
-fn a_pinned_cpu_belongs_to_one_vm_and_counts_all_that_it_could_have_carried() {
+fn pinned_cpu_is_exclusive_and_costs_its_overcommitted_capacity() {
     let mut world = world(&["n1"]);
     create(&mut world, "a", 1, &json!({"pinned": true, "cpus": 3}));
     create(&mut world, "b", 1, &json!({"pinned": true, "cpus": 3}));
@@ -109,19 +109,19 @@ fn a_pinned_cpu_belongs_to_one_vm_and_counts_all_that_it_could_have_carried() {
         cell_cpu/n1/1 = 12000
         cpu/n1 = 28000"#]]
     .assert_eq(&counters().join("\n"));
-    // With another overcommit a pinned CPU is worth more or less.
+    // The cost of a pinned CPU follows the overcommit factor.
     for factor in [1, 8] {
         world.set::<Node>("n1", &json!({"cpu_overcommit": factor})).unwrap();
-        world.run_driven();
-        let held = world.get::<Vm>("a").status.placement.unwrap().cpu.0;
-        assert_eq!(held, 3000 * factor);
+        world.run_event_driven();
+        let allocated = world.get::<Vm>("a").status.placement.unwrap().cpu.0;
+        assert_eq!(allocated, 3000 * factor);
     }
     let too_many = world.create::<Vm>("d", json!({"pinned": true, "cpus": 8}));
-    expect![[r#"invalid spec.pinned: 8 CPUs of its own are more than a VM can have on any node ("n1": 7); ask for fewer, or share CPUs with other VMs"#]].assert_eq(&says(too_many));
+    expect![[r#"invalid spec.pinned: 8 pinned CPUs are more than any node can provide ("n1": 7); request fewer, or share CPUs with other VMs"#]].assert_eq(&error_text(too_many));
 }
 
 #[test]
-fn decisions_on_the_same_state_do_not_oversell_a_cell() {
+fn concurrent_placements_do_not_oversubscribe_a_cell() {
     let mut world = world(&["n1"]);
     for n in 0..4 {
         let spec = json!({"memory": Bytes::gib(5), "nics": [], "numa": "strict", "pinned": n > 1});
@@ -136,7 +136,7 @@ fn decisions_on_the_same_state_do_not_oversell_a_cell() {
 }
 
 #[test]
-fn a_vm_grows_in_its_cell_and_changes_it_only_while_it_is_stopped() {
+fn running_vm_grows_only_within_its_cell() {
     let mut world = world(&["n1"]);
     create(&mut world, "a", 4, &json!({"numa": "strict", "run": "running"}));
     create(&mut world, "b", 3, &json!({"numa": "strict"}));
@@ -151,7 +151,7 @@ fn a_vm_grows_in_its_cell_and_changes_it_only_while_it_is_stopped() {
     );
     let changes =
         [json!({"memory": Bytes::gib(9)}), json!({"numa": "interleave"}), json!({"pinned": true})];
-    let refused = changes.map(|change| says(world.set::<Vm>("a", &change)));
+    let refused = changes.map(|change| error_text(world.set::<Vm>("a", &change)));
     expect![[r#"
         exhausted spec.memory: the VM does not fit on node "n1": no NUMA cell has 9 GiB left; a running VM can grow only within its NUMA cells; stop it first
         conflict spec.numa: spec.numa cannot change while VM "a" runs; stop the VM first
@@ -171,12 +171,12 @@ fn a_vm_grows_in_its_cell_and_changes_it_only_while_it_is_stopped() {
 }
 
 #[test]
-fn vms_that_were_placed_before_a_node_told_of_its_cells_get_theirs() {
+fn existing_vms_get_cells_once_the_node_reports_them() {
     let mut world = World::new(&[("n1", 8, 17)]);
     create(&mut world, "a", 6, &json!({}));
     create(&mut world, "b", 6, &json!({"run": "running"}));
-    world.split("n1", 2);
-    world.run_driven();
+    world.set_numa_cells("n1", 2);
+    world.run_event_driven();
     check(
         &world,
         &expect![[r#"
@@ -186,7 +186,7 @@ fn vms_that_were_placed_before_a_node_told_of_its_cells_get_theirs() {
 }
 
 #[test]
-fn cells_are_left_with_the_node() {
+fn failover_releases_the_old_cells() {
     let mut world = world(&["n1", "n2"]);
     let spec = json!({"numa": "strict", "pinned": true, "ha": "restart", "run": "running"});
     create(&mut world, "a", 4, &spec);
@@ -194,24 +194,24 @@ fn cells_are_left_with_the_node() {
     runtime.leased = true;
     world.report(&world.key::<Vm>("a"), "runtime", &runtime);
     let health = Health { state: NodeState::Lost, since: world.now, losses: 1 };
-    let (mut txn, family) = (Txn::new(), world.key::<Node>("n1"));
+    let (mut txn, object_key) = (Txn::new(), world.key::<Node>("n1"));
     let rows = vec![("lost".to_owned(), "open".to_owned())];
-    object::put_section(&mut txn, &world.at(), &family, "health", &health, rows).unwrap();
+    object::put_section(&mut txn, &world.snapshot(), &object_key, "health", &health, rows).unwrap();
     world.commit(&txn).unwrap();
-    world.drive();
+    world.run_control_loop();
     check(&world, &expect!["a n2 0: 2 CPUs on 1-2, 4 GiB"]);
     let of_n1 = world.counters().into_iter().filter(|(name, _)| name.contains("/n1"));
     assert_eq!(of_n1.collect::<Vec<_>>(), []);
 }
 
 #[test]
-fn a_node_where_a_vm_lies_together_suits_it_better() {
+fn node_where_the_vm_fits_in_one_cell_scores_higher() {
     let mut world = world(&["n1", "n2"]);
     for name in ["a", "b", "c"] {
         create(&mut world, name, 5, &json!({"numa": "strict"}));
     }
     create(&mut world, "d", 4, &json!({}));
-    let explanation = explain(&world.at(), &world.get::<Vm>("d")).unwrap();
+    let explanation = explain(&world.snapshot(), &world.get::<Vm>("d")).unwrap();
     let line = |fit: &novacron_model::compute::placement::NodeFit| {
         let numa = fit.scores.iter().find(|score| score.name == "numa").unwrap();
         format!("{} {}", fit.node, numa.points)

@@ -1,4 +1,4 @@
-//! Where VMs, volumes and images go, and why some wait.
+//! Placement of VMs, volumes and images.
 
 use expect_test::{Expect, expect};
 use novacron_control::related;
@@ -12,7 +12,7 @@ use serde_json::json;
 use super::fixture::World;
 
 fn check(world: &World, expect: &Expect) {
-    expect.assert_eq(&world.show());
+    expect.assert_eq(&world.summary());
 }
 
 #[test]
@@ -40,15 +40,15 @@ fn vms_spread_over_nodes_by_memory_left() {
 }
 
 #[test]
-fn a_vm_that_fits_nowhere_says_why_and_moves_in_when_there_is_room() {
+fn pending_vm_reports_why_and_is_placed_when_capacity_frees() {
     let mut world = World::new(&[("n1", 1, 3), ("n2", 8, 3)]);
     world.create::<Vm>("a", json!({"memory": Bytes::gib(2), "cpus": 4, "nics": []})).unwrap();
     world.run();
     world.create::<Vm>("b", json!({"memory": Bytes::gib(1), "cpus": 8, "nics": []})).unwrap();
     let c = world.create::<Vm>("c", json!({"memory": Bytes::gib(2), "nics": []})).unwrap();
     world.run();
-    let why = || pending_image::why_pending(&world.at(), &world.task(c).spec);
-    assert!(why().unwrap().starts_with("no node fits: n1: "), "whoever waits is told");
+    let reason = || pending_image::why_pending(&world.snapshot(), &world.task(c).spec);
+    assert!(reason().unwrap().starts_with("no node fits: n1: "), "the task shows the reason");
     check(
         &world,
         &expect![[r#"
@@ -63,10 +63,10 @@ fn a_vm_that_fits_nowhere_says_why_and_moves_in_when_there_is_room() {
             vms/n2 = 1
         "#]],
     );
-    let gone = Key::from(world.key::<Vm>("a"));
+    let removed = Key::from(world.key::<Vm>("a"));
     world.delete::<Vm>("a", true).unwrap();
     world.run();
-    assert!(related(&world.at(), &gone).is_empty(), "c has moved in");
+    assert!(related(&world.snapshot(), &removed).is_empty(), "c has been placed");
     check(
         &world,
         &expect![[r#"
@@ -99,7 +99,7 @@ fn without_a_node_everything_waits_for_one() {
     "#]],
     );
     world.add_node("n1", 4, Bytes::gib(8));
-    world.run_driven();
+    world.run_event_driven();
     check(
         &world,
         &expect![[r#"
@@ -115,7 +115,7 @@ fn without_a_node_everything_waits_for_one() {
 }
 
 #[test]
-fn a_vm_goes_where_its_disks_are_and_its_image_follows() {
+fn vm_is_placed_with_its_disks_not_its_image() {
     let mut world = World::new(&[("n1", 8, 9), ("n2", 8, 64)]);
     world.image("debian", Some(3));
     world.create::<Volume>("far", json!({"size": 1 << 30})).unwrap();
@@ -142,7 +142,7 @@ fn a_vm_goes_where_its_disks_are_and_its_image_follows() {
 }
 
 #[test]
-fn capacity_counts_overcommit_and_what_the_host_keeps() {
+fn capacity_includes_overcommit_and_reserved_memory() {
     let mut world = World::new(&[("n1", 2, 64)]);
     for n in 0..5 {
         world.create::<Vm>(&format!("a{n}"), json!({"cpus": 2, "nics": []})).unwrap();
@@ -163,44 +163,44 @@ fn capacity_counts_overcommit_and_what_the_host_keeps() {
     );
 }
 
-/// What a node says of the pool `nfs`, which all are to share.
-fn say(world: &mut World, node: &str, error: Option<&str>) {
+/// Reports a node's access to the shared pool `nfs`.
+fn report_pool(world: &mut World, node: &str, error: Option<&str>) {
     let usage = PoolUsage { error: error.map(str::to_owned), ..PoolUsage::default() };
-    let said = PoolNode { node: Name::new(node).unwrap(), usage };
-    world.report(&world.key::<Pool>("nfs"), &format!("nodes/{node}"), &said);
+    let report = PoolNode { node: Name::new(node).unwrap(), usage };
+    world.report(&world.key::<Pool>("nfs"), &format!("nodes/{node}"), &report);
 }
 
-fn lies_on<K: Kind>(object: &Object<K>, location: Option<&Location>) -> String {
-    let location = location.unwrap_or_else(|| panic!("{} lies nowhere", object.name()));
+fn node_name<K: Kind>(object: &Object<K>, location: Option<&Location>) -> String {
+    let location = location.unwrap_or_else(|| panic!("{} has no location", object.name()));
     location.node.to_string()
 }
 
 fn volume_on(world: &World, name: &str) -> String {
     let volume = world.get::<Volume>(name);
-    lies_on(&volume, volume.status.location.as_ref())
+    node_name(&volume, volume.status.location.as_ref())
 }
 
 #[test]
-fn a_disk_on_a_shared_pool_comes_along_and_needs_a_node_that_reaches_it() {
+fn shared_disk_needs_a_node_with_pool_access() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 9), ("n3", 8, 64)]);
     let shared = json!({"path": "/srv/nfs", "shared": true});
     world.create::<Pool>("nfs", shared).unwrap();
     world.create::<Volume>("data", json!({"size": 1 << 30, "pool": "nfs"})).unwrap();
-    world.run_driven();
-    assert_eq!(world.get::<Volume>("data").status.location, None, "nobody has looked yet");
+    world.run_event_driven();
+    assert_eq!(world.get::<Volume>("data").status.location, None, "no node has reported the pool");
     for (node, error) in [("n1", Some("not mounted")), ("n2", None), ("n3", Some("not mounted"))] {
-        say(&mut world, node, error);
+        report_pool(&mut world, node, error);
     }
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!(volume_on(&world, "data"), "n2");
-    say(&mut world, "n3", None);
+    report_pool(&mut world, "n3", None);
     world.create::<Image>("shared", json!({"source": {"upload": {}}, "pool": "nfs"})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     let image = world.get::<Image>("shared");
-    assert_eq!(lies_on(&image, image.status.location.as_ref()), "n3", "which holds less");
-    say(&mut world, "n3", Some("not mounted"));
+    assert_eq!(node_name(&image, image.status.location.as_ref()), "n3", "the emptier node");
+    report_pool(&mut world, "n3", Some("not mounted"));
     world.delete::<Image>("shared", false).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     let disks = json!([{"name": "data", "volume": "data"}]);
     world.create::<Vm>("a", json!({"disks": disks})).unwrap();
     world.run();
@@ -217,26 +217,26 @@ fn a_disk_on_a_shared_pool_comes_along_and_needs_a_node_that_reaches_it() {
 }
 
 #[test]
-fn what_lies_on_a_shared_pool_outlives_its_node_and_can_go_without_it() {
+fn shared_volume_outlives_its_node_and_can_be_deleted_without_it() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 64)]);
     world.create::<Pool>("nfs", json!({"path": "/srv/nfs", "shared": true})).unwrap();
-    say(&mut world, "n1", None);
+    report_pool(&mut world, "n1", None);
     for name in ["data", "doomed"] {
         world.create::<Volume>(name, json!({"size": 1 << 30, "pool": "nfs"})).unwrap();
     }
-    world.run_driven();
+    world.run_event_driven();
     assert_eq!(volume_on(&world, "data"), "n1");
-    let gone = world.get::<Node>("n1");
+    let removed = world.get::<Node>("n1");
     let mut txn = Txn::new();
-    object::remove(&mut txn, &world.at(), None, &gone);
+    object::remove(&mut txn, &world.snapshot(), None, &removed);
     world.commit(&txn).unwrap();
     world.delete::<Volume>("doomed", false).unwrap();
-    world.drive();
-    assert!(world.find::<Volume>("doomed").is_some(), "its file is there, and nobody to remove it");
-    say(&mut world, "n2", None);
-    world.drive();
-    assert_eq!(volume_on(&world, "doomed"), "n2", "who has yet to remove the file");
-    world.run_driven();
+    world.run_control_loop();
+    assert!(world.find::<Volume>("doomed").is_some(), "no node can delete its file");
+    report_pool(&mut world, "n2", None);
+    world.run_control_loop();
+    assert_eq!(volume_on(&world, "doomed"), "n2", "n2 must still delete the file");
+    world.run_event_driven();
     assert!(world.find::<Volume>("doomed").is_none());
     assert_eq!(volume_on(&world, "data"), "n2");
 }

@@ -1,4 +1,4 @@
-//! What holds after any sequence of requests, reports and plans.
+//! Invariants that hold after any sequence of requests, reports and plans.
 
 use std::collections::BTreeMap;
 
@@ -16,9 +16,9 @@ use serde_json::json;
 use super::agent::{self, pick};
 use super::fixture::World;
 
-/// Numbers pick objects among those that there are.
+/// One random operation. Numbers select among the existing objects.
 #[derive(Debug, Clone)]
-enum Deed {
+enum Operation {
     CreateVm {
         name: u8,
         cpus: u32,
@@ -27,7 +27,7 @@ enum Deed {
         taken: Option<usize>,
         port: u16,
         run: bool,
-        seat: u8,
+        cpu_policy: u8,
     },
     CreateVolume(u8),
     CreateSnapshot {
@@ -46,7 +46,7 @@ enum Deed {
         vm: usize,
         cpus: u32,
         gib: u64,
-        seat: u8,
+        cpu_policy: u8,
     },
     Attach(usize, usize),
     Detach(usize, usize),
@@ -60,51 +60,54 @@ enum Deed {
     GuestShutsDown(usize),
     Plan(usize),
     PlanTogether,
-    Settle,
+    Converge,
     /// The second is decided on the state before the first.
-    Race(Box<Deed>, Box<Deed>),
+    Race(Box<Operation>, Box<Operation>),
 }
 
-fn request() -> impl Strategy<Value = Deed> {
+fn request() -> impl Strategy<Value = Operation> {
     let n = || 0_usize..8;
     prop_oneof![
         4 => (0_u8..6, 1_u32..8, 1_u64..6, any::<bool>(), proptest::option::of(0_usize..4), 0_u16..4, any::<bool>(), 0_u8..5)
-            .prop_map(|(name, cpus, gib, image, taken, port, run, seat)| {
-                Deed::CreateVm { name, cpus, gib, image, taken, port, run, seat }
+            .prop_map(|(name, cpus, gib, image, taken, port, run, cpu_policy)| {
+                Operation::CreateVm { name, cpus, gib, image, taken, port, run, cpu_policy }
             }),
-        2 => (0_u8..4).prop_map(Deed::CreateVolume),
-        1 => (n(), 0_u8..2).prop_map(|(vm, name)| Deed::CreateSnapshot { vm, name }),
-        2 => n().prop_map(Deed::Start),
-        2 => (n(), any::<bool>()).prop_map(|(vm, force)| Deed::Stop(vm, force)),
-        1 => n().prop_map(Deed::Pause),
-        1 => n().prop_map(Deed::Resume),
-        1 => n().prop_map(Deed::Restart),
-        2 => n().prop_map(Deed::Migrate),
-        1 => (n(), any::<bool>()).prop_map(|(node, stop)| Deed::Drain(node, stop)),
-        1 => n().prop_map(Deed::Restore),
+        2 => (0_u8..4).prop_map(Operation::CreateVolume),
+        1 => (n(), 0_u8..2).prop_map(|(vm, name)| Operation::CreateSnapshot { vm, name }),
+        2 => n().prop_map(Operation::Start),
+        2 => (n(), any::<bool>()).prop_map(|(vm, force)| Operation::Stop(vm, force)),
+        1 => n().prop_map(Operation::Pause),
+        1 => n().prop_map(Operation::Resume),
+        1 => n().prop_map(Operation::Restart),
+        2 => n().prop_map(Operation::Migrate),
+        1 => (n(), any::<bool>()).prop_map(|(node, stop)| Operation::Drain(node, stop)),
+        1 => n().prop_map(Operation::Restore),
         1 => (n(), 1_u32..8, 1_u64..6, 0_u8..5)
-             .prop_map(|(vm, cpus, gib, seat)| Deed::Resize { vm, cpus, gib, seat }),
-        2 => (n(), n()).prop_map(|(vm, volume)| Deed::Attach(vm, volume)),
-        2 => (n(), n()).prop_map(|(vm, volume)| Deed::Detach(vm, volume)),
-        2 => (n(), any::<bool>()).prop_map(|(vm, force)| Deed::DeleteVm(vm, force)),
-        1 => n().prop_map(Deed::DeleteVolume),
-        1 => n().prop_map(Deed::DeleteSnapshot),
-        1 => n().prop_map(Deed::Cancel),
-        6 => (0_usize..64).prop_map(Deed::Plan),
+             .prop_map(|(vm, cpus, gib, cpu_policy)| {
+                 Operation::Resize { vm, cpus, gib, cpu_policy }
+             }),
+        2 => (n(), n()).prop_map(|(vm, volume)| Operation::Attach(vm, volume)),
+        2 => (n(), n()).prop_map(|(vm, volume)| Operation::Detach(vm, volume)),
+        2 => (n(), any::<bool>()).prop_map(|(vm, force)| Operation::DeleteVm(vm, force)),
+        1 => n().prop_map(Operation::DeleteVolume),
+        1 => n().prop_map(Operation::DeleteSnapshot),
+        1 => n().prop_map(Operation::Cancel),
+        6 => (0_usize..64).prop_map(Operation::Plan),
     ]
 }
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn operation() -> impl Strategy<Value = Operation> {
     let n = || 0_usize..8;
     prop_oneof![
         24 => request(),
-        4 => (request(), request()).prop_map(|(one, two)| Deed::Race(Box::new(one), Box::new(two))),
-        2 => Just(Deed::PlanTogether),
-        3 => n().prop_map(Deed::VmReport),
-        3 => n().prop_map(Deed::VolumeReport),
-        1 => Just(Deed::AgentsWork),
-        1 => n().prop_map(Deed::GuestShutsDown),
-        1 => Just(Deed::Settle),
+        4 => (request(), request())
+            .prop_map(|(one, two)| Operation::Race(Box::new(one), Box::new(two))),
+        2 => Just(Operation::PlanTogether),
+        3 => n().prop_map(Operation::VmReport),
+        3 => n().prop_map(Operation::VolumeReport),
+        1 => Just(Operation::AgentsWork),
+        1 => n().prop_map(Operation::GuestShutsDown),
+        1 => Just(Operation::Converge),
     ]
 }
 
@@ -112,120 +115,120 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-/// Does it; a refusal is as good as a success here.
-fn perform(world: &mut World, deed: Deed) {
+/// Performs an operation, which may be rejected.
+fn perform(world: &mut World, operation: Operation) {
     let vm = |world: &World, n| pick::<Vm>(world, n);
-    match deed {
-        Deed::CreateVm { name, cpus, gib, image, taken, port, run, seat } => {
-            create_vm(world, name, cpus, gib, image, taken, port, run, seat);
+    match operation {
+        Operation::CreateVm { name, cpus, gib, image, taken, port, run, cpu_policy } => {
+            create_vm(world, name, cpus, gib, image, taken, port, run, cpu_policy);
         }
-        Deed::CreateVolume(n) => {
+        Operation::CreateVolume(n) => {
             let _ = world.create::<Volume>(&format!("v{n}"), json!({"size": 1 << 30}));
         }
-        Deed::CreateSnapshot { vm: n, name } => {
+        Operation::CreateSnapshot { vm: n, name } => {
             let Some(vm) = vm(world, n) else { return };
             let full = format!("{}.s{name}", vm.name());
             let _ = world.create::<Snapshot>(&full, json!({"vm": vm.name()}));
         }
-        Deed::Start(n) => verb(world, n, vm::start),
-        Deed::Stop(n, force) => {
+        Operation::Start(n) => act_on_vm(world, n, vm::start),
+        Operation::Stop(n, force) => {
             let body = StopRequest { timeout: None, force };
-            verb(world, n, |request, vm| vm::stop(request, vm, &body));
+            act_on_vm(world, n, |request, vm| vm::stop(request, vm, &body));
         }
-        Deed::Pause(n) => verb(world, n, vm::pause),
-        Deed::Resume(n) => verb(world, n, vm::resume),
-        Deed::Restart(n) => {
-            verb(world, n, |request, vm| vm::restart(request, vm, &StopRequest::default()));
+        Operation::Pause(n) => act_on_vm(world, n, vm::pause),
+        Operation::Resume(n) => act_on_vm(world, n, vm::resume),
+        Operation::Restart(n) => {
+            act_on_vm(world, n, |request, vm| vm::restart(request, vm, &StopRequest::default()));
         }
-        Deed::Migrate(n) => {
-            verb(world, n, |request, vm| vm::migrate(request, vm, &MigrateRequest::default()));
+        Operation::Migrate(n) => {
+            act_on_vm(world, n, |request, vm| vm::migrate(request, vm, &MigrateRequest::default()));
         }
-        Deed::Drain(n, stop) => {
+        Operation::Drain(n, stop) => {
             let Some(node) = pick::<Node>(world, n) else { return };
             let body = DrainRequest { stop, ..DrainRequest::default() };
-            let _ = world.ask(|request| maintenance::drain(request, &node, &body));
+            let _ = world.submit(|request| maintenance::drain(request, &node, &body));
         }
-        Deed::Restore(n) => {
+        Operation::Restore(n) => {
             let Some(node) = pick::<Node>(world, n) else { return };
-            let _ = world.ask(|request| maintenance::restore(request, &node));
+            let _ = world.submit(|request| maintenance::restore(request, &node));
         }
-        Deed::Resize { vm: n, cpus, gib, seat } => {
+        Operation::Resize { vm: n, cpus, gib, cpu_policy } => {
             let Some(vm) = vm(world, n) else { return };
             let mut change = json!({"cpus": cpus, "memory": Bytes::gib(gib)});
             if vm.status.runtime.as_ref().is_none_or(|runtime| runtime.handle.is_none()) {
-                take_seat(&mut change, seat);
+                set_cpu_policy(&mut change, cpu_policy);
             }
             let _ = world.set::<Vm>(vm.name(), &change);
         }
-        Deed::Attach(n, m) => {
+        Operation::Attach(n, m) => {
             let Some(volume) = pick::<Volume>(world, m) else { return };
             let body = AttachRequest { volume: name(volume.name()), disk: None, bus: None };
-            verb(world, n, |request, vm| vm::attach(request, vm, &body));
+            act_on_vm(world, n, |request, vm| vm::attach(request, vm, &body));
         }
-        Deed::Detach(n, m) => {
+        Operation::Detach(n, m) => {
             let Some(volume) = pick::<Volume>(world, m) else { return };
             let body = DetachRequest { volume: name(volume.name()) };
-            verb(world, n, |request, vm| vm::detach(request, vm, &body));
+            act_on_vm(world, n, |request, vm| vm::detach(request, vm, &body));
         }
-        Deed::DeleteVm(n, force) => {
+        Operation::DeleteVm(n, force) => {
             let Some(vm) = vm(world, n) else { return };
             let _ = world.delete::<Vm>(vm.name(), force);
         }
-        Deed::DeleteVolume(n) => {
+        Operation::DeleteVolume(n) => {
             let Some(volume) = pick::<Volume>(world, n) else { return };
             let _ = world.delete::<Volume>(volume.name(), false);
         }
-        Deed::DeleteSnapshot(n) => {
+        Operation::DeleteSnapshot(n) => {
             let Some(snapshot) = pick::<Snapshot>(world, n) else { return };
             let _ = world.delete::<Snapshot>(snapshot.name(), false);
         }
-        Deed::Cancel(n) => {
+        Operation::Cancel(n) => {
             let Some(open) = pick::<Task>(world, n) else { return };
-            let _ = world.ask(|request| task::cancel(request, &open));
+            let _ = world.submit(|request| task::cancel(request, &open));
         }
-        Deed::VmReport(n) => {
+        Operation::VmReport(n) => {
             let Some(vm) = vm(world, n) else { return };
             agent::work_on_vm(world, &vm);
         }
-        Deed::VolumeReport(n) => {
+        Operation::VolumeReport(n) => {
             let Some(volume) = pick::<Volume>(world, n) else { return };
             agent::work_on_volume(world, &volume);
         }
-        Deed::AgentsWork => drop(agent::work(world)),
-        Deed::GuestShutsDown(n) => {
+        Operation::AgentsWork => drop(agent::work(world)),
+        Operation::GuestShutsDown(n) => {
             let Some(vm) = vm(world, n) else { return };
             agent::shut_down_guest(world, &vm);
         }
-        Deed::Plan(n) => {
-            let families = novacron_control::object_keys(&world.at());
-            world.plan(&families[n % families.len()]);
+        Operation::Plan(n) => {
+            let keys = novacron_control::object_keys(&world.snapshot());
+            world.plan(&keys[n % keys.len()]);
         }
-        Deed::PlanTogether => world.plan_together(),
-        Deed::Settle => world.settle(),
-        Deed::Race(one, two) => {
-            let before = world.at();
+        Operation::PlanTogether => world.plan_together(),
+        Operation::Converge => world.run_planners(),
+        Operation::Race(one, two) => {
+            let before = world.snapshot();
             perform(world, *one);
-            world.behind = Some(before);
+            world.stale_snapshot = Some(before);
             perform(world, *two);
-            world.behind = None;
+            world.stale_snapshot = None;
         }
     }
 }
 
-fn verb(
+fn act_on_vm(
     world: &mut World,
     n: usize,
-    verb: impl FnOnce(
+    action: impl FnOnce(
         &mut novacron_control::Request<'_>,
         &novacron_model::Object<Vm>,
     ) -> novacron_model::Result<novacron_control::Admitted>,
 ) {
     if let Some(vm) = pick::<Vm>(world, n) {
-        let _ = world.verb(vm.name(), verb);
+        let _ = world.vm_action(vm.name(), action);
     }
 }
 
-#[expect(clippy::too_many_arguments, reason = "the fields of a deed")]
+#[expect(clippy::too_many_arguments, reason = "the fields of an operation")]
 fn create_vm(
     world: &mut World,
     name: u8,
@@ -235,9 +238,9 @@ fn create_vm(
     taken: Option<usize>,
     port: u16,
     run: bool,
-    seat: u8,
+    cpu_policy: u8,
 ) {
-    // What has a disk stays on its node.
+    // A VM with a disk cannot leave its node.
     let root = (!name.is_multiple_of(3)).then(|| json!({"name": "root", "size": 4_u64 << 30}));
     let mut disks: Vec<_> = root.into_iter().collect();
     if let Some(volume) = taken.and_then(|n| pick::<Volume>(world, n)) {
@@ -251,21 +254,21 @@ fn create_vm(
     if image {
         spec["image"] = json!("debian");
     }
-    take_seat(&mut spec, seat);
+    set_cpu_policy(&mut spec, cpu_policy);
     let _ = world.create::<Vm>(&format!("m{name}"), spec);
 }
 
-fn take_seat(spec: &mut serde_json::Value, seat: u8) {
-    spec["numa"] = json!(["preferred", "strict", "interleave"][usize::from(seat % 3)]);
-    spec["pinned"] = json!(seat > 2);
+fn set_cpu_policy(spec: &mut serde_json::Value, cpu_policy: u8) {
+    spec["numa"] = json!(["preferred", "strict", "interleave"][usize::from(cpu_policy % 3)]);
+    spec["pinned"] = json!(cpu_policy > 2);
 }
 
 /// NUMA cells and CPUs that belong to one VM.
 fn check_cells(world: &World, mut node: Object<Node>) {
-    Node::complete(&world.at(), &mut node);
+    Node::complete(&world.snapshot(), &mut node);
     for cell in &node.status.cells {
         let fits = cell.cpu <= cell.cpu_max && cell.memory <= cell.memory_max;
-        assert!(fits, "oversold: {cell:?}");
+        assert!(fits, "oversubscribed: {cell:?}");
     }
     let mut taken = CpuSet::new();
     for vm in world.list::<Vm>() {
@@ -283,11 +286,15 @@ fn check_cells(world: &World, mut node: Object<Node>) {
 
 /// Capacity, attachments and ports, at every moment.
 fn check_invariants(world: &World) {
-    let at = world.at();
+    let state = world.snapshot();
     for node in world.list::<Node>() {
-        assert_eq!(capacity::recount(&at, node.name()), [], "counters differ from objects");
-        let (held, all) = (capacity::allocated(&at, node.name()), capacity::of(&node).unwrap());
-        assert!(held.cpu <= all.cpu && held.memory <= all.memory, "oversold: {held:?} of {all:?}");
+        assert_eq!(capacity::recount(&state, node.name()), [], "counters differ from objects");
+        let (allocated, all) =
+            (capacity::allocated(&state, node.name()), capacity::of(&node).unwrap());
+        assert!(
+            allocated.cpu <= all.cpu && allocated.memory <= all.memory,
+            "oversubscribed: {allocated:?} of {all:?}"
+        );
         check_cells(world, node);
     }
     let mut users: BTreeMap<String, String> = BTreeMap::new();
@@ -322,11 +329,11 @@ fn check_invariants(world: &World) {
         let vm = world.find::<Vm>(attachment.vm.as_str());
         assert_eq!(vm.map(|vm| vm.meta.uid), Some(attachment.vm_uid), "{}", volume.name());
     }
-    check_what_is_open(world);
+    check_open_volumes(world);
 }
 
-/// What a guest has open is its VM's, also while it leaves.
-fn check_what_is_open(world: &World) {
+/// A volume that a guest has open is attached to its VM, even while it is being detached.
+fn check_open_volumes(world: &World) {
     for vm in world.list::<Vm>() {
         let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
         for disk in hardware.iter().flat_map(|hardware| &hardware.disks) {
@@ -339,16 +346,18 @@ fn check_what_is_open(world: &World) {
     }
 }
 
-/// Once the world is at rest, no planner wants anything, and every task has ended unless its VM
-/// waits for room.
-fn check_rest(world: &World) {
-    for family in novacron_control::object_keys(&world.at()) {
-        assert!(plan_all(&world.at(), &family, world.now).txn.is_none(), "{family} is not at rest");
+/// After convergence, all planners are idle and every task has ended unless its VM is pending.
+fn check_converged(world: &World) {
+    for object_key in novacron_control::object_keys(&world.snapshot()) {
+        assert!(
+            plan_all(&world.snapshot(), &object_key, world.now).txn.is_none(),
+            "{object_key} has not converged"
+        );
     }
     for volume in world.list::<Volume>() {
         let attachment = volume.status.attachment.as_ref();
         let leaving = attachment.is_some_and(|attachment| attachment.leaving);
-        assert!(!leaving, "{} does not leave", volume.name());
+        assert!(!leaving, "{} is still detaching", volume.name());
     }
     for task in world.list::<Task>().iter().filter(|task| task.status.outcome.is_none()) {
         let pending = world
@@ -359,13 +368,12 @@ fn check_rest(world: &World) {
     }
 }
 
-/// What the driver loop was told to look at was all that there was to do. VMs that wait for room
-/// look again by their timer.
-fn check_nobody_was_forgotten(world: &World) {
-    for family in novacron_control::object_keys(&world.at()) {
-        let plan = plan_all(&world.at(), &family, world.now);
-        let pending = world.at().indexed("pending", "open", "").contains(&family);
-        assert!(plan.txn.is_none() || pending, "{family} was forgotten");
+/// The control loop missed no object. Pending VMs are exempt, because they retry on a timer.
+fn check_nothing_was_missed(world: &World) {
+    for object_key in novacron_control::object_keys(&world.snapshot()) {
+        let plan = plan_all(&world.snapshot(), &object_key, world.now);
+        let pending = world.snapshot().indexed("pending", "open", "").contains(&object_key);
+        assert!(plan.txn.is_none() || pending, "{object_key} was not reconciled");
     }
 }
 
@@ -379,39 +387,41 @@ proptest! {
     #![proptest_config(ProptestConfig::default())]
 
     #[test]
-    fn no_order_of_deeds_oversells_shares_or_leaks(deeds in proptest::collection::vec(deed(), 1..60)) {
+    fn no_sequence_of_operations_oversubscribes_shares_or_leaks(
+        operations in proptest::collection::vec(operation(), 1..60),
+    ) {
         let mut world = World::new(&[("n1", 4, 9), ("n2", 2, 7)]);
-        world.split("n1", 2);
-        world.split("n2", 1);
+        world.set_numa_cells("n1", 2);
+        world.set_numa_cells("n2", 1);
         world.image("debian", Some(3));
-        for deed in deeds {
-            perform(&mut world, deed);
+        for operation in operations {
+            perform(&mut world, operation);
             check_invariants(&world);
         }
         for node in 0..2 {
-            perform(&mut world, Deed::Restore(node));
+            perform(&mut world, Operation::Restore(node));
         }
-        world.run_driven();
+        world.run_event_driven();
         check_invariants(&world);
-        check_nobody_was_forgotten(&world);
+        check_nothing_was_missed(&world);
         world.run();
         check_invariants(&world);
-        check_rest(&world);
+        check_converged(&world);
         for vm in world.list::<Vm>() {
             world.delete::<Vm>(vm.name(), true).unwrap();
         }
-        world.run_driven();
-        check_nobody_was_forgotten(&world);
+        world.run_event_driven();
+        check_nothing_was_missed(&world);
         for volume in world.list::<Volume>() {
             world.delete::<Volume>(volume.name(), false).unwrap();
         }
-        world.run_driven();
-        check_rest(&world);
-        let left: Vec<Key> = novacron_control::object_keys(&world.at());
+        world.run_event_driven();
+        check_converged(&world);
+        let left: Vec<Key> = novacron_control::object_keys(&world.snapshot());
         let objects = left.iter().filter(|key| {
             ["vm/", "volume/", "snapshot/"].iter().any(|kind| key.as_str().starts_with(kind))
         });
-        prop_assert_eq!(objects.count(), 0, "{}", world.show());
+        prop_assert_eq!(objects.count(), 0, "{}", world.summary());
         let counters = world.counters().into_iter().filter(|(name, _)| !name.starts_with("tasks/"));
         prop_assert_eq!(counters.count(), 0);
     }

@@ -1,4 +1,4 @@
-//! Sign-ins by a provider, beside whatever else happens at that moment or long after.
+//! SSO sign-in: races with other requests, and token expiry.
 
 use novacron_control::Resource;
 use novacron_control::identity::provider::sign_in::{Profile, complete_sign_in};
@@ -7,7 +7,7 @@ use novacron_model::{Grant, Project, Provider, Quota, Token, User};
 use novacron_store::Txn;
 use serde_json::json;
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 fn with_provider() -> World {
     let mut world = World::single();
@@ -30,7 +30,7 @@ fn sign_in(world: &mut World, login: &str) -> Txn {
 }
 
 #[test]
-fn two_first_sign_ins_make_one_user() {
+fn concurrent_first_sign_ins_create_one_user() {
     let mut world = with_provider();
     let (one, other) = (sign_in(&mut world, "Root@example.org"), sign_in(&mut world, "ana"));
     world.commit(&one).unwrap();
@@ -42,14 +42,14 @@ fn two_first_sign_ins_make_one_user() {
 }
 
 #[test]
-fn a_role_that_is_taken_from_a_group_misses_nobody_who_comes_in_meanwhile() {
+fn removing_a_role_mapping_conflicts_with_a_concurrent_sign_in() {
     let mut world = with_provider();
     let old = world.get::<Provider>("sso");
     let mut new = old.clone();
     new.spec.roles.clear();
-    let taken = world.admit(|request| Provider::update(request, &old, new)).unwrap().txn;
-    let comes = sign_in(&mut world, "ana");
-    for [first, second] in [[&taken, &comes], [&comes, &taken]] {
+    let revoke_txn = world.admit(|request| Provider::update(request, &old, new)).unwrap().txn;
+    let sign_in_txn = sign_in(&mut world, "ana");
+    for [first, second] in [[&revoke_txn, &sign_in_txn], [&sign_in_txn, &revoke_txn]] {
         let mut world = world.fork();
         world.commit(first).unwrap();
         assert!(world.commit(second).is_err());
@@ -57,23 +57,23 @@ fn a_role_that_is_taken_from_a_group_misses_nobody_who_comes_in_meanwhile() {
 }
 
 #[test]
-fn a_project_that_a_group_has_a_role_in_stays_and_lets_it_in() {
+fn mapped_project_cannot_be_deleted_and_ignores_its_grant_quota() {
     let mut world = with_provider();
-    assert!(says(world.delete::<Project>("team", false)).contains(r#"provider "sso""#));
+    assert!(error_text(world.delete::<Project>("team", false)).contains(r#"provider "sso""#));
     world.create::<Quota>("project.team", json!({"hard": {"grants": 0}})).unwrap();
-    let comes = sign_in(&mut world, "ana");
-    world.commit(&comes).unwrap();
+    let sign_in_txn = sign_in(&mut world, "ana");
+    world.commit(&sign_in_txn).unwrap();
 }
 
 #[test]
-fn tokens_rest_once_the_provider_has_not_vouched_for_a_month() {
+fn tokens_are_invalid_a_month_after_the_last_sso_sign_in() {
     let mut world = with_provider();
-    let comes = sign_in(&mut world, "ana");
-    world.commit(&comes).unwrap();
+    let sign_in_txn = sign_in(&mut world, "ana");
+    world.commit(&sign_in_txn).unwrap();
     let mut endless = world.list::<Token>().remove(0);
     endless.spec.expires = None;
-    for (days, lets_in) in [(29, true), (1, false)] {
-        world.pass(days * 24 * 3600);
-        assert_eq!(token::is_valid(&world.at(), world.now, &endless), lets_in);
+    for (days, is_valid) in [(29, true), (1, false)] {
+        world.advance_clock(days * 24 * 3600);
+        assert_eq!(token::is_valid(&world.snapshot(), world.now, &endless), is_valid);
     }
 }

@@ -1,4 +1,4 @@
-//! Quotas: what counts, for whom, and that nobody gets more.
+//! Quota accounting and enforcement.
 
 use expect_test::expect;
 use novacron_control::audit;
@@ -7,27 +7,27 @@ use novacron_model::{Group, Project, Quota, Seconds, User, Vm, Volume};
 use novacron_store::{CounterAdd, Precondition, Put, Txn};
 use serde_json::json;
 
-use super::fixture::{ACTOR, World, says};
+use super::fixture::{ACTOR, World, error_text};
 
-fn used(world: &World, holder: &QuotaSubject, what: QuotaResource) -> i64 {
-    world.at().counter(&format!("quota/{holder}/{}", what.as_str()))
+fn used(world: &World, subject: &QuotaSubject, resource: QuotaResource) -> i64 {
+    world.snapshot().counter(&format!("quota/{subject}/{}", resource.as_str()))
 }
 
-fn holders() -> [QuotaSubject; 4] {
+fn subjects() -> [QuotaSubject; 4] {
     let of = |text: &str| text.parse::<QuotaSubject>().unwrap();
     ["system", "organization.default", "project.default", &format!("user.{ACTOR}")].map(of)
 }
 
 #[test]
-fn what_is_made_counts_for_all_whose_it_is_until_it_is_gone() {
+fn objects_count_for_all_their_subjects_until_deleted() {
     let mut world = World::single();
     world.run();
     world.create::<Vm>("web", json!({"cpus": 2, "nics": []})).unwrap();
     world.create::<Volume>("data", json!({"size": 1 << 30})).unwrap();
-    for holder in holders() {
-        assert_eq!(used(&world, &holder, QuotaResource::Vms), 1, "{holder}");
-        assert_eq!(used(&world, &holder, QuotaResource::Cpus), 2, "{holder}");
-        assert_eq!(used(&world, &holder, QuotaResource::Storage), 1 << 30, "{holder}");
+    for subject in subjects() {
+        assert_eq!(used(&world, &subject, QuotaResource::Vms), 1, "{subject}");
+        assert_eq!(used(&world, &subject, QuotaResource::Cpus), 2, "{subject}");
+        assert_eq!(used(&world, &subject, QuotaResource::Storage), 1 << 30, "{subject}");
     }
     world.set::<Vm>("web", &json!({"cpus": 3})).unwrap();
     world.run();
@@ -35,42 +35,42 @@ fn what_is_made_counts_for_all_whose_it_is_until_it_is_gone() {
     world.delete::<Vm>("web", true).unwrap();
     world.delete::<Volume>("data", true).unwrap();
     world.run();
-    for holder in holders() {
-        for what in
+    for subject in subjects() {
+        for resource in
             [QuotaResource::Vms, QuotaResource::Cpus, QuotaResource::Memory, QuotaResource::Storage]
         {
-            assert_eq!(used(&world, &holder, what), 0, "{holder} {what:?}");
+            assert_eq!(used(&world, &subject, resource), 0, "{subject} {resource:?}");
         }
     }
 }
 
 #[test]
-fn nobody_gets_more_than_a_hard_limit() {
+fn hard_limit_is_enforced() {
     let mut world = World::single();
     world.create::<Quota>("project.default", json!({"hard": {"groups": 1}})).unwrap();
     let spec = || json!({"policy": "affinity"});
-    let one = world.make::<Group>("a", spec()).unwrap();
-    let two = world.make::<Group>("b", spec()).unwrap();
+    let one = world.admit_create::<Group>("a", spec()).unwrap();
+    let two = world.admit_create::<Group>("b", spec()).unwrap();
     world.commit(&one.txn).unwrap();
     let refused = world.commit(&two.txn).unwrap_err();
     expect![[r#"exhausted project "default" may have no more than 1 group; delete unused resources, or ask for a larger quota"#]]
-        .assert_eq(&says::<()>(Err(novacron_control::commit_error(&refused))));
+        .assert_eq(&error_text::<()>(Err(novacron_control::commit_error(&refused))));
     expect![[r#"exhausted project "default" may have no more than 1 group; delete unused resources, or ask for a larger quota"#]]
-        .assert_eq(&says(world.create::<Group>("b", spec())));
+        .assert_eq(&error_text(world.create::<Group>("b", spec())));
     world.set::<Quota>("project.default", &json!({"hard": {"groups": 2}})).unwrap();
     world.create::<Group>("b", spec()).unwrap();
 }
 
 #[test]
-fn a_quota_that_is_set_meanwhile_counts() {
+fn concurrently_created_quota_applies() {
     let mut world = World::single();
-    let late = world.make::<Group>("a", json!({"policy": "affinity"})).unwrap();
+    let late = world.admit_create::<Group>("a", json!({"policy": "affinity"})).unwrap();
     world.create::<Quota>("system", json!({"hard": {"groups": 0}})).unwrap();
     assert!(world.commit(&late.txn).is_err());
 }
 
 #[test]
-fn a_soft_limit_is_a_hard_one_after_a_while() {
+fn soft_limit_is_enforced_after_the_burst_period() {
     let mut world = World::single();
     let quota = json!({"soft": {"groups": 1}, "burst": 3600});
     world.create::<Quota>("organization.default", quota).unwrap();
@@ -93,16 +93,16 @@ fn a_soft_limit_is_a_hard_one_after_a_while() {
 }
 
 #[test]
-fn a_quota_is_for_somebody_who_is_there_and_goes_with_him() {
+fn quota_needs_an_existing_subject_and_is_deleted_with_it() {
     let mut world = World::single();
     let limits = || json!({"hard": {"vms": 1}});
     expect![[r#"not_found meta.name: project "team" does not exist"#]]
-        .assert_eq(&says(world.create::<Quota>("project.team", limits())));
+        .assert_eq(&error_text(world.create::<Quota>("project.team", limits())));
     expect![[r#"invalid meta.name: the name of a quota must identify its subject; write system, organization.NAME, project.NAME or user.NAME"#]]
-        .assert_eq(&says(world.create::<Quota>("team", limits())));
+        .assert_eq(&error_text(world.create::<Quota>("team", limits())));
     let crossed = json!({"hard": {"vms": 1}, "soft": {"vms": 2}});
     expect![[r#"invalid spec.soft.vms: a soft limit must not exceed the hard limit"#]]
-        .assert_eq(&says(world.create::<Quota>("system", crossed)));
+        .assert_eq(&error_text(world.create::<Quota>("system", crossed)));
     world.create::<Project>("team", json!({})).unwrap();
     world.create::<User>("eve", json!({})).unwrap();
     for name in ["project.team", "user.eve"] {
@@ -114,14 +114,14 @@ fn a_quota_is_for_somebody_who_is_there_and_goes_with_him() {
 }
 
 #[test]
-fn what_was_never_counted_is_made_good_for_once() {
+fn audit_repairs_missing_counters_once() {
     let mut world = World::single();
     world.run();
     world.create::<Group>("a", json!({"policy": "affinity"})).unwrap();
-    let at = world.at();
-    let counters = at.counters("quota/").map(|(name, amount)| (name.to_owned(), amount));
+    let state = world.snapshot();
+    let counters = state.counters("quota/").map(|(name, amount)| (name.to_owned(), amount));
     let counters: Vec<(String, i64)> = counters.collect();
-    // As a state of an earlier version has it.
+    // Simulate a state from a version without quota counters.
     let forget = |(name, amount): &(String, i64)| CounterAdd {
         name: name.clone(),
         delta: -amount,
@@ -133,23 +133,24 @@ fn what_was_never_counted_is_made_good_for_once() {
     let value = serde_json::value::to_raw_value(&1).unwrap();
     txn.puts.push(Put { key: "once".into(), value, index: vec![] });
     world.commit(&txn).unwrap();
-    let (one, two) = (audit(&world.at(), world.now), audit(&world.at(), world.now));
+    let (one, two) = (audit(&world.snapshot(), world.now), audit(&world.snapshot(), world.now));
     world.commit(&one.txn.unwrap()).unwrap();
     assert!(world.commit(&two.txn.unwrap()).is_err());
     for (name, amount) in counters {
-        assert_eq!(world.at().counter(&name), amount, "{name}");
+        assert_eq!(world.snapshot().counter(&name), amount, "{name}");
     }
-    assert!(audit(&world.at(), world.now).txn.is_none());
+    assert!(audit(&world.snapshot(), world.now).txn.is_none());
 }
 
 #[test]
-fn a_guest_that_runs_gives_nothing_back() {
+fn running_vm_under_a_quota_cannot_shrink() {
     let mut world = World::single();
     world.create::<Quota>("project.default", json!({"hard": {"cpus": 4}})).unwrap();
     world.create::<Vm>("web", json!({"cpus": 2, "nics": [], "run": "running"})).unwrap();
     world.run();
     assert!(
-        says(world.set::<Vm>("web", &json!({"cpus": 1}))).contains("cannot shrink while it runs")
+        error_text(world.set::<Vm>("web", &json!({"cpus": 1})))
+            .contains("cannot shrink while it runs")
     );
     for change in
         [json!({"cpus": 4}), json!({"cpus": 2}), json!({"run": "stopped"}), json!({"cpus": 1})]
@@ -165,6 +166,6 @@ fn users_count_for_the_organization_that_they_name() {
     world.create::<Quota>("organization.default", json!({"hard": {"users": 1}})).unwrap();
     world.create::<User>("ana", json!({"organization": "default"})).unwrap();
     world.create::<User>("bob", json!({})).unwrap();
-    let refused = says(world.create::<User>("eve", json!({"organization": "default"})));
+    let refused = error_text(world.create::<User>("eve", json!({"organization": "default"})));
     assert!(refused.contains("no more than 1 user"), "{refused}");
 }

@@ -1,4 +1,4 @@
-//! Snapshots by schedule: taken when due, caught up once, kept as many as wanted.
+//! Scheduled snapshots: timing, catch-up and retention.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use super::agent;
-use super::fixture::{World, says, word};
+use super::fixture::{World, error_text, variant_name};
 
 const HOUR: i64 = 3600;
 const DAY: i64 = 24 * HOUR;
@@ -24,26 +24,26 @@ fn world(schedule: &Value) -> World {
     let mut world = World::single();
     let disks = json!([{"name": "root", "size": 1 << 30}]);
     world.create::<Vm>("web", json!({"disks": disks, "snapshots": schedule})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     world
 }
 
-/// The controller is woken when it has asked to be, and by nothing else.
-fn until(world: &mut World, time: &str) {
+/// Advances the clock to `time`, running the controller only at its requested wake times.
+fn run_until(world: &mut World, time: &str) {
     let end: Time = time.parse().unwrap();
-    let family = Key::from(world.key::<Vm>("web"));
+    let object_key = Key::from(world.key::<Vm>("web"));
     loop {
-        let wake = plan_all(&world.at(), &family, world.now).wake;
+        let wake = plan_all(&world.snapshot(), &object_key, world.now).wake;
         let Some(wake) = wake.filter(|wake| *wake <= end) else { break };
         world.now = wake;
-        world.plan(&family);
-        world.run_driven();
+        world.plan(&object_key);
+        world.run_event_driven();
     }
     world.now = end;
 }
 
 /// The daemon comes up at this time, after having been down.
-fn asleep_until(world: &mut World, time: &str) {
+fn restart_at(world: &mut World, time: &str) {
     world.now = time.parse().unwrap();
     world.run();
 }
@@ -55,30 +55,30 @@ fn run(world: &World, cadence: Cadence) -> ScheduledRun {
 
 fn snapshots(world: &World) -> String {
     let line = |snapshot: novacron_model::Object<Snapshot>| {
-        format!("{} {}\n", snapshot.name(), word(snapshot.status.state))
+        format!("{} {}\n", snapshot.name(), variant_name(snapshot.status.state))
     };
     world.list::<Snapshot>().into_iter().map(line).collect()
 }
 
-/// The node says what came of a snapshot.
-fn taken(world: &mut World, name: &str, error: Option<&Error>) {
+/// Reports the result of a snapshot.
+fn report_snapshot(world: &mut World, name: &str, error: Option<&Error>) {
     let data = json!({"taken": world.now.to_string(), "error": error});
     world.report(&world.key::<Snapshot>(name), "data", &data);
 }
 
 #[test]
-fn the_newest_are_kept_and_the_first_is_taken_at_the_next_time() {
+fn newest_snapshots_are_kept_and_the_first_is_taken_when_next_due() {
     let mut world = world(&json!({"daily": 2, "weekly": 1, "at": "02:00"}));
     expect![[r#""#]].assert_eq(&snapshots(&world));
     assert_eq!(run(&world, Cadence::Daily).next.to_string(), "2027-01-16T02:00:00Z");
-    until(&mut world, "2027-01-16T01:59:59Z");
+    run_until(&mut world, "2027-01-16T01:59:59Z");
     expect![[r#""#]].assert_eq(&snapshots(&world));
-    until(&mut world, "2027-01-16T02:00:00Z");
+    run_until(&mut world, "2027-01-16T02:00:00Z");
     expect![[r#"
         web.auto-daily-20270116 ready
     "#]]
     .assert_eq(&snapshots(&world));
-    until(&mut world, "2027-01-20T12:00:00Z");
+    run_until(&mut world, "2027-01-20T12:00:00Z");
     expect![[r#"
         web.auto-daily-20270119 ready
         web.auto-daily-20270120 ready
@@ -94,9 +94,9 @@ fn the_newest_are_kept_and_the_first_is_taken_at_the_next_time() {
 }
 
 #[test]
-fn missed_times_are_made_up_for_once() {
+fn missed_periods_are_caught_up_once() {
     let mut world = world(&json!({"hourly": 24, "daily": 7, "weekly": 4, "monthly": 12}));
-    asleep_until(&mut world, "2027-03-09T10:30:00Z");
+    restart_at(&mut world, "2027-03-09T10:30:00Z");
     expect![[r#"
         web.auto-daily-20270309 ready
         web.auto-hourly-20270309-10 ready
@@ -108,11 +108,11 @@ fn missed_times_are_made_up_for_once() {
 }
 
 #[test]
-fn a_snapshot_that_waits_for_its_node_is_that_of_all_missed_times() {
+fn pending_snapshot_covers_all_missed_periods() {
     let mut world = world(&json!({"daily": 7}));
     for day in 16..20 {
         world.now = format!("2027-01-{day}T00:00:00Z").parse().unwrap();
-        world.settle();
+        world.run_planners();
     }
     expect![[r#"
         web.auto-daily-20270116 creating
@@ -123,7 +123,7 @@ fn a_snapshot_that_waits_for_its_node_is_that_of_all_missed_times() {
         web.auto-daily-20270116 ready
     "#]]
     .assert_eq(&snapshots(&world));
-    until(&mut world, "2027-01-20T00:00:00Z");
+    run_until(&mut world, "2027-01-20T00:00:00Z");
     expect![[r#"
         web.auto-daily-20270116 ready
         web.auto-daily-20270120 ready
@@ -132,18 +132,18 @@ fn a_snapshot_that_waits_for_its_node_is_that_of_all_missed_times() {
 }
 
 #[test]
-fn none_goes_before_the_new_one_is_there() {
+fn old_snapshot_is_pruned_only_after_the_new_one_is_ready() {
     let mut world = world(&json!({"daily": 1}));
-    until(&mut world, "2027-01-16T08:00:00Z");
+    run_until(&mut world, "2027-01-16T08:00:00Z");
     world.now = "2027-01-17T00:00:00Z".parse().unwrap();
-    world.settle();
+    world.run_planners();
     expect![[r#"
         web.auto-daily-20270116 ready
         web.auto-daily-20270117 creating
     "#]]
     .assert_eq(&snapshots(&world));
-    taken(&mut world, "web.auto-daily-20270117", None);
-    world.drive();
+    report_snapshot(&mut world, "web.auto-daily-20270117", None);
+    world.run_control_loop();
     expect![[r#"
         web.auto-daily-20270116 deleting
         web.auto-daily-20270117 ready
@@ -152,15 +152,15 @@ fn none_goes_before_the_new_one_is_there() {
 }
 
 #[test]
-fn what_is_being_restored_stays_until_it_is_done() {
+fn snapshot_being_restored_is_not_pruned() {
     let mut world = world(&json!({"daily": 1}));
-    until(&mut world, "2027-01-16T08:00:00Z");
+    run_until(&mut world, "2027-01-16T08:00:00Z");
     let body = RestoreRequest { snapshot: Name::new("auto-daily-20270116").unwrap(), stop: false };
     world.now = "2027-01-17T00:00:00Z".parse().unwrap();
-    world.verb("web", |request, vm| vm::restore(request, vm, &body)).unwrap();
-    world.settle();
-    taken(&mut world, "web.auto-daily-20270117", None);
-    world.settle();
+    world.vm_action("web", |request, vm| vm::restore(request, vm, &body)).unwrap();
+    world.run_planners();
+    report_snapshot(&mut world, "web.auto-daily-20270117", None);
+    world.run_planners();
     expect![[r#"
         web.auto-daily-20270116 ready
         web.auto-daily-20270117 ready
@@ -174,20 +174,20 @@ fn what_is_being_restored_stays_until_it_is_done() {
 }
 
 #[test]
-fn a_failed_run_is_told_once_and_tried_again_after_growing_pauses() {
+fn failed_run_is_reported_once_and_retried_with_backoff() {
     let mut world = world(&json!({"daily": 7}));
     let before = world.events().lines().count();
     world.now = "2027-01-16T00:00:00Z".parse().unwrap();
     for pause in [60, 300, 900, 3600, 3600] {
-        world.settle();
+        world.run_planners();
         let full = Error::new(Code::StorageFull, "the pool is full");
-        taken(&mut world, "web.auto-daily-20270116", Some(&full));
+        report_snapshot(&mut world, "web.auto-daily-20270116", Some(&full));
         world.run();
         expect![[r#""#]].assert_eq(&snapshots(&world));
         let run = run(&world, Cadence::Daily);
         assert_eq!(run.retry_at.unwrap().since(world.now), pause * 1000);
         world.now = Time(run.retry_at.unwrap().0 - 1);
-        world.settle();
+        world.run_planners();
         expect![[r#""#]].assert_eq(&snapshots(&world));
         world.now = run.retry_at.unwrap();
     }
@@ -204,17 +204,17 @@ fn a_failed_run_is_told_once_and_tried_again_after_growing_pauses() {
 }
 
 #[test]
-fn a_run_that_cannot_help_waits_for_the_next_time() {
+fn permanent_failure_waits_for_the_next_period() {
     let mut world = world(&json!({"hourly": 7}));
     world.now = "2027-01-15T09:00:00Z".parse().unwrap();
-    world.settle();
+    world.run_planners();
     let raw = Error::unsupported("disk \"root\" is raw and cannot hold snapshots");
-    taken(&mut world, "web.auto-hourly-20270115-09", Some(&raw));
+    report_snapshot(&mut world, "web.auto-hourly-20270115-09", Some(&raw));
     world.run();
     let first = run(&world, Cadence::Hourly);
     assert_eq!((first.open, first.retry_at), (false, None));
     assert!(first.error.unwrap().message.contains("raw"));
-    until(&mut world, "2027-01-15T10:00:00Z");
+    run_until(&mut world, "2027-01-15T10:00:00Z");
     expect![[r#"
         web.auto-hourly-20270115-10 ready
     "#]]
@@ -222,23 +222,23 @@ fn a_run_that_cannot_help_waits_for_the_next_time() {
 }
 
 #[test]
-fn a_clock_that_goes_back_does_no_harm() {
+fn schedule_survives_clock_jumps() {
     let mut world = world(&json!({"daily": 2}));
-    until(&mut world, "2027-01-20T12:00:00Z");
+    run_until(&mut world, "2027-01-20T12:00:00Z");
     let before = snapshots(&world);
-    asleep_until(&mut world, "2027-01-19T23:59:00Z");
-    asleep_until(&mut world, "2027-01-11T12:00:00Z");
+    restart_at(&mut world, "2027-01-19T23:59:00Z");
+    restart_at(&mut world, "2027-01-11T12:00:00Z");
     assert_eq!(snapshots(&world), before);
-    until(&mut world, "2027-01-12T12:00:00Z");
+    run_until(&mut world, "2027-01-12T12:00:00Z");
     expect![[r#"
         web.auto-daily-20270112 ready
         web.auto-daily-20270120 ready
     "#]]
     .assert_eq(&snapshots(&world));
     // Far ahead for a moment.
-    asleep_until(&mut world, "2099-01-01T12:00:00Z");
-    asleep_until(&mut world, "2027-01-20T12:00:00Z");
-    until(&mut world, "2027-01-21T12:00:00Z");
+    restart_at(&mut world, "2099-01-01T12:00:00Z");
+    restart_at(&mut world, "2027-01-20T12:00:00Z");
+    run_until(&mut world, "2027-01-21T12:00:00Z");
     expect![[r#"
         web.auto-daily-20270120 ready
         web.auto-daily-20270121 ready
@@ -247,19 +247,19 @@ fn a_clock_that_goes_back_does_no_harm() {
 }
 
 #[test]
-fn only_its_own_are_let_go() {
+fn only_scheduled_snapshots_are_pruned() {
     let mut world = world(&json!({"daily": 3}));
     world.create::<Snapshot>("web.mine", json!({"vm": "web"})).unwrap();
     world.run();
-    until(&mut world, "2027-01-18T12:00:00Z");
+    run_until(&mut world, "2027-01-18T12:00:00Z");
     let kept = world.get::<Snapshot>("web.auto-daily-20270116");
     let mut free = kept.clone();
     free.meta.labels.clear();
     world
-        .ask(|request| <Snapshot as novacron_control::Resource>::update(request, &kept, free))
+        .submit(|request| <Snapshot as novacron_control::Resource>::update(request, &kept, free))
         .unwrap();
     world.set::<Vm>("web", &json!({"snapshots": {"daily": 1}})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     expect![[r#"
         web.auto-daily-20270116 ready
         web.auto-daily-20270118 ready
@@ -267,8 +267,8 @@ fn only_its_own_are_let_go() {
     "#]]
     .assert_eq(&snapshots(&world));
     world.set::<Vm>("web", &json!({"snapshots": null})).unwrap();
-    world.run_driven();
-    until(&mut world, "2027-01-25T12:00:00Z");
+    world.run_event_driven();
+    run_until(&mut world, "2027-01-25T12:00:00Z");
     expect![[r#"
         web.auto-daily-20270116 ready
         web.auto-daily-20270118 ready
@@ -277,19 +277,19 @@ fn only_its_own_are_let_go() {
     .assert_eq(&snapshots(&world));
     assert_eq!(world.get::<Vm>("web").status.schedule, None);
     world.delete::<Vm>("web", true).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     expect![[r#""#]].assert_eq(&snapshots(&world));
 }
 
 #[test]
-fn a_snapshot_that_was_taken_away_is_not_taken_again() {
+fn deleted_snapshot_is_not_retaken() {
     let mut world = world(&json!({"daily": 3}));
     world.now = "2027-01-16T00:00:00Z".parse().unwrap();
-    world.settle();
+    world.run_planners();
     world.delete::<Snapshot>("web.auto-daily-20270116", false).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     expect![[r#""#]].assert_eq(&snapshots(&world));
-    until(&mut world, "2027-01-17T00:00:00Z");
+    run_until(&mut world, "2027-01-17T00:00:00Z");
     expect![[r#"
         web.auto-daily-20270117 ready
     "#]]
@@ -297,12 +297,12 @@ fn a_snapshot_that_was_taken_away_is_not_taken_again() {
 }
 
 #[test]
-fn another_time_of_day_makes_no_second_one_of_the_day() {
+fn changing_the_time_takes_no_second_snapshot_that_day() {
     let mut world = world(&json!({"daily": 3, "at": "02:00"}));
-    until(&mut world, "2027-01-16T03:00:00Z");
+    run_until(&mut world, "2027-01-16T03:00:00Z");
     world.set::<Vm>("web", &json!({"snapshots": {"daily": 3, "at": "04:00"}})).unwrap();
-    world.run_driven();
-    until(&mut world, "2027-01-17T05:00:00Z");
+    world.run_event_driven();
+    run_until(&mut world, "2027-01-17T05:00:00Z");
     expect![[r#"
         web.auto-daily-20270116 ready
         web.auto-daily-20270117 ready
@@ -312,15 +312,15 @@ fn another_time_of_day_makes_no_second_one_of_the_day() {
 }
 
 #[test]
-fn another_time_of_day_takes_nothing_at_once() {
+fn changing_the_time_takes_no_immediate_snapshot() {
     let mut world = world(&json!({"daily": 3, "weekly": 1}));
     world
         .set::<Vm>("web", &json!({"snapshots": {"daily": 3, "weekly": 1, "at": "02:00"}}))
         .unwrap();
-    world.run_driven();
+    world.run_event_driven();
     expect![[r#""#]].assert_eq(&snapshots(&world));
     assert_eq!(run(&world, Cadence::Daily).next.to_string(), "2027-01-16T02:00:00Z");
-    until(&mut world, "2027-01-16T02:00:00Z");
+    run_until(&mut world, "2027-01-16T02:00:00Z");
     expect![[r#"
         web.auto-daily-20270116 ready
     "#]]
@@ -328,27 +328,27 @@ fn another_time_of_day_takes_nothing_at_once() {
 }
 
 #[test]
-fn a_schedule_that_is_set_anew_knows_the_snapshot_of_its_period() {
+fn recreated_schedule_adopts_the_snapshot_of_its_period() {
     let mut world = world(&json!({"daily": 3, "at": "02:00"}));
-    until(&mut world, "2027-01-16T03:00:00Z");
+    run_until(&mut world, "2027-01-16T03:00:00Z");
     world.set::<Vm>("web", &json!({"snapshots": null})).unwrap();
-    world.run_driven();
+    world.run_event_driven();
     world.set::<Vm>("web", &json!({"snapshots": {"daily": 3, "at": "04:00"}})).unwrap();
-    world.run_driven();
-    until(&mut world, "2027-01-16T05:00:00Z");
+    world.run_event_driven();
+    run_until(&mut world, "2027-01-16T05:00:00Z");
     let daily = run(&world, Cadence::Daily);
     assert_eq!(daily.last.as_deref(), Some("web.auto-daily-20270116"));
     assert_eq!(daily.last_taken.unwrap().to_string(), "2027-01-16T02:00:00Z");
 }
 
 #[test]
-fn one_that_failed_for_an_older_schedule_makes_room() {
+fn failed_snapshot_of_an_older_schedule_is_replaced() {
     let mut world = world(&json!({"daily": 3}));
     world.now = "2027-01-16T00:00:00Z".parse().unwrap();
-    world.settle();
+    world.run_planners();
     world.set::<Vm>("web", &json!({"snapshots": {"weekly": 1}})).unwrap();
-    world.settle();
-    taken(&mut world, "web.auto-daily-20270116", Some(&Error::unavailable("no")));
+    world.run_planners();
+    report_snapshot(&mut world, "web.auto-daily-20270116", Some(&Error::unavailable("no")));
     world.run();
     expect![[r#"
         web.auto-daily-20270116 failed
@@ -356,7 +356,7 @@ fn one_that_failed_for_an_older_schedule_makes_room() {
     .assert_eq(&snapshots(&world));
     world.set::<Vm>("web", &json!({"snapshots": {"daily": 3, "at": "04:00"}})).unwrap();
     world.run();
-    until(&mut world, "2027-01-16T04:00:00Z");
+    run_until(&mut world, "2027-01-16T04:00:00Z");
     expect![[r#"
         web.auto-daily-20270116 ready
     "#]]
@@ -364,10 +364,10 @@ fn one_that_failed_for_an_older_schedule_makes_room() {
 }
 
 #[test]
-fn schedules_that_make_no_sense_are_refused() {
+fn invalid_schedules_are_rejected() {
     let mut world = world(&Value::Null);
     let mut refused = |schedule: Value| {
-        says(world.set::<Vm>("web", &json!({"snapshots": schedule})).map(|()| "taken"))
+        error_text(world.set::<Vm>("web", &json!({"snapshots": schedule})).map(|()| "taken"))
     };
     expect!["invalid spec.snapshots: the schedule takes no snapshots; specify how many snapshots to keep, such as 7 daily, or omit the schedule"].assert_eq(&refused(json!({"at": "02:00"})));
     expect!["invalid spec.snapshots.daily: at most 1000 daily snapshots can be kept"]
@@ -376,19 +376,19 @@ fn schedules_that_make_no_sense_are_refused() {
 }
 
 #[derive(Debug, Clone)]
-enum Turn {
+enum Operation {
     /// Seconds; the clock may go back.
     Pass(i64),
-    /// Wakes come, agents work.
+    /// Run the planners and agents.
     Run,
     /// Planners only.
-    Settle,
+    Converge,
     Fail(usize),
     Delete(usize),
     Keep(Value),
 }
 
-fn turn() -> impl Strategy<Value = Turn> {
+fn operation() -> impl Strategy<Value = Operation> {
     let schedule = (0_u32..4, 0_u32..4, 0_u32..3, 0_u32..3, 0_u32..24).prop_map(
         |(hourly, daily, weekly, monthly, hour)| {
             let at = format!("{hour:02}:15");
@@ -396,43 +396,43 @@ fn turn() -> impl Strategy<Value = Turn> {
         },
     );
     prop_oneof![
-        4 => (0_i64..3 * HOUR).prop_map(Turn::Pass),
-        3 => (0_i64..3 * DAY).prop_map(Turn::Pass),
-        1 => (0_i64..90 * DAY).prop_map(Turn::Pass),
-        1 => (-20 * DAY..0).prop_map(Turn::Pass),
-        4 => Just(Turn::Run),
-        3 => Just(Turn::Settle),
-        1 => (0_usize..8).prop_map(Turn::Fail),
-        1 => (0_usize..8).prop_map(Turn::Delete),
-        1 => schedule.prop_map(Turn::Keep),
+        4 => (0_i64..3 * HOUR).prop_map(Operation::Pass),
+        3 => (0_i64..3 * DAY).prop_map(Operation::Pass),
+        1 => (0_i64..90 * DAY).prop_map(Operation::Pass),
+        1 => (-20 * DAY..0).prop_map(Operation::Pass),
+        4 => Just(Operation::Run),
+        3 => Just(Operation::Converge),
+        1 => (0_usize..8).prop_map(Operation::Fail),
+        1 => (0_usize..8).prop_map(Operation::Delete),
+        1 => schedule.prop_map(Operation::Keep),
     ]
 }
 
-fn perform(world: &mut World, turn: Turn) {
-    match turn {
-        Turn::Pass(seconds) => world.pass(seconds),
-        Turn::Run => world.run(),
-        Turn::Settle => world.settle(),
-        Turn::Fail(n) => {
+fn perform(world: &mut World, operation: Operation) {
+    match operation {
+        Operation::Pass(seconds) => world.advance_clock(seconds),
+        Operation::Run => world.run(),
+        Operation::Converge => world.run_planners(),
+        Operation::Fail(n) => {
             let open = |snapshot: &novacron_model::Object<Snapshot>| {
                 snapshot.status.state == SnapshotState::Creating
             };
             let creating = world.list::<Snapshot>().into_iter().filter(open).nth(n);
             if let Some(snapshot) = creating {
-                taken(world, snapshot.name(), Some(&Error::unavailable("no")));
+                report_snapshot(world, snapshot.name(), Some(&Error::unavailable("no")));
             }
         }
-        Turn::Delete(n) => {
+        Operation::Delete(n) => {
             if let Some(snapshot) = agent::pick::<Snapshot>(world, n) {
                 let _ = world.delete::<Snapshot>(snapshot.name(), false);
             }
         }
         // One without any counts is refused.
-        Turn::Keep(schedule) => drop(world.set::<Vm>("web", &json!({"snapshots": schedule}))),
+        Operation::Keep(schedule) => drop(world.set::<Vm>("web", &json!({"snapshots": schedule}))),
     }
 }
 
-/// How many of each kind are in a state.
+/// The number of snapshots in a state, by cadence.
 fn count(world: &World, state: SnapshotState) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for snapshot in world.list::<Snapshot>() {
@@ -445,14 +445,14 @@ fn count(world: &World, state: SnapshotState) -> BTreeMap<String, usize> {
 
 proptest! {
     #[test]
-    fn whatever_happens_there_is_one_at_a_time_and_no_more_than_wanted_are_left(
-        turns in proptest::collection::vec(turn(), 1..60)
+    fn one_snapshot_runs_at_a_time_and_retention_holds(
+        operations in proptest::collection::vec(operation(), 1..60)
     ) {
         let mut world = world(&json!({"hourly": 2, "daily": 2, "weekly": 1, "monthly": 1}));
-        for turn in turns {
-            let passes = matches!(turn, Turn::Pass(_));
+        for operation in operations {
+            let passes = matches!(operation, Operation::Pass(_));
             let before = world.list::<Snapshot>();
-            perform(&mut world, turn);
+            perform(&mut world, operation);
             let new = world.list::<Snapshot>().into_iter().filter(|snapshot| {
                 before.iter().all(|old| old.meta.uid != snapshot.meta.uid)
             });
@@ -473,9 +473,9 @@ proptest! {
             let keep = usize::try_from(schedule.keep(cadence)).unwrap();
             prop_assert!(keep == 0 || ready.unwrap_or(0) <= keep, "{}", snapshots(&world));
         }
-        // It goes on: after the next time everybody has a newer one.
+        // The schedule continues: every cadence has a newer run afterwards.
         let now = world.now;
-        world.pass(32 * DAY);
+        world.advance_clock(32 * DAY);
         world.run();
         for run in world.get::<Vm>("web").status.schedule.unwrap().runs {
             prop_assert!(run.due > now && !run.open && run.next > world.now, "{run:?}");

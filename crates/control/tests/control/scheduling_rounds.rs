@@ -1,4 +1,4 @@
-//! Rounds: many VMs that wait at the same moment.
+//! Scheduling rounds, which place many pending VMs on one snapshot.
 
 use std::collections::BTreeMap;
 
@@ -18,20 +18,23 @@ fn create(world: &mut World, name: &str, gib: u64, groups: &[&str]) {
 }
 
 fn vms(world: &World) -> Vec<Key> {
-    object_keys(&world.at()).into_iter().filter(|key| key.as_str().starts_with("vm/")).collect()
+    object_keys(&world.snapshot())
+        .into_iter()
+        .filter(|key| key.as_str().starts_with("vm/"))
+        .collect()
 }
 
-/// What a plan says of its VM's place.
+/// The placement that a plan writes for its VM.
 fn placement(vm: &Key, plan: &Plan) -> Option<Placement> {
     let section = key::section(vm.as_str(), "placement");
     let put = plan.txn.as_ref()?.puts.iter().find(|put| put.key.as_str() == section)?;
     Some(serde_json::from_str(put.value.get()).unwrap())
 }
 
-/// Plans all VMs in one state and commits them; where they go.
+/// Plans all VMs on one snapshot and commits the plans. Returns each VM's node.
 fn round(world: &mut World) -> BTreeMap<String, String> {
     let vms = vms(world);
-    let plans = Planners::default().round(&world.at(), &vms, world.now);
+    let plans = Planners::default().round(&world.snapshot(), &vms, world.now);
     for (vm, plan) in vms.iter().zip(&plans) {
         if let Some(txn) = &plan.txn {
             world.commit(txn).unwrap_or_else(|error| panic!("{vm}: {error}"));
@@ -53,7 +56,7 @@ fn per_node(places: &BTreeMap<String, String>) -> Vec<(&str, usize)> {
 }
 
 #[test]
-fn vms_that_wait_at_the_same_moment_spread_over_all_nodes() {
+fn vms_in_one_round_spread_over_all_nodes() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 64), ("n3", 8, 64), ("n4", 8, 64)]);
     for n in 0..40 {
         create(&mut world, &format!("m{n}"), 1, &[]);
@@ -63,7 +66,7 @@ fn vms_that_wait_at_the_same_moment_spread_over_all_nodes() {
 }
 
 #[test]
-fn vms_that_wait_at_the_same_moment_keep_the_rules_of_their_groups_at_once() {
+fn vms_in_one_round_respect_their_groups() {
     let mut world = World::new(&[("n1", 8, 64), ("n2", 8, 16), ("n3", 8, 8)]);
     world.create::<Group>("db", json!({"policy": "anti_affinity"})).unwrap();
     world.create::<Group>("web", json!({"policy": "anti_affinity", "preferred": true})).unwrap();
@@ -76,45 +79,45 @@ fn vms_that_wait_at_the_same_moment_keep_the_rules_of_their_groups_at_once() {
 }
 
 #[test]
-fn one_that_comes_too_late_spoils_no_other() {
+fn rejected_plan_does_not_affect_the_others() {
     let mut world = World::new(&[("n1", 8, 64)]);
     for name in ["a", "b", "c"] {
         create(&mut world, name, 1, &[]);
     }
     let vms = vms(&world);
-    let plans = Planners::default().round(&world.at(), &vms, world.now);
+    let plans = Planners::default().round(&world.snapshot(), &vms, world.now);
     world.set::<Vm>("b", &json!({"memory": Bytes::gib(2)})).unwrap();
     let outcomes = plans.iter().map(|plan| world.commit(plan.txn.as_ref().unwrap()).is_ok());
     assert_eq!(outcomes.collect::<Vec<_>>(), [true, false, true]);
 }
 
 #[derive(Debug, Clone)]
-enum Deed {
+enum Operation {
     Create { cpus: u32, gib: u64, groups: Vec<usize>, zone: bool },
     Delete(usize),
     AddNode(u32, u64),
     Tune(usize, bool),
-    Settle,
+    Converge,
 }
 
 const GROUPS: [&str; 3] = ["apart", "loose", "together"];
 
-fn deed() -> impl Strategy<Value = Deed> {
+fn operation() -> impl Strategy<Value = Operation> {
     let groups = proptest::sample::subsequence(vec![0, 1, 2], 0..=2);
     let groups = prop_oneof![2 => Just(Vec::new()), 1 => groups];
     prop_oneof![
         12 => (1_u32..6, 1_u64..6, groups, any::<bool>())
-            .prop_map(|(cpus, gib, groups, zone)| Deed::Create { cpus, gib, groups, zone }),
-        2 => (0_usize..16).prop_map(Deed::Delete),
-        1 => (1_u32..8, 4_u64..24).prop_map(|(cpus, gib)| Deed::AddNode(cpus, gib)),
-        1 => (0_usize..8, any::<bool>()).prop_map(|(node, east)| Deed::Tune(node, east)),
-        2 => Just(Deed::Settle),
+            .prop_map(|(cpus, gib, groups, zone)| Operation::Create { cpus, gib, groups, zone }),
+        2 => (0_usize..16).prop_map(Operation::Delete),
+        1 => (1_u32..8, 4_u64..24).prop_map(|(cpus, gib)| Operation::AddNode(cpus, gib)),
+        1 => (0_usize..8, any::<bool>()).prop_map(|(node, east)| Operation::Tune(node, east)),
+        2 => Just(Operation::Converge),
     ]
 }
 
-fn perform(world: &mut World, number: usize, deed: &Deed) {
-    match deed {
-        Deed::Create { cpus, gib, groups, zone } => {
+fn perform(world: &mut World, number: usize, operation: &Operation) {
+    match operation {
+        Operation::Create { cpus, gib, groups, zone } => {
             let groups: Vec<&str> = groups.iter().map(|n| GROUPS[*n]).collect();
             let mut spec = json!({
                 "memory": Bytes::gib(*gib), "cpus": cpus, "nics": [], "groups": groups,
@@ -124,33 +127,33 @@ fn perform(world: &mut World, number: usize, deed: &Deed) {
             }
             world.create::<Vm>(&format!("m{number:02}"), spec).unwrap();
         }
-        Deed::Delete(n) => {
+        Operation::Delete(n) => {
             if let Some(vm) = world.list::<Vm>().get(*n) {
                 world.delete::<Vm>(vm.name(), true).unwrap();
             }
         }
-        Deed::AddNode(cpus, gib) => {
+        Operation::AddNode(cpus, gib) => {
             world.add_node(&format!("n{number:02}"), *cpus, Bytes::gib(*gib));
         }
-        Deed::Tune(n, east) => {
+        Operation::Tune(n, east) => {
             let nodes = world.list::<Node>();
             let zone = if *east { "east" } else { "west" };
             let node = nodes[n % nodes.len()].name();
             world.set::<Node>(node, &json!({"zone": zone, "cpu_overcommit": 2.0})).unwrap();
         }
-        Deed::Settle => world.run(),
+        Operation::Converge => world.run(),
     }
 }
 
-/// All VMs in one state, against one after the other, each in the state that has those before it.
+/// Compares one round with placing the VMs one at a time.
 fn check_round(world: &World, planners: &mut Planners) {
     let vms = vms(world);
-    let together = planners.round(&world.at(), &vms, world.now);
-    let fresh = Planners::default().round(&world.at(), &vms, world.now);
+    let together = planners.round(&world.snapshot(), &vms, world.now);
+    let fresh = Planners::default().round(&world.snapshot(), &vms, world.now);
     let mut alone = world.fork();
     for ((vm, plan), fresh) in vms.iter().zip(&together).zip(fresh) {
-        assert_eq!(format!("{plan:?}"), format!("{fresh:?}"), "what is remembered changes a plan");
-        let next = plan_all(&alone.at(), vm, alone.now);
+        assert_eq!(format!("{plan:?}"), format!("{fresh:?}"), "the cache changed a plan");
+        let next = plan_all(&alone.snapshot(), vm, alone.now);
         assert_eq!(placement(vm, plan), placement(vm, &next), "{vm}");
         if let Some(txn) = &next.txn {
             alone.commit(txn).unwrap();
@@ -161,7 +164,7 @@ fn check_round(world: &World, planners: &mut Planners) {
 /// The node that a VM would get is the first of those with the most points.
 fn check_choices(world: &World) {
     for vm in world.list::<Vm>() {
-        let explanation = explain(&world.at(), &vm).unwrap();
+        let explanation = explain(&world.snapshot(), &vm).unwrap();
         let first = explanation.nodes.first().filter(|fit| fit.score.is_some());
         assert_eq!(explanation.choice, first.map(|fit| fit.node.clone()), "{}", vm.name());
     }
@@ -170,7 +173,7 @@ fn check_choices(world: &World) {
 proptest! {
     #[test]
     fn a_round_decides_as_if_each_vm_were_placed_before_the_next(
-        binpack: bool, deeds in proptest::collection::vec(deed(), 1..24),
+        binpack: bool, operations in proptest::collection::vec(operation(), 1..24),
     ) {
         let mut world = World::new(&[("n1", 8, 9), ("n2", 4, 17), ("n3", 8, 9)]);
         let policy = if binpack { "binpack" } else { "spread" };
@@ -180,8 +183,8 @@ proptest! {
         world.create::<Group>("loose", loose).unwrap();
         world.create::<Group>("together", json!({"policy": "affinity"})).unwrap();
         let mut planners = Planners::default();
-        for (number, deed) in deeds.iter().enumerate() {
-            perform(&mut world, number, deed);
+        for (number, operation) in operations.iter().enumerate() {
+            perform(&mut world, number, operation);
             check_round(&world, &mut planners);
         }
         check_choices(&world);

@@ -1,4 +1,4 @@
-//! Tokens, sign-in and sessions; events of users' deeds; the recount of counters.
+//! Tokens, sessions, events and the counter audit.
 
 use expect_test::expect;
 use novacron_control::identity::session::{self, Renewal};
@@ -10,7 +10,7 @@ use novacron_model::{Seconds, Token, Vm};
 use novacron_store::{CounterAdd, Txn};
 use serde_json::json;
 
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 fn draft(name: &str, purpose: TokenPurpose, expires: Option<novacron_model::Time>) -> Draft<Token> {
     let meta = DraftMeta { name: name.into(), ..DraftMeta::default() };
@@ -18,72 +18,75 @@ fn draft(name: &str, purpose: TokenPurpose, expires: Option<novacron_model::Time
 }
 
 #[test]
-fn a_sign_in_code_is_traded_once() {
+fn sign_in_code_is_exchanged_once() {
     let mut world = World::single();
     let soon = world.now.plus(Seconds(300));
     let code = draft("link", TokenPurpose::SignIn, Some(soon));
-    world.ask(|request| token::issue(request, code, "c0de")).unwrap();
+    world.submit(|request| token::issue(request, code, "c0de")).unwrap();
     let mut names = Vec::new();
-    let mut trade = |request: &mut Request<'_>| {
+    let mut exchange = |request: &mut Request<'_>| {
         let (admitted, name) = session::exchange_code(request, "c0de", None)?;
         names.push(name);
         Ok(admitted)
     };
-    let one = world.admit(&mut trade).unwrap();
-    let two = world.admit(&mut trade).unwrap();
+    let one = world.admit(&mut exchange).unwrap();
+    let two = world.admit(&mut exchange).unwrap();
     world.commit(&one.txn).unwrap();
     assert!(world.commit(&two.txn).is_err());
-    let again = world.ask(&mut trade);
+    let again = world.submit(&mut exchange);
     expect![[r#"unauthenticated the sign-in link is used up, expired or wrong; run `novacron web` for a new one"#]]
-        .assert_eq(&says(again));
+        .assert_eq(&error_text(again));
     assert_eq!(world.get::<Token>(&names[0]).spec.purpose, TokenPurpose::Session);
     assert!(world.find::<Token>(&names[1]).is_none());
-    assert!(token::find(&world.at(), world.now, "c0de").is_none());
+    assert!(token::find(&world.snapshot(), world.now, "c0de").is_none());
 }
 
 #[test]
 fn an_api_token_is_no_sign_in_code() {
     let mut world = World::single();
-    world.ask(|request| token::issue(request, draft("ci", TokenPurpose::Api, None), "aa")).unwrap();
-    assert!(world.ask(|request| Ok(session::exchange_code(request, "aa", None)?.0)).is_err());
-    assert!(token::find(&world.at(), world.now, "aa").is_some());
+    world
+        .submit(|request| token::issue(request, draft("ci", TokenPurpose::Api, None), "aa"))
+        .unwrap();
+    assert!(world.submit(|request| Ok(session::exchange_code(request, "aa", None)?.0)).is_err());
+    assert!(token::find(&world.snapshot(), world.now, "aa").is_some());
 }
 
 #[test]
-fn an_expired_token_opens_nothing_and_is_swept() {
+fn expired_token_is_invalid_and_deleted() {
     let mut world = World::single();
     let soon = world.now.plus(Seconds(300));
     world
-        .ask(|request| token::issue(request, draft("t", TokenPurpose::Api, Some(soon)), "aa"))
+        .submit(|request| token::issue(request, draft("t", TokenPurpose::Api, Some(soon)), "aa"))
         .unwrap();
-    world.settle();
-    assert!(token::find(&world.at(), world.now, "aa").is_some());
-    world.pass(300);
-    assert!(token::find(&world.at(), world.now, "aa").is_none());
-    world.settle();
+    world.run_planners();
+    assert!(token::find(&world.snapshot(), world.now, "aa").is_some());
+    world.advance_clock(300);
+    assert!(token::find(&world.snapshot(), world.now, "aa").is_none());
+    world.run_planners();
     assert!(world.find::<Token>("t").is_none());
     let past = Some(world.now);
     let refused =
-        world.ask(|request| token::issue(request, draft("t", TokenPurpose::Api, past), "aa"));
-    expect![[r#"invalid spec.expires: the expiry time is in the past"#]].assert_eq(&says(refused));
+        world.submit(|request| token::issue(request, draft("t", TokenPurpose::Api, past), "aa"));
+    expect![[r#"invalid spec.expires: the expiry time is in the past"#]]
+        .assert_eq(&error_text(refused));
 }
 
 #[test]
-fn a_number_is_taken_again_only_for_a_moment() {
+fn previous_refresh_token_is_valid_only_briefly() {
     let mut world = World::single();
     let soon = world.now.plus(Seconds(300));
     let code = draft("link", TokenPurpose::SignIn, Some(soon));
-    world.ask(|request| token::issue(request, code, "c0de")).unwrap();
+    world.submit(|request| token::issue(request, code, "c0de")).unwrap();
     let mut name = String::new();
-    let trade = |request: &mut Request<'_>| {
+    let exchange = |request: &mut Request<'_>| {
         let (admitted, session) = session::exchange_code(request, "c0de", None)?;
         name = session;
         Ok(admitted)
     };
-    world.ask(trade).unwrap();
+    world.submit(exchange).unwrap();
     let renew = |world: &mut World, number| {
         let mut renewal = None;
-        let done = world.ask(|request| {
+        let done = world.submit(|request| {
             let (admitted, next) = session::renew(request, &name, number)?;
             renewal = Some(next);
             Ok(admitted)
@@ -91,21 +94,21 @@ fn a_number_is_taken_again_only_for_a_moment() {
         done.ok().and(renewal)
     };
     assert_eq!(renew(&mut world, 0), Some(Renewal::Next(1)));
-    world.pass(29);
+    world.advance_clock(29);
     assert_eq!(renew(&mut world, 0), Some(Renewal::Next(1)));
-    world.pass(1);
+    world.advance_clock(1);
     assert_eq!(renew(&mut world, 0), Some(Renewal::Stolen));
     assert!(world.find::<Token>(&name).is_none());
     assert_eq!(renew(&mut world, 1), None);
 }
 
 #[test]
-fn every_deed_is_an_event_with_its_actor() {
+fn every_action_records_an_event_with_its_actor() {
     let mut world = World::single();
     world.create::<Vm>("web", json!({"nics": []})).unwrap();
     world.run();
     world.set::<Vm>("web", &json!({"cpus": 1})).unwrap();
-    world.verb("web", novacron_control::compute::vm::start).unwrap();
+    world.vm_action("web", novacron_control::compute::vm::start).unwrap();
     world.run();
     world.delete::<Vm>("web", true).unwrap();
     world.run();
@@ -125,7 +128,7 @@ fn the_audit_reports_counters_that_differ() {
     let mut world = World::single();
     world.create::<Vm>("web", json!({"nics": []})).unwrap();
     world.run();
-    let plan = audit(&world.at(), world.now);
+    let plan = audit(&world.snapshot(), world.now);
     assert!(plan.txn.is_none());
     assert!(plan.wake.is_some());
     let leak = CounterAdd { name: "vms/n1".into(), delta: 1, min: None, max: None };
@@ -138,7 +141,7 @@ fn the_audit_reports_counters_that_differ() {
         index: vec![],
     });
     world.commit(&txn).unwrap();
-    let found = audit(&world.at(), world.now).txn.unwrap();
+    let found = audit(&world.snapshot(), world.now).txn.unwrap();
     assert!(
         found.appends[0].value.get().contains("counter vms/n1 is 2, but VM allocations total 1")
     );

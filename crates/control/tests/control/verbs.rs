@@ -1,4 +1,4 @@
-//! Verbs of a VM, and the spec that follows what happened.
+//! VM power and restore actions, and spec updates after events in the guest.
 
 use expect_test::{Expect, expect};
 use novacron_control::compute::vm;
@@ -10,7 +10,7 @@ use novacron_model::{Code, Error, Name, Seconds, Snapshot, Vm};
 use serde_json::json;
 
 use super::agent;
-use super::fixture::{World, says};
+use super::fixture::{World, error_text};
 
 fn running() -> World {
     let mut world = World::single();
@@ -34,23 +34,24 @@ fn state(world: &World) -> (Run, VmState) {
 }
 
 fn check<T: std::fmt::Debug>(result: novacron_model::Result<T>, expect: &Expect) {
-    expect.assert_eq(&says(result));
+    expect.assert_eq(&error_text(result));
 }
 
 #[test]
 fn a_vm_is_started_stopped_paused_and_resumed() {
     let mut world = running();
     assert_eq!(state(&world), (Run::Running, VmState::Running));
-    let paused = world.verb("web", vm::pause).unwrap();
+    let paused = world.vm_action("web", vm::pause).unwrap();
     world.run();
     assert_eq!(state(&world), (Run::Paused, VmState::Paused));
-    let resumed = world.verb("web", vm::resume).unwrap();
+    let resumed = world.vm_action("web", vm::resume).unwrap();
     world.run();
-    let stopped = world.verb("web", |request, vm| vm::stop(request, vm, &stop(false))).unwrap();
+    let stopped =
+        world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(false))).unwrap();
     world.run();
     assert_eq!(state(&world), (Run::Stopped, VmState::Stopped));
     assert_eq!(world.get::<Vm>("web").status.orders.stop.timeout, Seconds(5));
-    let started = world.verb("web", vm::start).unwrap();
+    let started = world.vm_action("web", vm::start).unwrap();
     world.run();
     assert_eq!(state(&world), (Run::Running, VmState::Running));
     for task in [paused, resumed, stopped, started] {
@@ -59,41 +60,44 @@ fn a_vm_is_started_stopped_paused_and_resumed() {
 }
 
 #[test]
-fn a_verb_that_does_not_fit_the_state_is_refused() {
+fn action_in_the_wrong_state_is_rejected() {
     let mut world = running();
-    world.verb("web", vm::pause).unwrap();
+    world.vm_action("web", vm::pause).unwrap();
     world.run();
-    check(world.verb("web", vm::start), &expect![[r#"conflict VM "web" is paused; resume it"#]]);
     check(
-        world.verb("web", vm::reset),
+        world.vm_action("web", vm::start),
+        &expect![[r#"conflict VM "web" is paused; resume it"#]],
+    );
+    check(
+        world.vm_action("web", vm::reset),
         &expect![[r#"conflict VM "web" is not running and cannot be reset; resume it first"#]],
     );
-    world.verb("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
+    world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
     world.run();
     check(
-        world.verb("web", vm::pause),
+        world.vm_action("web", vm::pause),
         &expect![[r#"conflict VM "web" is not running and cannot be paused; start it"#]],
     );
     check(
-        world.verb("web", |request, vm| vm::restart(request, vm, &stop(false))),
+        world.vm_action("web", |request, vm| vm::restart(request, vm, &stop(false))),
         &expect![[r#"conflict VM "web" is not running and cannot be restarted; start it"#]],
     );
-    check(world.verb("web", vm::resume), &expect![[r#"conflict VM "web" is not paused"#]]);
+    check(world.vm_action("web", vm::resume), &expect![[r#"conflict VM "web" is not paused"#]]);
     let long = StopRequest { timeout: Some(Seconds(1_000_000)), force: false };
     check(
-        world.verb("web", |request, vm| vm::stop(request, vm, &long)),
+        world.vm_action("web", |request, vm| vm::stop(request, vm, &long)),
         &expect![[r#"invalid timeout: the stop timeout must be at most 86400 s"#]],
     );
     world.delete::<Vm>("web", false).unwrap();
-    check(world.verb("web", vm::start), &expect![[r#"conflict VM "web" is being deleted"#]]);
+    check(world.vm_action("web", vm::start), &expect![[r#"conflict VM "web" is being deleted"#]]);
 }
 
 #[test]
-fn what_is_so_already_succeeds_without_a_change() {
+fn redundant_action_succeeds_without_a_change() {
     let mut world = running();
     let before = world.get::<Vm>("web").meta;
-    let started = world.verb("web", vm::start).unwrap();
-    world.settle();
+    let started = world.vm_action("web", vm::start).unwrap();
+    world.run_planners();
     assert_eq!(world.outcome(started), "succeeded");
     assert_eq!(world.get::<Vm>("web").meta, before);
 }
@@ -101,9 +105,10 @@ fn what_is_so_already_succeeds_without_a_change() {
 #[test]
 fn restart_reset_and_restore_are_numbered() {
     let mut world = running();
-    let reset = world.verb("web", vm::reset).unwrap();
-    let restart = world.verb("web", |request, vm| vm::restart(request, vm, &stop(true))).unwrap();
-    world.settle();
+    let reset = world.vm_action("web", vm::reset).unwrap();
+    let restart =
+        world.vm_action("web", |request, vm| vm::restart(request, vm, &stop(true))).unwrap();
+    world.run_planners();
     assert_eq!(
         (world.outcome(reset), world.outcome(restart)),
         ("running".into(), "running".into())
@@ -115,36 +120,36 @@ fn restart_reset_and_restore_are_numbered() {
     world.run();
     let before = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: false };
     check(
-        world.verb("web", |request, vm| vm::restore(request, vm, &before)),
+        world.vm_action("web", |request, vm| vm::restore(request, vm, &before)),
         &expect![[r#"conflict VM "web" is running; stop it first, or use --stop"#]],
     );
-    world.verb("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
+    world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
     world.run();
-    let restore = world.verb("web", |request, vm| vm::restore(request, vm, &before)).unwrap();
+    let restore = world.vm_action("web", |request, vm| vm::restore(request, vm, &before)).unwrap();
     world.run();
     assert_eq!(world.outcome(restore), "succeeded");
     assert_eq!(world.get::<Vm>("web").status.orders.restore_from.as_deref(), Some("web.before"));
     let other = RestoreRequest { snapshot: Name::new("other").unwrap(), stop: false };
     check(
-        world.verb("web", |request, vm| vm::restore(request, vm, &other)),
+        world.vm_action("web", |request, vm| vm::restore(request, vm, &other)),
         &expect![[r#"not_found snapshot: snapshot "web.other" does not exist"#]],
     );
 }
 
 #[test]
-fn snapshots_know_what_they_go_on_from() {
+fn snapshots_record_their_parent() {
     let mut world = running();
     let take = |world: &mut World, name: &str| {
-        world.pass(1);
+        world.advance_clock(1);
         world.create::<Snapshot>(&format!("web.{name}"), json!({"vm": "web"})).unwrap();
         world.run();
         world.get::<Snapshot>(&format!("web.{name}")).spec.parent
     };
     assert_eq!(take(&mut world, "one"), None);
     assert_eq!(take(&mut world, "two").as_deref(), Some("web.one"));
-    world.pass(1);
+    world.advance_clock(1);
     let one = RestoreRequest { snapshot: Name::new("one").unwrap(), stop: true };
-    world.verb("web", |request, vm| vm::restore(request, vm, &one)).unwrap();
+    world.vm_action("web", |request, vm| vm::restore(request, vm, &one)).unwrap();
     world.run();
     assert_eq!(take(&mut world, "three").as_deref(), Some("web.one"));
     assert_eq!(take(&mut world, "four").as_deref(), Some("web.three"));
@@ -156,14 +161,14 @@ fn snapshots_know_what_they_go_on_from() {
 }
 
 #[test]
-fn a_change_meanwhile_does_not_end_a_restore() {
+fn concurrent_update_does_not_end_a_restore() {
     let mut world = running();
     world.create::<Snapshot>("web.before", json!({"vm": "web"})).unwrap();
     world.run();
     let before = RestoreRequest { snapshot: Name::new("before").unwrap(), stop: true };
-    let restore = world.verb("web", |request, vm| vm::restore(request, vm, &before)).unwrap();
+    let restore = world.vm_action("web", |request, vm| vm::restore(request, vm, &before)).unwrap();
     world.set::<Vm>("web", &json!({"notes": "changed while it is being restored"})).unwrap();
-    world.settle();
+    world.run_planners();
     assert_eq!(world.outcome(restore), "running");
     world.run();
     assert_eq!(world.outcome(restore), "succeeded");
@@ -176,23 +181,23 @@ fn a_guest_that_shuts_itself_down_stays_down() {
     agent::shut_down_guest(&mut world, &vm);
     world.run();
     assert_eq!(state(&world), (Run::Stopped, VmState::Stopped));
-    world.verb("web", vm::start).unwrap();
+    world.vm_action("web", vm::start).unwrap();
     world.run();
     assert_eq!(state(&world), (Run::Running, VmState::Running));
 }
 
 #[test]
-fn with_the_policy_always_the_spec_goes_on_wanting_it() {
+fn restart_always_keeps_the_spec_running() {
     let mut world = running();
     world.set::<Vm>("web", &json!({"restart": "always"})).unwrap();
     world.run();
     let vm = world.get::<Vm>("web");
     agent::shut_down_guest(&mut world, &vm);
-    world.settle();
+    world.run_planners();
     assert_eq!(world.get::<Vm>("web").spec.run, Run::Running);
 }
 
-/// The guest does not listen to the power button.
+/// Reports that the guest ignored the power button.
 fn ignore_stop(world: &mut World, action: Action) {
     let vm = world.get::<Vm>("web");
     let generation = vm.meta.generation;
@@ -211,14 +216,14 @@ fn ignore_stop(world: &mut World, action: Action) {
 #[test]
 fn a_stop_that_timed_out_fails_and_the_guest_runs_on() {
     let mut world = running();
-    let task = world.verb("web", |request, vm| vm::stop(request, vm, &stop(false))).unwrap();
-    world.settle();
+    let task = world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(false))).unwrap();
+    world.run_planners();
     ignore_stop(&mut world, Action::Stop);
     world.run();
     assert_eq!(state(&world), (Run::Running, VmState::Running));
     assert_eq!(world.outcome(task), "failed: the guest did not stop within 5 s");
     assert!(world.events().contains("ana task.failed: stop of VM \"web\" failed"));
-    let again = world.verb("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
+    let again = world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
     world.run();
     assert_eq!(world.outcome(again), "succeeded");
 }
@@ -226,8 +231,9 @@ fn a_stop_that_timed_out_fails_and_the_guest_runs_on() {
 #[test]
 fn a_restart_that_timed_out_fails_too() {
     let mut world = running();
-    let task = world.verb("web", |request, vm| vm::restart(request, vm, &stop(false))).unwrap();
-    world.settle();
+    let task =
+        world.vm_action("web", |request, vm| vm::restart(request, vm, &stop(false))).unwrap();
+    world.run_planners();
     ignore_stop(&mut world, Action::Restart);
     world.run();
     assert_eq!(world.outcome(task), "failed: the guest did not stop within 5 s");
@@ -237,8 +243,8 @@ fn a_restart_that_timed_out_fails_too() {
 #[test]
 fn force_joins_a_stop_that_is_under_way() {
     let mut world = running();
-    let gentle = world.verb("web", |request, vm| vm::stop(request, vm, &stop(false))).unwrap();
-    let forced = world.verb("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
+    let gentle = world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(false))).unwrap();
+    let forced = world.vm_action("web", |request, vm| vm::stop(request, vm, &stop(true))).unwrap();
     assert!(world.get::<Vm>("web").status.orders.stop.force);
     world.run();
     assert_eq!(world.outcome(gentle), "succeeded");

@@ -1,4 +1,4 @@
-//! Who votes.
+//! Voter selection.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,11 @@ use novacron_control::cluster::member::{Candidate, voters};
 use novacron_model::cluster::member::MemberRole;
 use proptest::prelude::*;
 
-/// `a`uto, `v`oter, `w`itness or wor`k`er, numbered from 1; a digit behind it is its zone, `!` one
-/// that cannot be reached.
+/// Parses members, numbered from 1: `a`uto, `v`oter, `w`itness or wor`k`er. A digit after the
+/// letter is the zone, and `!` marks an unreachable member.
 fn members(text: &str) -> Vec<Candidate<'_>> {
     let mut members: Vec<Candidate<'_>> = Vec::new();
-    for (at, letter) in text.char_indices() {
+    for (position, letter) in text.char_indices() {
         let role = match letter {
             'a' => MemberRole::Auto,
             'v' => MemberRole::Voter,
@@ -21,7 +21,7 @@ fn members(text: &str) -> Vec<Candidate<'_>> {
                 continue;
             }
             _ => {
-                members.last_mut().unwrap().zone = Some(&text[at..=at]);
+                members.last_mut().unwrap().zone = Some(&text[position..=position]);
                 continue;
             }
         };
@@ -50,12 +50,12 @@ fn voters_fit_the_cluster() {
         ("kaaka", &[2], &[2, 3, 5]),
         ("vvvv", &[1], &[1, 2, 3, 4]),
         ("vvvva", &[1], &[1, 2, 3, 4, 5]),
-        // Who votes goes on; who does not, votes only if it can be reached.
+        // Voters keep their vote; other members get one only if they are reachable.
         ("aa!aa", &[1, 2, 3], &[1, 2, 3]),
         ("aaa!", &[1], &[1]),
         ("aaa!a", &[1], &[1, 2, 4]),
         ("av!", &[1], &[1]),
-        // When fewer are to vote, who cannot be reached goes first.
+        // When the voter set shrinks, unreachable voters are removed first.
         ("a!aak", &[1, 2, 3, 4], &[1, 2, 3]),
         ("a!aaa", &[1, 2, 3, 4, 5], &[2, 3, 4]),
         // Zones.
@@ -68,7 +68,7 @@ fn voters_fit_the_cluster() {
         ("v1v1a2a3", &[1, 2, 3], &[1, 2, 3]),
         ("a1a1a2a2", &[1, 2, 3], &[1, 2, 3]),
         ("a1a1a1a", &[1, 2, 3], &[1, 2, 3]),
-        // Nobody may vote: who does goes on.
+        // If no member is eligible, the current voters stay.
         ("kk", &[1], &[1]),
         ("", &[1], &[1]),
     ] {
@@ -86,9 +86,9 @@ fn candidates() -> impl Strategy<Value = Vec<Candidate<'static>>> {
         2 => Just(MemberRole::Worker),
     ];
     let zone = proptest::option::of(proptest::sample::select(vec!["a", "b", "c"]));
-    let each = (role, zone, proptest::bool::weighted(0.8));
-    proptest::collection::vec(each, 1..12).prop_map(|each| {
-        let numbered = each.into_iter().zip(1..);
+    let member = (role, zone, proptest::bool::weighted(0.8));
+    proptest::collection::vec(member, 1..12).prop_map(|member| {
+        let numbered = member.into_iter().zip(1..);
         let candidate =
             |((role, zone, reachable), number)| Candidate { number, role, zone, reachable };
         numbered.map(candidate).collect()
@@ -97,48 +97,58 @@ fn candidates() -> impl Strategy<Value = Vec<Candidate<'static>>> {
 
 proptest! {
     #[test]
-    fn voters_are_few_odd_and_lasting(
+    fn voter_set_is_small_odd_and_stable(
         members in candidates(),
         current in proptest::collection::btree_set(1_u64..12, 0..8),
     ) {
         let chosen = voters(&members, &current);
-        let fit: Vec<&Candidate<'_>> = members
+        let eligible: Vec<&Candidate<'_>> = members
             .iter()
             .filter(|it| it.role.may_vote() && (it.reachable || current.contains(&it.number)))
             .collect();
-        if fit.is_empty() {
+        if eligible.is_empty() {
             prop_assert_eq!(&chosen, &current);
             return Ok(());
         }
         prop_assert!(!chosen.is_empty() && chosen.len() <= 7);
-        let forced: BTreeSet<u64> =
-            fit.iter().filter(|it| it.role.must_vote()).map(|it| it.number).collect();
-        let spare: BTreeSet<u64> =
-            fit.iter().filter(|it| !it.role.must_vote()).map(|it| it.number).collect();
-        prop_assert!(chosen.iter().all(|number| forced.contains(number) || spare.contains(number)));
-        prop_assert!(forced.len() > 7 || forced.is_subset(&chosen));
+        let mandatory: BTreeSet<u64> =
+            eligible.iter().filter(|it| it.role.must_vote()).map(|it| it.number).collect();
+        let optional: BTreeSet<u64> =
+            eligible.iter().filter(|it| !it.role.must_vote()).map(|it| it.number).collect();
+        let is_eligible = |number: &u64| mandatory.contains(number) || optional.contains(number);
+        prop_assert!(chosen.iter().all(is_eligible));
+        prop_assert!(mandatory.len() > 7 || mandatory.is_subset(&chosen));
         let witnesses = |set: &BTreeSet<u64>| {
             set.iter().all(|number| {
                 members.iter().any(|it| it.number == *number && it.role == MemberRole::Witness)
             })
         };
-        prop_assert!(spare.is_empty() || forced.len() >= 7 || !witnesses(&chosen));
-        // Odd, unless only those that must vote do, or they needed company.
-        let padded = forced.len() == 1 || (!forced.is_empty() && witnesses(&forced));
-        prop_assert!(chosen.len() % 2 == 1 || chosen.is_subset(&forced) || padded);
-        // Who votes goes on, but for those who must, for a smaller number, and for a zone with fewer.
+        prop_assert!(optional.is_empty() || mandatory.len() >= 7 || !witnesses(&chosen));
+        // The count is odd, unless only mandatory voters vote or they needed one more.
+        let padded = mandatory.len() == 1 || (!mandatory.is_empty() && witnesses(&mandatory));
+        prop_assert!(chosen.len() % 2 == 1 || chosen.is_subset(&mandatory) || padded);
+        // Voters keep their vote, except to make way for mandatory voters, a smaller set or a zone
+        // with fewer voters.
         let before: BTreeSet<u64> =
-            fit.iter().map(|it| it.number).filter(|it| current.contains(it)).collect();
-        let new = forced.difference(&before).count();
+            eligible.iter().map(|it| it.number).filter(|it| current.contains(it)).collect();
+        let new = mandatory.difference(&before).count();
         if chosen.len() >= before.len() + new {
-            let votes = |zone: Option<&str>| fit.iter().filter(|it| it.zone == zone && chosen.contains(&it.number)).count();
-            let come = fit.iter().filter(|it| chosen.contains(&it.number) && !before.contains(&it.number));
-            for gone in fit.iter().filter(|it| before.contains(&it.number) && !chosen.contains(&it.number)) {
-                let gains = |it: &&Candidate<'_>| it.zone != gone.zone && votes(it.zone) <= votes(gone.zone) + 1;
-                prop_assert!(gone.zone.is_some() && votes(gone.zone) > 0 && come.clone().any(gains));
+            let votes = |zone: Option<&str>| {
+                eligible.iter().filter(|it| it.zone == zone && chosen.contains(&it.number)).count()
+            };
+            let added = eligible.iter()
+                .filter(|it| chosen.contains(&it.number) && !before.contains(&it.number));
+            let dropped = eligible.iter()
+                .filter(|it| before.contains(&it.number) && !chosen.contains(&it.number));
+            for removed in dropped {
+                let gains = |it: &&Candidate<'_>| {
+                    it.zone != removed.zone && votes(it.zone) <= votes(removed.zone) + 1
+                };
+                prop_assert!(removed.zone.is_some() && votes(removed.zone) > 0);
+                prop_assert!(added.clone().any(gains));
             }
         }
-        // What was chosen stays chosen, in whatever order members are listed.
+        // The result is stable and independent of the order of members.
         let mut reversed = members.clone();
         reversed.reverse();
         prop_assert_eq!(&voters(&reversed, &current), &chosen);

@@ -20,26 +20,26 @@ pub(super) const ACTOR: &str = "maintenance";
 /// Status section of a VM with its [`Away`].
 const AWAY: &str = "away";
 /// Delay before a failed migration is retried.
-const PAUSE: Seconds = Seconds(60);
+const RETRY_DELAY: Seconds = Seconds(60);
 
-fn ask(
-    at: &Snapshot,
+fn admit_for_vm(
+    state: &Snapshot,
     vm: &Object<Vm>,
     now: Time,
-    verb: impl FnOnce(&mut Request<'_>) -> Result<Admitted>,
+    admit: impl FnOnce(&mut Request<'_>) -> Result<Admitted>,
 ) -> Result<Admitted> {
-    let project = ProjectRef::of(at, vm)?.name;
-    let project = object::expect::<Project>(at, None, project.as_str())?;
+    let project = ProjectRef::of(state, vm)?.name;
+    let project = object::expect::<Project>(state, None, project.as_str())?;
     let mut count = 0;
     let mut fresh_uid = || {
         count += 1;
-        uid(vm, now, count)
+        derive_uid(vm, now, count)
     };
-    verb(&mut Request::by(ACTOR, at, now, &project, &mut fresh_uid))
+    admit(&mut Request::by(ACTOR, state, now, &project, &mut fresh_uid))
 }
 
 /// Derives a uid that is unique to this request, because planners may not use randomness.
-fn uid(vm: &Object<Vm>, now: Time, count: u8) -> Uuid {
+fn derive_uid(vm: &Object<Vm>, now: Time, count: u8) -> Uuid {
     let mut tail = [0; 10];
     tail[0] = count;
     // Every request increments the generation.
@@ -51,7 +51,7 @@ fn uid(vm: &Object<Vm>, now: Time, count: u8) -> Uuid {
 
 /// Requests a migration as a user would, with its own task.
 pub(crate) fn migrate(
-    at: &Snapshot,
+    state: &Snapshot,
     vm: &Object<Vm>,
     to: Option<&Name>,
     now: Time,
@@ -59,76 +59,77 @@ pub(crate) fn migrate(
     // Use pre-copy: no user has accepted the risk of a post-copy for this guest.
     let mode = Some(MigrationMode::PreCopy);
     let body = MigrateRequest { to: to.cloned(), mode, ..MigrateRequest::default() };
-    ask(at, vm, now, |request| verbs::migrate(request, vm, &body))
+    admit_for_vm(state, vm, now, |request| verbs::migrate(request, vm, &body))
 }
 
 /// Migrates a VM to the given node, or to the best one, and records `away.home` as its original
 /// node.
-pub(super) fn send(
-    at: &Snapshot,
+pub(super) fn migrate_and_record(
+    state: &Snapshot,
     vm: &Object<Vm>,
     to: Option<&Name>,
     away: Away,
     now: Time,
 ) -> Result<Txn> {
-    let Admitted { mut txn, task } = migrate(at, vm, to, now)?;
-    put(&mut txn, at, vm, &Away { epoch: epoch(vm) + 1, task, ..away })?;
+    let Admitted { mut txn, task } = migrate(state, vm, to, now)?;
+    put_away(&mut txn, state, vm, &Away { epoch: epoch(vm) + 1, task, ..away })?;
     Ok(txn)
 }
 
 /// Dry-runs a migration. Returns the target node and the state after the migration.
 pub(crate) fn dry_run_move(
-    at: &Snapshot,
+    state: &Snapshot,
     vm: &Object<Vm>,
     to: Option<&Name>,
     now: Time,
 ) -> Result<(Name, Snapshot)> {
-    let home = ProjectRef::of(at, vm)?;
-    let family = key::object::<Vm>(Some(home.uid), vm.name());
-    let after = |txn: &Txn| at.after(txn).map_err(|error| commit_error(&error));
-    let begun = after(&migrate(at, vm, to, now)?.txn)?;
-    let begun = object::by_key::<Vm>(&begun, &family)?;
-    let lost = || Error::internal(format!("VM \"{}\" has no migration target", vm.name()));
-    let begun = begun.ok_or_else(lost)?;
-    let coming = begun.status.migration.as_ref().map(|it| (&it.to, VmAllocation::reserved(it)));
-    let there = begun.status.placement.as_ref();
-    let there =
-        there.and_then(|placement| Some((placement.node.as_ref()?, VmAllocation::of(placement))));
-    let (to, share) = coming.or(there).ok_or_else(lost)?;
-    let berth = Assignment { node: object::expect::<Node>(at, None, to.as_str())?, share };
-    let ties = scheduler::moving(at, &home, vm, None)?;
-    let txn = scheduler::place(at, &family, &home, vm, &berth, &ties, now)?;
+    let project = ProjectRef::of(state, vm)?;
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
+    let after = |txn: &Txn| state.after(txn).map_err(|error| commit_error(&error));
+    let migrating = after(&migrate(state, vm, to, now)?.txn)?;
+    let migrating = object::by_key::<Vm>(&migrating, &vm_key)?;
+    let no_target = || Error::internal(format!("VM \"{}\" has no migration target", vm.name()));
+    let migrating = migrating.ok_or_else(no_target)?;
+    let reserved =
+        migrating.status.migration.as_ref().map(|it| (&it.to, VmAllocation::reserved(it)));
+    let placed = migrating.status.placement.as_ref();
+    let placed =
+        placed.and_then(|placement| Some((placement.node.as_ref()?, VmAllocation::of(placement))));
+    let (to, share) = reserved.or(placed).ok_or_else(no_target)?;
+    let assignment = Assignment { node: object::expect::<Node>(state, None, to.as_str())?, share };
+    let constraints = scheduler::migration_constraints(state, &project, vm, None)?;
+    let txn = scheduler::place(state, &vm_key, &project, vm, &assignment, &constraints, now)?;
     Ok((to.clone(), after(&txn)?))
 }
 
 /// Shuts a guest down until its node leaves maintenance.
 pub(super) fn stop(
-    at: &Snapshot,
+    state: &Snapshot,
     vm: &Object<Vm>,
-    how: &StopOrder,
+    stop_order: &StopOrder,
     away: Away,
     now: Time,
 ) -> Result<Txn> {
-    let body = StopRequest { timeout: Some(how.timeout), force: how.force };
-    let mut txn = ask(at, vm, now, |request| verbs::stop(request, vm, &body))?.txn;
-    put(&mut txn, at, vm, &Away { epoch: epoch(vm), stopped: true, ..away })?;
+    let body = StopRequest { timeout: Some(stop_order.timeout), force: stop_order.force };
+    let mut txn = admit_for_vm(state, vm, now, |request| verbs::stop(request, vm, &body))?.txn;
+    put_away(&mut txn, state, vm, &Away { epoch: epoch(vm), stopped: true, ..away })?;
     Ok(txn)
 }
 
-pub(super) fn start(at: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Txn> {
-    Ok(ask(at, vm, now, |request| verbs::start(request, vm))?.txn)
+pub(super) fn start(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Txn> {
+    Ok(admit_for_vm(state, vm, now, |request| verbs::start(request, vm))?.txn)
 }
 
-fn put(txn: &mut Txn, at: &Snapshot, vm: &Object<Vm>, away: &Away) -> Result<()> {
-    let family = key::object::<Vm>(Some(ProjectRef::of(at, vm)?.uid), vm.name());
-    object::put_section(txn, at, &family, AWAY, away, vec![row(index::AWAY, &away.home)])
+fn put_away(txn: &mut Txn, state: &Snapshot, vm: &Object<Vm>, away: &Away) -> Result<()> {
+    let vm_key = key::object::<Vm>(Some(ProjectRef::of(state, vm)?.uid), vm.name());
+    object::put_section(txn, state, &vm_key, AWAY, away, vec![row(index::AWAY, &away.home)])
 }
 
 /// Deletes the record of the VM's original node, so the VM stays where it is.
-pub(super) fn forget(txn: &mut Txn, at: &Snapshot, vm: &Object<Vm>) -> Result<()> {
-    let family = key::object::<Vm>(Some(ProjectRef::of(at, vm)?.uid), vm.name());
-    let section = key::section(&family, AWAY);
-    require_unchanged_record(txn, at, &section);
+pub(super) fn clear_away(txn: &mut Txn, state: &Snapshot, vm: &Object<Vm>) -> Result<()> {
+    let vm_key = key::object::<Vm>(Some(ProjectRef::of(state, vm)?.uid), vm.name());
+    let section = key::section(&vm_key, AWAY);
+    require_unchanged_record(txn, state, &section);
     txn.deletes.push(Key::from(section));
     Ok(())
 }
@@ -148,18 +149,18 @@ pub(super) struct FailedMove {
 impl FailedMove {
     /// The time of the next retry, or `None` to retry now. A failure time in the future was
     /// recorded before the clock was set back and causes no delay.
-    pub fn pause(&self, now: Time) -> Option<Time> {
-        let again = self.finished.plus(PAUSE);
-        (self.finished <= now && now < again).then_some(again)
+    pub fn retry_time(&self, now: Time) -> Option<Time> {
+        let retry_at = self.finished.plus(RETRY_DELAY);
+        (self.finished <= now && now < retry_at).then_some(retry_at)
     }
 }
 
-pub(super) fn failed_move(at: &Snapshot, vm: &Object<Vm>) -> Option<FailedMove> {
+pub(super) fn failed_move(state: &Snapshot, vm: &Object<Vm>) -> Option<FailedMove> {
     let away = vm.status.away.as_ref().filter(|away| away.epoch > epoch(vm))?;
-    let scope = ProjectRef::of(at, vm).ok()?.uid;
-    let task = object::get::<Task>(at, Some(scope), &away.task?.to_string()).ok()??;
+    let scope = ProjectRef::of(state, vm).ok()?.uid;
+    let task = object::get::<Task>(state, Some(scope), &away.task?.to_string()).ok()??;
     let outcome = task.status.outcome?;
-    let why = outcome.error.unwrap_or_else(|| Error::conflict("its migration was cancelled"));
+    let reason = outcome.error.unwrap_or_else(|| Error::conflict("its migration was cancelled"));
     let cancelled = outcome.state == TaskState::Cancelled;
-    Some(FailedMove { why, finished: outcome.finished, cancelled })
+    Some(FailedMove { why: reason, finished: outcome.finished, cancelled })
 }

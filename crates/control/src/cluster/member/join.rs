@@ -12,7 +12,7 @@ use crate::cluster::join_token::{self, REUSED, USED};
 use crate::index::{self, row};
 
 /// The default number of replicas, which is the maximum number of voters.
-const COPIES: usize = 7;
+const DEFAULT_REPLICAS: usize = 7;
 
 /// A join request.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -42,36 +42,39 @@ pub struct Joined {
 /// gets the same response, because the first one may have been lost.
 pub fn join(request: &mut Request<'_>, token_hash: &str, joining: &Joining) -> Result<Joined> {
     let token = join_token::find(request.at, request.now, token_hash).ok_or_else(|| {
-        refused("the join token is not known: it has expired, was deleted or is of another cluster")
+        token_error(
+            "the join token is not known: it has expired, was deleted or is of another cluster",
+        )
     })?;
     let is_retry = |used: &&JoinUse| used.key == joining.key && used.member == joining.name;
     if let Some(earlier) = token.status.uses().find(is_retry) {
         return repeat_response(request.at, earlier);
     }
     check_uses_left(&token)?;
-    check(request.at, joining)?;
+    check_join_request(request.at, joining)?;
     let mut txn = Txn::new();
-    free_name(&mut txn, &joining.name);
+    require_free_name(&mut txn, &joining.name);
     let number = numbers::next(request.at)?;
-    numbers::enter(&mut txn, request.at, number)?;
+    numbers::mark_assigned(&mut txn, request.at, number)?;
     let role = token.spec.role;
     let replica = gets_replica(request.at, role, joining)?;
     let spec = MemberSpec { number, address: joining.address.clone(), role, replica };
     add_member(request, &mut txn, joining, spec)?;
-    use_up(request, &mut txn, &token, joining)?;
+    record_token_use(request, &mut txn, &token, joining)?;
     Ok(Joined { txn, number, role, replica })
 }
 
 /// If there are enough replicas, a node gets none until its vote is needed.
-fn gets_replica(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool> {
+fn gets_replica(state: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bool> {
     let enough = || {
-        let members = object::list::<Member>(at, None);
+        let members = object::list::<Member>(state, None);
         // A replica that may not vote cannot replace a lost voter.
-        let fit = members.iter().filter(|it| it.spec.replica && it.spec.role.may_vote());
-        fit.count() >= COPIES
+        let eligible = members.iter().filter(|it| it.spec.replica && it.spec.role.may_vote());
+        eligible.count() >= DEFAULT_REPLICAS
     };
     match role {
-        // A replica includes the cluster's keys, so the joining node must not be able to demand one.
+        // A replica includes the cluster's keys, so the joining node must not be able to demand
+        // one.
         MemberRole::Worker if !joining.remote => {
             let message =
                 "a worker gets no replica of the state, and this node's version needs one";
@@ -83,7 +86,7 @@ fn gets_replica(at: &Snapshot, role: MemberRole, joining: &Joining) -> Result<bo
     }
 }
 
-fn refused(message: impl Into<String>) -> Error {
+fn token_error(message: impl Into<String>) -> Error {
     Error::new(Code::Unauthenticated, message)
         .hint("`novacron cluster token create` on a member makes a new one")
 }
@@ -97,40 +100,40 @@ fn check_uses_left(token: &Object<JoinToken>) -> Result<()> {
         Some(first) if count == 1 => format!("\"{}\"", first.member),
         _ => format!("{count} nodes"),
     };
-    Err(refused(format!("the join token is used up: {joined} joined")))
+    Err(token_error(format!("the join token is used up: {joined} joined")))
 }
 
 fn repeat_response(state: &Snapshot, earlier: &JoinUse) -> Result<Joined> {
     let member = object::get::<Member>(state, None, earlier.member.as_str())?;
     // A later member of the same name may have a role that this token does not grant.
     let member = member.filter(|member| member.meta.created == earlier.at).ok_or_else(|| {
-        refused(format!("member \"{}\" joined with this token and was removed", earlier.member))
+        token_error(format!("member \"{}\" joined with this token and was removed", earlier.member))
     })?;
     let MemberSpec { number, role, replica, .. } = member.spec;
     Ok(Joined { txn: Txn::new(), number, role, replica })
 }
 
-fn check(at: &Snapshot, joining: &Joining) -> Result<()> {
+fn check_join_request(state: &Snapshot, joining: &Joining) -> Result<()> {
     check_address("address", &joining.address)?;
     let key = joining.key.as_str();
     if key.len() != 64 || !key.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Err(Error::invalid("key", "the public key's SHA-256 is 64 hex digits"));
     }
     let name = joining.name.as_str();
-    let taken = |message: String| {
+    let name_taken = |message: String| {
         Err(Error::conflict(message).at("name").hint("pass --name to give this one another name"))
     };
-    if object::get::<Member>(at, None, name)?.is_some()
-        || object::get::<Node>(at, None, name)?.is_some()
+    if object::get::<Member>(state, None, name)?.is_some()
+        || object::get::<Node>(state, None, name)?.is_some()
     {
-        return taken(format!("a node named \"{name}\" is already a member"));
+        return name_taken(format!("a node named \"{name}\" is already a member"));
     }
     // A new machine of that name would be taken for the one that held them.
-    let left = at.indexed(index::NODE, name, "");
-    if !left.is_empty() {
-        return taken(format!("a former node named \"{name}\" held {}", named(&left)));
+    let leftovers = state.indexed(index::NODE, name, "");
+    if !leftovers.is_empty() {
+        return name_taken(format!("a former node named \"{name}\" held {}", named(&leftovers)));
     }
-    let members = object::list::<Member>(at, None);
+    let members = object::list::<Member>(state, None);
     if let Some(other) = members.iter().find(|other| other.spec.address == joining.address) {
         let message =
             format!("\"{}\" is the address of member \"{}\"", joining.address, other.name());
@@ -140,7 +143,7 @@ fn check(at: &Snapshot, joining: &Joining) -> Result<()> {
 }
 
 /// Requires that no node takes the name, and nothing is placed on it, before the commit.
-fn free_name(txn: &mut Txn, name: &Name) {
+fn require_free_name(txn: &mut Txn, name: &Name) {
     let node = key::object::<Node>(None, name.as_str());
     txn.preconditions.push(Precondition::Absent(Key::from(node)));
     let (index, value) = row(index::NODE, name);
@@ -161,21 +164,21 @@ fn add_member(
     request.note(txn, "member.joined", &member.reference(), text)
 }
 
-fn use_up(
+fn record_token_use(
     request: &Request<'_>,
     txn: &mut Txn,
     token: &Object<JoinToken>,
     joining: &Joining,
 ) -> Result<()> {
-    let family = key::object::<JoinToken>(None, token.name());
+    let token_key = key::object::<JoinToken>(None, token.name());
     require_unchanged(txn, None, token);
     let (member, key) = (joining.name.clone(), joining.key.clone());
     let used = JoinUse { member, key, at: request.now };
     if token.status.used.is_none() {
-        require_unchanged_record(txn, request.at, &key::section(&family, USED));
-        return object::put_section(txn, request.at, &family, USED, &used, Vec::new());
+        require_unchanged_record(txn, request.at, &key::section(&token_key, USED));
+        return object::put_section(txn, request.at, &token_key, USED, &used, Vec::new());
     }
-    require_unchanged_record(txn, request.at, &key::section(&family, REUSED));
+    require_unchanged_record(txn, request.at, &key::section(&token_key, REUSED));
     let reused = [token.status.reused.as_slice(), &[used]].concat();
-    object::put_section(txn, request.at, &family, REUSED, &reused, Vec::new())
+    object::put_section(txn, request.at, &token_key, REUSED, &reused, Vec::new())
 }

@@ -11,7 +11,7 @@ use crate::admission::require_unchanged_record;
 const KEY: &str = "members/roll";
 
 /// More member numbers than a cluster assigns between two backups.
-const LEAP: u64 = 1000;
+const SKIP_AFTER_RESTORE: u64 = 1000;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct MemberNumbers {
@@ -20,48 +20,51 @@ struct MemberNumbers {
 }
 
 /// The number of the next member.
-pub(super) fn next(at: &Snapshot) -> Result<u64> {
-    Ok(read(at)?.last + 1)
+pub(super) fn next(state: &Snapshot) -> Result<u64> {
+    Ok(read(state)?.last + 1)
 }
 
 /// Whether this member number has been assigned in this state. If so and the member does not exist,
 /// it was removed.
-pub fn was_given(at: &Snapshot, number: u64) -> bool {
-    read(at).is_ok_and(|roll| roll.last >= number)
+pub fn was_assigned(state: &Snapshot, number: u64) -> bool {
+    read(state).is_ok_and(|numbers| numbers.last >= number)
 }
 
 /// Records a number as assigned.
-pub(super) fn enter(txn: &mut Txn, at: &Snapshot, number: u64) -> Result<()> {
-    write(txn, at, &MemberNumbers { last: read(at)?.last.max(number) })
+pub(super) fn mark_assigned(txn: &mut Txn, state: &Snapshot, number: u64) -> Result<()> {
+    write(txn, state, &MemberNumbers { last: read(state)?.last.max(number) })
 }
 
 /// Skips a range of numbers: members of the backed-up cluster may still be running with numbers
 /// assigned after the backup.
-pub(super) fn leap(txn: &mut Txn, at: &Snapshot) -> Result<()> {
-    write(txn, at, &MemberNumbers { last: read(at)?.last + LEAP })
+pub(super) fn skip_ahead(txn: &mut Txn, state: &Snapshot) -> Result<()> {
+    write(txn, state, &MemberNumbers { last: read(state)?.last + SKIP_AFTER_RESTORE })
 }
 
 /// Rewrites the record, to serialize this membership change with others.
-pub(super) fn touch(txn: &mut Txn, at: &Snapshot) -> Result<()> {
-    write(txn, at, &read(at)?)
+pub(super) fn touch(txn: &mut Txn, state: &Snapshot) -> Result<()> {
+    write(txn, state, &read(state)?)
 }
 
 /// Adds the precondition that the membership is unchanged.
-pub(crate) fn unchanged(txn: &mut Txn, at: &Snapshot) {
-    require_unchanged_record(txn, at, KEY);
+pub(crate) fn require_unchanged_membership(txn: &mut Txn, state: &Snapshot) {
+    require_unchanged_record(txn, state, KEY);
 }
 
-fn read(at: &Snapshot) -> Result<MemberNumbers> {
-    let wrong = |error: serde_json::Error| Error::internal(format!("record {KEY}: {error}"));
-    let noted = at.get(KEY).map(|record| serde_json::from_str(record.value.get()).map_err(wrong));
-    noted.unwrap_or_else(|| {
-        let there = object::list::<Member>(at, None);
-        Ok(MemberNumbers { last: there.iter().map(|member| member.spec.number).max().unwrap_or(0) })
+fn read(state: &Snapshot) -> Result<MemberNumbers> {
+    let decode_error = |error: serde_json::Error| Error::internal(format!("record {KEY}: {error}"));
+    let stored =
+        state.get(KEY).map(|record| serde_json::from_str(record.value.get()).map_err(decode_error));
+    stored.unwrap_or_else(|| {
+        let members = object::list::<Member>(state, None);
+        Ok(MemberNumbers {
+            last: members.iter().map(|member| member.spec.number).max().unwrap_or(0),
+        })
     })
 }
 
-fn write(txn: &mut Txn, at: &Snapshot, roll: &MemberNumbers) -> Result<()> {
-    require_unchanged_record(txn, at, KEY);
-    txn.puts.push(Put::json(Key::new(KEY), roll)?);
+fn write(txn: &mut Txn, state: &Snapshot, numbers: &MemberNumbers) -> Result<()> {
+    require_unchanged_record(txn, state, KEY);
+    txn.puts.push(Put::json(Key::new(KEY), numbers)?);
     Ok(())
 }

@@ -18,46 +18,46 @@ use crate::events::{self, EventDraft};
 /// Status section of a member that has not come back yet.
 const AWAITED: &str = "awaited";
 
-/// Recovers the cluster from the replica of member `own`.
-pub fn recover(at: &Snapshot, now: Time, own: &str) -> Result<Txn> {
+/// Recovers the cluster from the replica of member `survivor`.
+pub fn recover(state: &Snapshot, now: Time, survivor: &str) -> Result<Txn> {
     let mut txn = Txn::new();
     // The lost members may have admitted new members, so skip member numbers.
-    numbers::leap(&mut txn, at)?;
-    for member in object::list::<Member>(at, None) {
+    numbers::skip_ahead(&mut txn, state)?;
+    for member in object::list::<Member>(state, None) {
         // A witness runs no VMs.
-        if member.name() != own && member.spec.role != MemberRole::Witness {
-            let family = key::object::<Member>(None, member.name());
+        if member.name() != survivor && member.spec.role != MemberRole::Witness {
+            let member_key = key::object::<Member>(None, member.name());
             let awaited = Awaited { since: now };
-            object::put_section(&mut txn, at, &family, AWAITED, &awaited, Vec::new())?;
+            object::put_section(&mut txn, state, &member_key, AWAITED, &awaited, Vec::new())?;
         }
     }
-    begin_eras(&mut txn, at, now)?;
-    let text = format!("the cluster was recovered from the replica on node \"{own}\"");
+    begin_eras(&mut txn, state, now)?;
+    let text = format!("the cluster was recovered from the replica on node \"{survivor}\"");
     let (actor, level, kind) = (events::CONTROL, Level::Warning, "cluster.recovered");
     events::note(&mut txn, now, EventDraft { actor, level, kind, object: None, text })?;
     Ok(txn)
 }
 
 /// Stops waiting for a member that has not returned, so that VMs can start.
-pub(crate) fn await_no_more(txn: &mut Txn, at: &Snapshot, member: &str) {
+pub(crate) fn stop_awaiting(txn: &mut Txn, state: &Snapshot, member: &str) {
     let awaited = key::section(&key::object::<Member>(None, member), AWAITED);
-    txn.deletes.extend(at.get(&awaited).map(|record| record.key.clone()));
+    txn.deletes.extend(state.get(&awaited).map(|record| record.key.clone()));
 }
 
 /// Raises every VM's epoch above any that was assigned after this state, and aborts the migrations
 /// recorded in it.
-pub(super) fn begin_eras(txn: &mut Txn, at: &Snapshot, now: Time) -> Result<()> {
+pub(super) fn begin_eras(txn: &mut Txn, state: &Snapshot, now: Time) -> Result<()> {
     let prefix = format!("{}/", Vm::KIND);
-    for record in at.scan(&prefix, &prefix) {
+    for record in state.scan(&prefix, &prefix) {
         if record.key.section() != Some(PLACEMENT) {
             continue;
         }
-        let family = record.key.object_key();
-        let Some(vm) = object::by_key::<Vm>(at, family)? else { continue };
-        migration::void(txn, at, family, &vm, now);
+        let object_key = record.key.object_key();
+        let Some(vm) = object::by_key::<Vm>(state, object_key)? else { continue };
+        migration::abort_after_recovery(txn, state, object_key, &vm, now);
         let placement = vm.status.placement.unwrap_or_default();
         let raised = Placement { epoch: begin_era(placement.epoch, now), ..placement };
-        object::put_section(txn, at, family, PLACEMENT, &raised, record.index.to_vec())?;
+        object::put_section(txn, state, object_key, PLACEMENT, &raised, record.index.to_vec())?;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use novacron_model::storage::{image, pool};
 use novacron_model::{Error, Image, Member, Network, Node, Object, Pool, Result, Vm, key, network};
 use novacron_store::{Precondition, Snapshot, Txn, object};
 
-use super::{check_others, numbers};
+use super::{check_other_voters, numbers};
 use crate::admission::{Admitted, DeleteOptions, Request, named};
 use crate::events::display_ref;
 use crate::index::{self, row};
@@ -18,55 +18,55 @@ pub(super) fn remove(
     member: &Object<Member>,
     options: DeleteOptions,
 ) -> Result<Admitted> {
-    let (at, name) = (request.at, member.name());
-    check_others(at, member, "name")?;
+    let (state, name) = (request.at, member.name());
+    check_other_voters(state, member, "name")?;
     let mut txn = Txn::new().freeing();
     if !options.force {
-        check_empty(at, &mut txn, name)?;
+        check_empty(state, &mut txn, name)?;
     }
-    numbers::touch(&mut txn, at)?;
-    object::remove(&mut txn, at, None, member);
-    if let Some(node) = object::get::<Node>(at, None, name)? {
-        object::remove(&mut txn, at, None, &node);
+    numbers::touch(&mut txn, state)?;
+    object::remove(&mut txn, state, None, member);
+    if let Some(node) = object::get::<Node>(state, None, name)? {
+        object::remove(&mut txn, state, None, &node);
     }
-    forget_reports(&mut txn, at, name);
-    let about = member.reference();
-    let text = format!("{} was removed with its node", display_ref(&about));
-    request.note(&mut txn, "member.removed", &about, text)?;
+    delete_node_reports(&mut txn, state, name);
+    let member_ref = member.reference();
+    let text = format!("{} was removed with its node", display_ref(&member_ref));
+    request.note(&mut txn, "member.removed", &member_ref, text)?;
     Ok(Admitted::done(txn))
 }
 
 /// Requires that the node has no objects, now or at commit.
-pub(super) fn check_empty(at: &Snapshot, txn: &mut Txn, node: &str) -> Result<()> {
-    let held = at.indexed(index::NODE, node, "");
-    if held.is_empty() {
+pub(super) fn check_empty(state: &Snapshot, txn: &mut Txn, node: &str) -> Result<()> {
+    let objects = state.indexed(index::NODE, node, "");
+    if objects.is_empty() {
         let (key, value) = row(index::NODE, node);
         txn.preconditions.push(Precondition::NoIndex(key, value));
         return Ok(());
     }
-    let message = match vms_on(at, node).len() {
-        0 => format!("node \"{node}\" holds {}", named(&held)),
+    let message = match vms_on(state, node).len() {
+        0 => format!("node \"{node}\" holds {}", named(&objects)),
         1 => format!("node \"{node}\" runs 1 VM"),
         vms => format!("node \"{node}\" runs {vms} VMs"),
     };
-    let them = if held.len() == 1 { "it" } else { "them" };
-    Err(Error::conflict(message).hint(format!("move or delete {them} first")))
+    let pronoun = if objects.len() == 1 { "it" } else { "them" };
+    Err(Error::conflict(message).hint(format!("move or delete {pronoun} first")))
 }
 
-pub(super) fn vms_on(at: &Snapshot, node: &str) -> Vec<Object<Vm>> {
-    object::indexed::<Vm>(at, index::NODE, node)
+pub(super) fn vms_on(state: &Snapshot, node: &str) -> Vec<Object<Vm>> {
+    object::indexed::<Vm>(state, index::NODE, node)
 }
 
 /// Deletes the node's status sections on networks, pools and image copies.
-fn forget_reports(txn: &mut Txn, at: &Snapshot, node: &str) {
-    let told = [
+fn delete_node_reports(txn: &mut Txn, state: &Snapshot, node: &str) {
+    let report_lists = [
         (network::NODES, key::prefix::<Network>(None)),
         (pool::NODES, key::prefix::<Pool>(None)),
         (image::COPIES, key::prefix::<Image>(None)),
     ];
-    for (list, prefix) in told {
+    for (list, prefix) in report_lists {
         let section = format!("{list}/{node}");
-        let reports = at.scan(&prefix, &prefix);
+        let reports = state.scan(&prefix, &prefix);
         let reports = reports.filter(|record| record.key.section() == Some(&section));
         txn.deletes.extend(reports.map(|record| record.key.clone()));
     }

@@ -15,56 +15,56 @@ use crate::events::{self, EventDraft};
 const VERSION: &str = "version";
 
 /// The cluster's active and newest versions, and the members that are behind.
-pub fn of(at: &Snapshot, members: &[Object<Member>]) -> ClusterVersion {
-    let knows = |member: &Object<Member>| member.status.version.unwrap_or(FIRST);
-    let active = active(at.state());
-    let newest = members.iter().map(knows).fold(active, u32::max);
+pub fn of(state: &Snapshot, members: &[Object<Member>]) -> ClusterVersion {
+    let version_of = |member: &Object<Member>| member.status.version.unwrap_or(FIRST);
+    let active = active(state.state());
+    let newest = members.iter().map(version_of).fold(active, u32::max);
     // A new member has not reported yet, but could join only if it supports the active version.
-    let behind = members.iter().filter(|member| knows(member).max(active) < newest);
+    let behind = members.iter().filter(|member| version_of(member).max(active) < newest);
     ClusterVersion::of(active, newest, behind.map(|member| member.name().to_owned()).collect())
 }
 
 /// Rejects a node whose binary is too old for the cluster.
-pub fn check(at: &Snapshot, node: &Name, knows: u32) -> Result<()> {
-    let active = active(at.state());
-    if knows >= active {
+pub fn check(state: &Snapshot, node: &Name, supported: u32) -> Result<()> {
+    let active = active(state.state());
+    if supported >= active {
         return Ok(());
     }
     let message = format!(
-        "cluster version {active} is active, but node \"{node}\" supports only version {knows}"
+        "cluster version {active} is active, but node \"{node}\" supports only version {supported}"
     );
     Err(Error::conflict(message).hint("upgrade that node to the release that the other nodes run"))
 }
 
 /// Rejects a feature that older binaries would misread, while one could still be or become a
 /// member.
-pub fn require(at: &Snapshot, version: u32, what: &str) -> Result<()> {
-    if active(at.state()) >= version || object::list::<Member>(at, None).is_empty() {
+pub fn require(state: &Snapshot, version: u32, feature: &str) -> Result<()> {
+    if active(state.state()) >= version || object::list::<Member>(state, None).is_empty() {
         return Ok(());
     }
-    Err(Error::conflict(format!("{what} requires cluster version {version}"))
+    Err(Error::conflict(format!("{feature} requires cluster version {version}"))
         .hint("upgrade every node, then run `novacron cluster activate`"))
 }
 
 /// Records the version that a member supports. The transaction is empty if it is unchanged.
-pub fn report_version(at: &Snapshot, node: &Name, knows: u32) -> Result<Txn> {
-    check(at, node, knows)?;
-    if object::expect::<Member>(at, None, node.as_str())?.status.version == Some(knows) {
+pub fn report_version(state: &Snapshot, node: &Name, supported: u32) -> Result<Txn> {
+    check(state, node, supported)?;
+    if object::expect::<Member>(state, None, node.as_str())?.status.version == Some(supported) {
         return Ok(Txn::new());
     }
-    let family = key::object::<Member>(None, node.as_str());
+    let member_key = key::object::<Member>(None, node.as_str());
     // Allow this on a full disk: the node must start before anything can be deleted.
-    let mut txn = Txn::new().require(Precondition::Present(Key::new(&family))).freeing();
-    require_unchanged_record(&mut txn, at, ACTIVE);
-    object::put_section(&mut txn, at, &family, VERSION, &knows, Vec::new())?;
+    let mut txn = Txn::new().require(Precondition::Present(Key::new(&member_key))).freeing();
+    require_unchanged_record(&mut txn, state, ACTIVE);
+    object::put_section(&mut txn, state, &member_key, VERSION, &supported, Vec::new())?;
     Ok(txn)
 }
 
 /// Activates the newest version if every member supports it, and returns the new version status.
 pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
-    let (at, mut txn) = (request.at, Txn::new());
-    let members = object::list::<Member>(at, None);
-    let ClusterVersion { active, newest, behind, summary } = of(at, &members);
+    let (state, mut txn) = (request.at, Txn::new());
+    let members = object::list::<Member>(state, None);
+    let ClusterVersion { active, newest, behind, summary } = of(state, &members);
     if !behind.is_empty() {
         return Err(
             Error::conflict(summary).hint("upgrade every node, or remove those that are gone")
@@ -72,11 +72,11 @@ pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
     }
     if newest > active {
         for member in &members {
-            let family = key::object::<Member>(None, member.name());
-            require_unchanged_record(&mut txn, at, &key::section(&family, VERSION));
+            let member_key = key::object::<Member>(None, member.name());
+            require_unchanged_record(&mut txn, state, &key::section(&member_key, VERSION));
         }
-        numbers::touch(&mut txn, at)?;
-        raise(&mut txn, newest)?;
+        numbers::touch(&mut txn, state)?;
+        set_active(&mut txn, newest)?;
         let text = format!("cluster version {newest} was activated");
         let (actor, level, kind) = (request.actor, Level::Info, "cluster.activated");
         events::note(&mut txn, request.now, EventDraft { actor, level, kind, object: None, text })?;
@@ -84,7 +84,7 @@ pub fn activate(request: &Request<'_>) -> Result<(Admitted, ClusterVersion)> {
     Ok((Admitted::done(txn), ClusterVersion::of(newest, newest, behind)))
 }
 
-pub(super) fn raise(txn: &mut Txn, to: u32) -> Result<()> {
+pub(super) fn set_active(txn: &mut Txn, to: u32) -> Result<()> {
     txn.puts.push(Put::json(Key::new(ACTIVE), &to)?);
     Ok(())
 }

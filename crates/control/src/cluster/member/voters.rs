@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use novacron_model::cluster::member::MemberRole;
 
 /// More than seven voters commit more slowly and tolerate more failures than anyone plans for.
-const MOST: usize = 7;
+const VOTERS_MAX: usize = 7;
 
 /// The properties of a member that voter selection uses.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -28,14 +28,15 @@ pub struct Candidate<'a> {
 /// vote.
 pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u64> {
     let votes = |member: &Candidate<'_>| current.contains(&member.number);
-    let fit = members.iter().filter(|member| member.role.may_vote());
-    let fit = fit.filter(|member| member.reachable || votes(member));
-    let (forced, spare): (Vec<_>, Vec<_>) = fit.copied().partition(|it| it.role.must_vote());
-    let target = largest(forced.len() + spare.len());
-    let mut chosen = Chosen::default();
-    chosen.fill(forced, MOST, current);
-    chosen.fill(spare.clone(), target.max(chosen.company()), current);
-    chosen.spread(&spare, current);
+    let eligible = members.iter().filter(|member| member.role.may_vote());
+    let eligible = eligible.filter(|member| member.reachable || votes(member));
+    let (mandatory, optional): (Vec<_>, Vec<_>) =
+        eligible.copied().partition(|it| it.role.must_vote());
+    let target = voter_count(mandatory.len() + optional.len());
+    let mut chosen = VoterSet::default();
+    chosen.fill(mandatory, VOTERS_MAX, current);
+    chosen.fill(optional.clone(), target.max(chosen.minimum_count()), current);
+    chosen.spread_over_zones(&optional, current);
     if chosen.members.is_empty() {
         return current.clone();
     }
@@ -43,24 +44,24 @@ pub fn voters(members: &[Candidate<'_>], current: &BTreeSet<u64>) -> BTreeSet<u6
 }
 
 /// The largest valid voter count for this many candidates.
-fn largest(candidates: usize) -> usize {
-    let most = candidates.min(MOST);
-    most - usize::from(most.is_multiple_of(2) && most > 0)
+fn voter_count(candidates: usize) -> usize {
+    let count = candidates.min(VOTERS_MAX);
+    count - usize::from(count.is_multiple_of(2) && count > 0)
 }
 
 #[derive(Default)]
-struct Chosen<'a> {
+struct VoterSet<'a> {
     members: Vec<Candidate<'a>>,
 }
 
-impl<'a> Chosen<'a> {
+impl<'a> VoterSet<'a> {
     /// The minimum voter count, given the mandatory voters chosen so far. Witnesses never form the
     /// whole voter set if another member may vote. A single mandatory voter gets a second one:
     /// replacing the existing voter would tolerate no more failures.
-    fn company(&self) -> usize {
+    fn minimum_count(&self) -> usize {
         let witnesses = self.members.iter().all(|member| member.role == MemberRole::Witness);
         let more = self.members.len() == 1 || (witnesses && !self.members.is_empty());
-        (self.members.len() + usize::from(more)).min(MOST)
+        (self.members.len() + usize::from(more)).min(VOTERS_MAX)
     }
 
     /// Adds the best candidates from `from` until there are `target` voters.
@@ -68,27 +69,29 @@ impl<'a> Chosen<'a> {
         while self.members.len() < target {
             let rank = |member: &Candidate<'a>| {
                 let new = !current.contains(&member.number);
-                (new, !member.reachable, self.beside(member), member.number)
+                (new, !member.reachable, self.voters_in_zone(member), member.number)
             };
             let best = from.iter().enumerate().min_by_key(|(_, member)| rank(member));
-            let Some((place, _)) = best else { return };
-            self.members.push(from.swap_remove(place));
+            let Some((position, _)) = best else { return };
+            self.members.push(from.swap_remove(position));
         }
     }
 
     /// Moves votes to zones with fewer voters, because nodes become voters before their zones are
     /// set. Swaps one for one and only to reachable members, so an existing quorum is preserved.
-    fn spread(&mut self, spare: &[Candidate<'a>], current: &BTreeSet<u64>) {
+    fn spread_over_zones(&mut self, optional: &[Candidate<'a>], current: &BTreeSet<u64>) {
         loop {
-            let zoned = spare.iter().filter(|member| member.zone.is_some());
+            let zoned = optional.iter().filter(|member| member.zone.is_some());
             let (voting, idle): (Vec<_>, Vec<_>) =
                 zoned.copied().partition(|member| self.members.contains(member));
-            let from = voting.iter().max_by_key(|it| (self.beside(it), !it.reachable, it.number));
+            let from =
+                voting.iter().max_by_key(|it| (self.voters_in_zone(it), !it.reachable, it.number));
             let idle = idle.iter().filter(|member| member.reachable);
-            let to =
-                idle.min_by_key(|it| (self.beside(it), !current.contains(&it.number), it.number));
+            let to = idle.min_by_key(|it| {
+                (self.voters_in_zone(it), !current.contains(&it.number), it.number)
+            });
             let (Some(from), Some(to)) = (from, to) else { return };
-            if self.beside(from) < self.beside(to) + 2 {
+            if self.voters_in_zone(from) < self.voters_in_zone(to) + 2 {
                 return;
             }
             self.members.retain(|member| member != from);
@@ -97,7 +100,7 @@ impl<'a> Chosen<'a> {
     }
 
     /// The number of voters in a member's zone.
-    fn beside(&self, member: &Candidate<'_>) -> usize {
+    fn voters_in_zone(&self, member: &Candidate<'_>) -> usize {
         self.members.iter().filter(|it| it.zone == member.zone).count()
     }
 }

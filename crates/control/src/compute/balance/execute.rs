@@ -16,11 +16,11 @@ use crate::task;
 /// Status section of the task.
 const SECTION: &str = "balance";
 /// Maximum number of concurrent migrations.
-const AT_ONCE: usize = 2;
+const CONCURRENCY_MAX: usize = 2;
 
 /// Creates a task that runs the moves found by [`propose`].
 pub fn apply(request: &mut Request<'_>, body: &BalanceRequest) -> Result<Admitted> {
-    let (at, balance) = (request.at, propose(request.at, body, request.now)?);
+    let (state, balance) = (request.at, propose(request.at, body, request.now)?);
     if balance.moves.is_empty() {
         return Err(Error::conflict(balance.summary));
     }
@@ -32,80 +32,97 @@ pub fn apply(request: &mut Request<'_>, body: &BalanceRequest) -> Result<Admitte
     };
     let spec = TaskSpec { action: Action::Balance, target, generation: 0, order: 0, cancel: false };
     let mut txn = Txn::new();
-    let watched = balance.moves.iter().filter_map(|each| family(at, &each.vm));
+    let watched = balance.moves.iter().filter_map(|vm_move| vm_key_of(state, &vm_move.vm));
     let task = task::create(request, &mut txn, spec, watched)?;
-    let own = key::object::<Task>(request.scope::<Task>(), &task.to_string());
-    object::put_section(&mut txn, at, &own, SECTION, &balance, Vec::new())?;
+    let task_key = key::object::<Task>(request.scope::<Task>(), &task.to_string());
+    object::put_section(&mut txn, state, &task_key, SECTION, &balance, Vec::new())?;
     Ok(Admitted::task(txn, task))
 }
 
-fn family(at: &Snapshot, vm: &ObjectRef) -> Option<String> {
-    let project = object::get::<Project>(at, None, vm.project.as_ref()?.as_str()).ok()??;
+fn vm_key_of(state: &Snapshot, vm: &ObjectRef) -> Option<String> {
+    let project = object::get::<Project>(state, None, vm.project.as_ref()?.as_str()).ok()??;
     Some(key::object::<Vm>(Some(project.meta.uid), &vm.name))
 }
 
-fn find(at: &Snapshot, vm: &ObjectRef) -> Option<Object<Vm>> {
-    let found = object::by_key::<Vm>(at, &family(at, vm)?).ok()??;
+fn find_vm(state: &Snapshot, vm: &ObjectRef) -> Option<Object<Vm>> {
+    let found = object::by_key::<Vm>(state, &vm_key_of(state, vm)?).ok()??;
     Some(found).filter(|found| found.meta.uid == vm.uid)
 }
 
 /// Starts the next move, or ends the task when all moves have finished.
-pub(crate) fn plan(at: &Snapshot, own: &str, task: &Object<Task>, now: Time) -> Result<Plan> {
+pub(crate) fn plan(
+    state: &Snapshot,
+    task_key: &str,
+    task: &Object<Task>,
+    now: Time,
+) -> Result<Plan> {
     let Some(mut balance) = task.status.balance.clone() else { return Ok(Plan::default()) };
-    let under_way = balance.moves.iter().filter(|each| is_under_way(at, each)).count();
-    let waits = |each: &&mut Move| each.task.is_none() && each.refused.is_none();
-    let next = balance.moves.iter_mut().find(waits).filter(|_| !task.spec.cancel);
+    let in_progress = balance.moves.iter().filter(|vm_move| is_in_progress(state, vm_move)).count();
+    let is_queued = |vm_move: &&mut Move| vm_move.task.is_none() && vm_move.refused.is_none();
+    let next = balance.moves.iter_mut().find(is_queued).filter(|_| !task.spec.cancel);
     let mut txn = match next {
-        Some(next) if under_way < AT_ONCE => begin(at, next, now),
-        None if under_way == 0 => end(at, own, task, &mut balance, now)?,
+        Some(next) if in_progress < CONCURRENCY_MAX => start_move(state, next, now),
+        None if in_progress == 0 => finish_task(state, task_key, task, &mut balance, now)?,
         _ => return Ok(Plan::default()),
     };
-    require_unchanged_record(&mut txn, at, &key::section(own, SECTION));
-    object::put_section(&mut txn, at, own, SECTION, &balance, Vec::new())?;
+    require_unchanged_record(&mut txn, state, &key::section(task_key, SECTION));
+    object::put_section(&mut txn, state, task_key, SECTION, &balance, Vec::new())?;
     Ok(Plan::commit(txn))
 }
 
-fn is_under_way(at: &Snapshot, each: &Move) -> bool {
-    let migration = find(at, &each.vm).and_then(|vm| vm.status.migration);
-    migration.is_some_and(|migration| Some(migration.task) == each.task)
+fn is_in_progress(state: &Snapshot, vm_move: &Move) -> bool {
+    let migration = find_vm(state, &vm_move.vm).and_then(|vm| vm.status.migration);
+    migration.is_some_and(|migration| Some(migration.task) == vm_move.task)
 }
 
 /// Starts a move. Skips a VM that has moved elsewhere or can no longer be migrated.
-fn begin(at: &Snapshot, each: &mut Move, now: Time) -> Txn {
-    let vm = find(at, &each.vm).filter(|vm| crate::compute::vm::node(vm) == Some(&each.from));
-    let gone = || Error::conflict(format!("the VM is no longer on node \"{}\"", each.from));
-    match vm.ok_or_else(gone).and_then(|vm| requests::migrate(at, &vm, Some(&each.to), now)) {
+fn start_move(state: &Snapshot, vm_move: &mut Move, now: Time) -> Txn {
+    let vm = find_vm(state, &vm_move.vm)
+        .filter(|vm| crate::compute::vm::node(vm) == Some(&vm_move.from));
+    let moved_away =
+        || Error::conflict(format!("the VM is no longer on node \"{}\"", vm_move.from));
+    match vm
+        .ok_or_else(moved_away)
+        .and_then(|vm| requests::migrate(state, &vm, Some(&vm_move.to), now))
+    {
         Ok(admitted) => {
-            each.task = admitted.task;
+            vm_move.task = admitted.task;
             admitted.txn
         }
         Err(error) => {
-            each.refused = Some(error);
+            vm_move.refused = Some(error);
             Txn::new()
         }
     }
 }
 
-fn end(
-    at: &Snapshot,
-    own: &str,
+fn finish_task(
+    snapshot: &Snapshot,
+    task_key: &str,
     task: &Object<Task>,
     balance: &mut Balance,
     now: Time,
 ) -> Result<Txn> {
-    let measured = imbalance(at);
+    let measured = imbalance(snapshot);
     let (before, predicted) = (percent(balance.before), percent(balance.predicted));
-    let came = percent(measured);
-    balance.summary = format!("the imbalance went from {before} to {came}; expected: {predicted}");
+    let actual = percent(measured);
+    balance.summary =
+        format!("the imbalance went from {before} to {actual}; expected: {predicted}");
     balance.measured = Some(measured);
-    let begun = balance.moves.iter().any(|each| each.task.is_some());
-    let refused = balance.moves.iter().find_map(|each| each.refused.clone());
+    let any_started = balance.moves.iter().any(|vm_move| vm_move.task.is_some());
+    let refused = balance.moves.iter().find_map(|vm_move| vm_move.refused.clone());
     let (state, error) = match refused {
         _ if task.spec.cancel => (TaskState::Cancelled, None),
-        Some(error) if !begun => (TaskState::Failed, Some(error)),
+        Some(error) if !any_started => (TaskState::Failed, Some(error)),
         _ => (TaskState::Succeeded, None),
     };
     let mut task = task.clone();
     task.status.balance = Some(balance.clone());
-    task::end(at, &ProjectRef::of(at, &task)?, own, &task, &Outcome { state, finished: now, error })
+    task::end(
+        snapshot,
+        &ProjectRef::of(snapshot, &task)?,
+        task_key,
+        &task,
+        &Outcome { state, finished: now, error },
+    )
 }

@@ -23,145 +23,157 @@ use novacron_model::{Bytes, Error, Time};
 /// A migration that needs more passes is considered not to converge.
 const PASSES_MAX: u64 = 200;
 /// The minimum speed of a throttled guest, in percent.
-const SLOWEST: u64 = 1;
+const SPEED_MIN: u64 = 1;
 /// Downtime below this is not noticeable, in milliseconds.
-const PAUSE_MIN: u64 = 20;
+const DOWNTIME_MIN_MS: u64 = 20;
 /// Extra downtime of a post-copy, in milliseconds. The guest is paused before QEMU is told to
 /// switch, and QEMU polls for that at this interval.
-const SPLIT_MS: u64 = 100;
+const POST_COPY_SWITCH_MS: u64 = 100;
 /// The downtime limits that error hints suggest, in milliseconds.
-const PAUSES: [u64; 11] = [50, 100, 200, 300, 500, 700, 900, 1000, 2000, 3000, 5000];
+const SUGGESTED_DOWNTIMES_MS: [u64; 11] =
+    [50, 100, 200, 300, 500, 700, 900, 1000, 2000, 3000, 5000];
 
 /// Predicts the statistics of a migration. An offline migration has no downtime.
 pub(super) fn of(migration: &Migration, pace: &Pace) -> Option<Passage> {
-    let memory = of_memory(migration, pace);
-    let passage = if migration.still {
+    let memory = memory_pace(migration, pace);
+    let predicted = if migration.still {
         Passage { passes: 1, ..Passage::default() }
     } else if migration.method.post_copy {
         post_copy(&memory, migration.mode)
     } else {
         forecast(&memory, migration.max_downtime_ms)?
     };
-    let (total_ms, bytes) = (takes(pace, pace.disks.0), pace.disks);
-    Some(passage.after(Passage { total_ms, bytes, ..Passage::default() }))
+    let (total_ms, bytes) = (transfer_ms(pace, pace.disks.0), pace.disks);
+    Some(predicted.after(Passage { total_ms, bytes, ..Passage::default() }))
 }
 
 /// Caps the measured bandwidth at the migration's limit for memory.
-pub(super) fn of_memory(migration: &Migration, pace: &Pace) -> Pace {
-    Pace { line: migration.bandwidth.map_or(pace.line, |most| most.min(pace.line)), ..*pace }
+pub(super) fn memory_pace(migration: &Migration, pace: &Pace) -> Pace {
+    Pace { line: migration.bandwidth.map_or(pace.line, |limit| limit.min(pace.line)), ..*pace }
 }
 
 fn post_copy(pace: &Pace, mode: MigrationMode) -> Passage {
-    let changed = pace.changes.0.saturating_mul(takes(pace, pace.memory.0)) / 1000;
-    let (again, passes) =
-        if mode == MigrationMode::PostCopy { (0, 1) } else { (changed.min(pace.memory.0), 2) };
+    let dirtied = pace.changes.0.saturating_mul(transfer_ms(pace, pace.memory.0)) / 1000;
+    let (resent, passes) =
+        if mode == MigrationMode::PostCopy { (0, 1) } else { (dirtied.min(pace.memory.0), 2) };
     let (bytes, downtime_ms) =
-        (Bytes(pace.memory.0.saturating_add(again)), SPLIT_MS + HAND_OVER_MS);
+        (Bytes(pace.memory.0.saturating_add(resent)), POST_COPY_SWITCH_MS + HAND_OVER_MS);
     Passage {
-        total_ms: takes(pace, bytes.0).saturating_add(downtime_ms),
+        total_ms: transfer_ms(pace, bytes.0).saturating_add(downtime_ms),
         downtime_ms,
         bytes,
         passes,
     }
 }
 
-fn takes(pace: &Pace, bytes: u64) -> u64 {
+fn transfer_ms(pace: &Pace, bytes: u64) -> u64 {
     bytes.saturating_mul(1000) / pace.line.0.max(1)
 }
 
 /// Predicts the pre-copy of memory; `None` if it does not converge.
 fn forecast(pace: &Pace, max_downtime_ms: u64) -> Option<Passage> {
-    let pause = pause(pace, max_downtime_ms);
-    let (mut left, mut speed) = (pace.memory.0, 100);
-    let mut passage = Passage::default();
-    while passage.passes < PASSES_MAX {
-        let pass = takes(pace, left);
-        passage.passes += 1;
-        passage.total_ms = passage.total_ms.saturating_add(pass);
-        passage.bytes.0 = passage.bytes.0.saturating_add(left);
-        if pass <= pause {
-            passage.total_ms += HAND_OVER_MS;
-            passage.downtime_ms = pass + HAND_OVER_MS;
-            return Some(passage);
+    let downtime = target_downtime_ms(pace, max_downtime_ms);
+    let (mut remaining, mut speed) = (pace.memory.0, 100);
+    let mut predicted = Passage::default();
+    while predicted.passes < PASSES_MAX {
+        let pass = transfer_ms(pace, remaining);
+        predicted.passes += 1;
+        predicted.total_ms = predicted.total_ms.saturating_add(pass);
+        predicted.bytes.0 = predicted.bytes.0.saturating_add(remaining);
+        if pass <= downtime {
+            predicted.total_ms += HAND_OVER_MS;
+            predicted.downtime_ms = pass + HAND_OVER_MS;
+            return Some(predicted);
         }
-        let changed = pace.changes.0.saturating_mul(pass) / 1000 * speed / 100;
-        if changed > left / 2 {
-            speed = speed.saturating_sub(10).max(SLOWEST);
+        let dirtied = pace.changes.0.saturating_mul(pass) / 1000 * speed / 100;
+        if dirtied > remaining / 2 {
+            speed = speed.saturating_sub(10).max(SPEED_MIN);
         }
-        left = changed.min(pace.memory.0);
+        remaining = dirtied.min(pace.memory.0);
     }
     None
 }
 
 /// Whether one second of dirtied memory can be sent within the downtime limit. If so, the guest
 /// needs no throttling, whichever pages it dirties.
-pub(super) fn is_calm(pace: &Pace, max_downtime_ms: u64) -> bool {
-    takes(pace, pace.changes.0) <= longest(max_downtime_ms)
+pub(super) fn needs_no_throttling(pace: &Pace, max_downtime_ms: u64) -> bool {
+    transfer_ms(pace, pace.changes.0) <= downtime_budget_ms(max_downtime_ms)
 }
 
 /// The target downtime for the last pass, as short as possible. The copy converges as long as this
 /// is enough to send one second of dirtied memory.
-pub(super) fn pause(pace: &Pace, max_downtime_ms: u64) -> u64 {
-    takes(pace, pace.changes.0).max(PAUSE_MIN).min(longest(max_downtime_ms))
+pub(super) fn target_downtime_ms(pace: &Pace, max_downtime_ms: u64) -> u64 {
+    transfer_ms(pace, pace.changes.0).max(DOWNTIME_MIN_MS).min(downtime_budget_ms(max_downtime_ms))
 }
 
 /// The error for a migration that cannot meet its limits, with a hint at limits it could meet.
-pub(super) fn against(
+pub(super) fn limit_error(
     migration: &Migration,
     pace: &Pace,
     forecast: Option<Passage>,
     now: Time,
 ) -> Option<Error> {
     let Migration { to, max_downtime_ms, .. } = migration;
-    let left = migration.began.plus(migration.deadline).since(now);
-    let why = match forecast {
+    let remaining = migration.began.plus(migration.deadline).since(now);
+    let reason = match forecast {
         None => "it would not converge".to_owned(),
-        Some(passage) if passage.downtime_ms > *max_downtime_ms => {
-            format!("downtime would be {} ms, not {max_downtime_ms}", passage.downtime_ms)
+        Some(predicted) if predicted.downtime_ms > *max_downtime_ms => {
+            format!("downtime would be {} ms, not {max_downtime_ms}", predicted.downtime_ms)
         }
-        Some(passage) if passage.total_ms > left => {
-            format!("it would take {}, with only {} left", seconds(passage.total_ms), seconds(left))
+        Some(predicted) if predicted.total_ms > remaining => {
+            format!(
+                "it would take {}, with only {} left",
+                seconds(predicted.total_ms),
+                seconds(remaining)
+            )
         }
         Some(_) => return None,
     };
     let message = format!(
-        "the guest cannot migrate to node \"{to}\" within its limits: {why} ({}, bandwidth {}/s)",
-        holds(migration, pace),
-        rounded(of_memory(migration, pace).line)
+        "the guest cannot migrate to node \"{to}\" within its limits: {reason} \
+         ({}, bandwidth {}/s)",
+        describe_data(migration, pace),
+        rounded(memory_pace(migration, pace).line)
     );
-    Some(Error::conflict(message).hint(advice(migration, pace, left, forecast)))
+    Some(Error::conflict(message).hint(limits_hint(migration, pace, remaining, forecast)))
 }
 
 /// Describes the data to transfer.
-fn holds(migration: &Migration, pace: &Pace) -> String {
+fn describe_data(migration: &Migration, pace: &Pace) -> String {
     let disks = rounded(pace.disks);
     if migration.still {
         return format!("disks {disks}");
     }
     let (memory, changes) = (rounded(pace.memory), rounded(pace.changes));
-    let said = format!("memory {memory}, dirty rate {changes}/s");
-    if pace.disks == Bytes(0) { said } else { format!("{said}, disks {disks}") }
+    let text = format!("memory {memory}, dirty rate {changes}/s");
+    if pace.disks == Bytes(0) { text } else { format!("{text}, disks {disks}") }
 }
 
-fn advice(migration: &Migration, pace: &Pace, left: u64, expected: Option<Passage>) -> String {
-    let had = migration.max_downtime_ms;
-    let would_do = |pause: &u64| {
-        let passage = of(&Migration { max_downtime_ms: *pause, ..migration.clone() }, pace);
-        *pause > had && passage.is_some_and(|it| it.downtime_ms <= *pause && it.total_ms <= left)
+fn limits_hint(
+    migration: &Migration,
+    pace: &Pace,
+    remaining: u64,
+    expected: Option<Passage>,
+) -> String {
+    let current_limit = migration.max_downtime_ms;
+    let is_enough = |downtime: &u64| {
+        let predicted = of(&Migration { max_downtime_ms: *downtime, ..migration.clone() }, pace);
+        *downtime > current_limit
+            && predicted.is_some_and(|it| it.downtime_ms <= *downtime && it.total_ms <= remaining)
     };
-    match (PAUSES.into_iter().find(would_do), expected) {
-        (Some(pause), _) if pause < 1000 => format!("try `--max-downtime {pause}ms`"),
-        (Some(pause), _) => format!("try `--max-downtime {}s`", pause / 1000),
+    match (SUGGESTED_DOWNTIMES_MS.into_iter().find(is_enough), expected) {
+        (Some(downtime), _) if downtime < 1000 => format!("try `--max-downtime {downtime}ms`"),
+        (Some(downtime), _) => format!("try `--max-downtime {}s`", downtime / 1000),
         // Add 50 %, because the guest may be busier by then.
-        (None, Some(passage)) if passage.downtime_ms <= had => {
-            format!("try `--deadline {}s`", (passage.total_ms * 3 / 2).div_ceil(1000))
+        (None, Some(predicted)) if predicted.downtime_ms <= current_limit => {
+            format!("try `--deadline {}s`", (predicted.total_ms * 3 / 2).div_ceil(1000))
         }
         (None, _) => "retry when the guest is less busy, or stop it first".to_owned(),
     }
 }
 
 /// The downtime available for sending memory, excluding the switchover.
-fn longest(max_downtime_ms: u64) -> u64 {
+fn downtime_budget_ms(max_downtime_ms: u64) -> u64 {
     max_downtime_ms.saturating_sub(HAND_OVER_MS)
 }
 
@@ -194,11 +206,11 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_holds_for_memory_and_not_for_disks() {
+    fn bandwidth_limit_applies_to_memory_but_not_disks() {
         let limited = Migration { bandwidth: Some(Bytes::mib(10)), ..migration() };
-        let passage =
+        let predicted =
             of(&limited, &Pace { disks: Bytes::mib(5000), ..pace(1000, 0, 100) }).unwrap();
-        assert_eq!(passage.total_ms, 50_000 + 100_000 + HAND_OVER_MS);
+        assert_eq!(predicted.total_ms, 50_000 + 100_000 + HAND_OVER_MS);
     }
 
     #[test]
@@ -210,72 +222,78 @@ mod tests {
     }
 
     #[test]
-    fn disks_go_first() {
+    fn disks_are_copied_first() {
         let disks = Bytes::mib(5000);
-        let passage = of(&migration(), &Pace { disks, ..pace(1000, 10, 100) }).unwrap();
-        assert_eq!(passage.total_ms, 50_000 + 11_100 + HAND_OVER_MS);
-        assert_eq!((passage.bytes, passage.passes), (Bytes::mib(6110), 3));
+        let predicted = of(&migration(), &Pace { disks, ..pace(1000, 10, 100) }).unwrap();
+        assert_eq!(predicted.total_ms, 50_000 + 11_100 + HAND_OVER_MS);
+        assert_eq!((predicted.bytes, predicted.passes), (Bytes::mib(6110), 3));
     }
 
     #[test]
     fn passes_are_a_geometric_series() {
         // 10 s, 1 s, 100 ms: 1000, 100 and 10 MiB.
-        let passage = forecast(&pace(1000, 10, 100), 300).unwrap();
+        let predicted = forecast(&pace(1000, 10, 100), 300).unwrap();
         let wanted = Passage {
             total_ms: 11_100 + HAND_OVER_MS,
             downtime_ms: 100 + HAND_OVER_MS,
             bytes: Bytes::mib(1110),
             passes: 3,
         };
-        assert_eq!(passage, wanted);
-        let still = forecast(&pace(1000, 0, 100), 300).unwrap();
-        assert_eq!((still.passes, still.downtime_ms), (2, HAND_OVER_MS));
+        assert_eq!(predicted, wanted);
+        let idle = forecast(&pace(1000, 0, 100), 300).unwrap();
+        assert_eq!((idle.passes, idle.downtime_ms), (2, HAND_OVER_MS));
     }
 
     #[test]
-    fn a_guest_stands_still_no_longer_than_it_must() {
-        let pauses = [0, 5, 10, 100].map(|changes| pause(&pace(1000, changes, 100), 300));
-        assert_eq!(pauses, [PAUSE_MIN, 50, 100, 300 - HAND_OVER_MS]);
+    fn target_downtime_is_as_short_as_possible() {
+        let downtimes =
+            [0, 5, 10, 100].map(|changes| target_downtime_ms(&pace(1000, changes, 100), 300));
+        assert_eq!(downtimes, [DOWNTIME_MIN_MS, 50, 100, 300 - HAND_OVER_MS]);
     }
 
     #[test]
-    fn a_busy_guest_is_slowed_down_until_it_can_go() {
+    fn busy_guest_is_throttled_until_it_converges() {
         let busy = forecast(&pace(1000, 200, 100), 300).unwrap();
         assert!(busy.passes > 8 && busy.downtime_ms <= 300, "{busy:?}");
-        assert!(!is_calm(&pace(1000, 200, 100), 300) && is_calm(&pace(1000, 20, 100), 300));
+        assert!(
+            !needs_no_throttling(&pace(1000, 200, 100), 300)
+                && needs_no_throttling(&pace(1000, 20, 100), 300)
+        );
         assert_eq!(forecast(&pace(1000, 100_000, 100), 300), None, "does not converge");
     }
 
     #[test]
-    fn what_cannot_be_is_refused_with_the_figures_and_what_would_do() {
-        let against = |pace: Pace, max_downtime_ms, seconds| {
+    fn unreachable_limits_are_rejected_with_measurements_and_a_hint() {
+        let limit_error = |pace: Pace, max_downtime_ms, seconds| {
             let migration =
                 Migration { deadline: Seconds(seconds), max_downtime_ms, ..migration() };
             let forecast = forecast(&pace, max_downtime_ms);
-            let error = super::against(&migration, &pace, forecast, Time::default())?;
+            let error = super::limit_error(&migration, &pace, forecast, Time::default())?;
             Some(format!("{}; {}", error.message, error.hint.unwrap()))
         };
-        let figures = "(memory 1000 MiB, dirty rate 50 MiB/s, bandwidth 100 MiB/s)";
+        let measurements = "(memory 1000 MiB, dirty rate 50 MiB/s, bandwidth 100 MiB/s)";
         let calm = pace(1000, 50, 100);
-        assert_eq!(against(calm, 300, 60), None);
-        let never = "the guest cannot migrate to node \"b\" within its limits:";
+        assert_eq!(limit_error(calm, 300, 60), None);
+        let prefix = "the guest cannot migrate to node \"b\" within its limits:";
         assert_eq!(
-            against(calm, 5, 60).unwrap(),
+            limit_error(calm, 5, 60).unwrap(),
             format!(
-                "{never} downtime would be {HAND_OVER_MS} ms, not 5 {figures}; try \
+                "{prefix} downtime would be {HAND_OVER_MS} ms, not 5 {measurements}; try \
                  `--max-downtime 50ms`"
             )
         );
         assert_eq!(
-            against(calm, 300, 18).unwrap(),
+            limit_error(calm, 300, 18).unwrap(),
             format!(
-                "{never} it would take 20 s, with only 18 s left {figures}; try `--deadline 30s`"
+                "{prefix} it would take 20 s, with only 18 s left {measurements}; try \
+                 `--deadline 30s`"
             )
         );
         assert_eq!(
-            against(calm, 300, 9).unwrap(),
+            limit_error(calm, 300, 9).unwrap(),
             format!(
-                "{never} it would take 20 s, with only 9 s left {figures}; try `--deadline 30s`"
+                "{prefix} it would take 20 s, with only 9 s left {measurements}; try \
+                 `--deadline 30s`"
             )
         );
     }

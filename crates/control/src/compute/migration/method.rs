@@ -14,7 +14,7 @@ const CPUS_PER_CHANNEL: u32 = 8;
 const CHANNELS_MAX: u32 = 8;
 /// Minimum compression throughput of one channel, per second. On a faster link, compression would
 /// be the bottleneck.
-const COMPRESSES: Bytes = Bytes::mib(125);
+const COMPRESSION_RATE: Bytes = Bytes::mib(125);
 
 /// The number of multifd channels, given the CPU count of the smaller node.
 pub(crate) fn channels(cpus: u32) -> u32 {
@@ -24,11 +24,11 @@ pub(crate) fn channels(cpus: u32) -> u32 {
 /// Chooses the method and the step after `prepare`: `undo` if the limits cannot be met.
 pub(super) fn choose_method(migration: &Migration, pace: Option<Pace>, now: Time) -> Migration {
     let planned = |post_copy| plan(migration, post_copy, pace, now);
-    let wished = planned(migration.mode == MigrationMode::PostCopy);
-    if wished.failure.is_none() || migration.mode != MigrationMode::Auto {
-        return wished;
+    let preferred = planned(migration.mode == MigrationMode::PostCopy);
+    if preferred.failure.is_none() || migration.mode != MigrationMode::Auto {
+        return preferred;
     }
-    Some(planned(true)).filter(|riskier| riskier.failure.is_none()).unwrap_or(wished)
+    Some(planned(true)).filter(|riskier| riskier.failure.is_none()).unwrap_or(preferred)
 }
 
 fn plan(migration: &Migration, post_copy: bool, pace: Option<Pace>, now: Time) -> Migration {
@@ -39,12 +39,12 @@ fn plan(migration: &Migration, post_copy: bool, pace: Option<Pace>, now: Time) -
         if migration.has_snapshots() { MigrationStep::Snapshots } else { MigrationStep::Copy };
     let mut planned = Migration { step, method, ..migration.clone() };
     let Some(pace) = pace else { return planned };
-    let of_memory = forecast::of_memory(migration, &pace);
-    planned.method.compressed = of_memory.line.0 < COMPRESSES.0 * u64::from(channels);
-    planned.calm = forecast::is_calm(&of_memory, migration.max_downtime_ms);
-    planned.pause_ms = Some(forecast::pause(&of_memory, migration.max_downtime_ms));
+    let memory_pace = forecast::memory_pace(migration, &pace);
+    planned.method.compressed = memory_pace.line.0 < COMPRESSION_RATE.0 * u64::from(channels);
+    planned.calm = forecast::needs_no_throttling(&memory_pace, migration.max_downtime_ms);
+    planned.pause_ms = Some(forecast::target_downtime_ms(&memory_pace, migration.max_downtime_ms));
     planned.forecast = forecast::of(&planned, &pace);
-    planned.failure = forecast::against(&planned, &pace, planned.forecast, now);
+    planned.failure = forecast::limit_error(&planned, &pace, planned.forecast, now);
     if planned.failure.is_some() {
         planned.step = MigrationStep::Undo;
     }

@@ -1,8 +1,8 @@
 //! A candidate node: whether it is schedulable, and its free capacity.
 //!
-//! All scheduler inputs must be read in [`CandidateNode::of`], refreshed when they change (records through
-//! their [`RecordVersion`], counters in [`CandidateNode::follow`]), and updated for tentative placements in
-//! [`CandidateNode::hold`].
+//! All scheduler inputs must be read in [`CandidateNode::of`], refreshed when they change (records
+//! through their [`RecordVersion`], counters in [`CandidateNode::refresh`]), and updated for
+//! tentative placements in [`CandidateNode::reserve`].
 
 use std::collections::BTreeMap;
 
@@ -23,15 +23,15 @@ pub(crate) struct CandidateNode {
     pub name: Name,
     pub node: Object<Node>,
     /// Why the node is unschedulable for all VMs, if it is.
-    pub shut: Option<Rejection<'static>>,
+    pub unschedulable: Option<Rejection<'static>>,
     /// Allocatable capacity.
-    pub all: Capacity,
+    pub capacity: Capacity,
     /// Allocated capacity and number of VMs.
-    pub held: Allocation,
+    pub allocated: Allocation,
     /// Capacity and allocation of each NUMA cell.
-    pub rooms: Vec<CellCapacity>,
+    pub cells: Vec<CellCapacity>,
     /// The version of the records that this was read from.
-    mark: RecordVersion,
+    version: RecordVersion,
 }
 
 /// A version stamp of a node's records. If the stamp is unchanged, so are the records.
@@ -46,18 +46,18 @@ pub(crate) struct RecordVersion {
 type Records = (usize, Revision);
 
 /// The version stamp of each node, sorted by name.
-pub(super) fn marks(at: &Snapshot) -> Vec<(&str, RecordVersion)> {
-    let members: BTreeMap<&str, Records> = object_keys::<Member>(at).into_iter().collect();
-    let nodes = object_keys::<Node>(at).into_iter();
+pub(super) fn record_versions(state: &Snapshot) -> Vec<(&str, RecordVersion)> {
+    let members: BTreeMap<&str, Records> = record_stamps::<Member>(state).into_iter().collect();
+    let nodes = record_stamps::<Node>(state).into_iter();
     let member = |name: &str| members.get(name).copied().unwrap_or_default();
     nodes.map(|(name, node)| (name, RecordVersion { node, member: member(name) })).collect()
 }
 
 /// The version stamps of all objects of a cluster-scoped kind, sorted by name.
-fn object_keys<K: Kind>(at: &Snapshot) -> Vec<(&str, Records)> {
+fn record_stamps<K: Kind>(state: &Snapshot) -> Vec<(&str, Records)> {
     let mut found: Vec<(&str, Records)> = Vec::new();
     let prefix = key::prefix::<K>(None);
-    for record in at.scan(&prefix, &prefix) {
+    for record in state.scan(&prefix, &prefix) {
         let name = &record.key.object_key()[prefix.len()..];
         match found.last_mut().filter(|(last, _)| *last == name) {
             Some((_, (count, newest))) => {
@@ -72,118 +72,120 @@ fn object_keys<K: Kind>(at: &Snapshot) -> Vec<(&str, Records)> {
 }
 
 impl CandidateNode {
-    pub fn of(at: &Snapshot, name: &str, mark: RecordVersion) -> Option<Self> {
-        let node = object::get::<Node>(at, None, name).unwrap_or_else(|error| {
+    pub fn of(state: &Snapshot, name: &str, version: RecordVersion) -> Option<Self> {
+        let node = object::get::<Node>(state, None, name).unwrap_or_else(|error| {
             tracing::warn!(%error, "record skipped");
             None
         })?;
-        let all = capacity::of(&node);
-        let shut = shut(at, &node);
-        let rooms = cells::free_capacities(at, &node);
+        let capacity = capacity::of(&node);
+        let unschedulable = unschedulable_reason(state, &node);
+        let cells = cells::free_capacities(state, &node);
         Some(Self {
             name: Name::new(node.name()).ok()?,
             node,
-            shut,
-            all: all.unwrap_or(Capacity { cpu: MilliCpu(0), memory: Bytes(0) }),
-            held: capacity::allocated(at, name),
-            rooms,
-            mark,
+            unschedulable,
+            capacity: capacity.unwrap_or(Capacity { cpu: MilliCpu(0), memory: Bytes(0) }),
+            allocated: capacity::allocated(state, name),
+            cells,
+            version,
         })
     }
 
     /// Refreshes the node from a snapshot and returns whether it changed. A tentative placement
     /// that has since been committed is not a change.
-    pub fn follow(&mut self, at: &Snapshot, mark: RecordVersion) -> bool {
-        if self.mark != mark
-            && let Some(site) = Self::of(at, self.name.as_str(), mark)
+    pub fn refresh(&mut self, state: &Snapshot, version: RecordVersion) -> bool {
+        if self.version != version
+            && let Some(candidate) = Self::of(state, self.name.as_str(), version)
         {
-            *self = site;
+            *self = candidate;
             return true;
         }
-        let held = capacity::allocated(at, self.name.as_str());
-        let changed = std::mem::replace(&mut self.held, held) != held;
+        let allocated = capacity::allocated(state, self.name.as_str());
+        let changed = std::mem::replace(&mut self.allocated, allocated) != allocated;
         // The totals can be equal if one VM replaced another in a different cell.
-        let looked = changed || self.rooms.len() > 1;
-        (looked && cells::read(at, self.name.as_str(), &mut self.rooms)) || changed
+        let check_cells = changed || self.cells.len() > 1;
+        (check_cells && cells::read_allocation(state, self.name.as_str(), &mut self.cells))
+            || changed
     }
 
     /// Tentatively reserves a VM's resources.
-    pub fn hold(&mut self, wish: &PlacementRequest<'_>) {
-        let size = self.size(wish);
-        self.held.cpu.0 += size.cpu.0;
-        self.held.memory.0 += size.memory.0;
-        self.held.vms += 1;
-        if let Ok(shares) = numa::shares(self, wish) {
-            cells::take(&mut self.rooms, &shares);
+    pub fn reserve(&mut self, request: &PlacementRequest<'_>) {
+        let size = self.size(request);
+        self.allocated.cpu.0 += size.cpu.0;
+        self.allocated.memory.0 += size.memory.0;
+        self.allocated.vms += 1;
+        if let Ok(shares) = numa::shares(self, request) {
+            cells::reserve_cells(&mut self.cells, &shares);
         }
     }
 
     /// Undoes a reservation. Only for simulations, whose nodes have no NUMA cells.
-    pub fn release(&mut self, wish: &PlacementRequest<'_>) {
-        let size = self.size(wish);
-        self.held.cpu.0 = self.held.cpu.0.saturating_sub(size.cpu.0);
-        self.held.memory.0 = self.held.memory.0.saturating_sub(size.memory.0);
-        self.held.vms = self.held.vms.saturating_sub(1);
+    pub fn release(&mut self, request: &PlacementRequest<'_>) {
+        let size = self.size(request);
+        self.allocated.cpu.0 = self.allocated.cpu.0.saturating_sub(size.cpu.0);
+        self.allocated.memory.0 = self.allocated.memory.0.saturating_sub(size.memory.0);
+        self.allocated.vms = self.allocated.vms.saturating_sub(1);
     }
 
     /// Marks the node as unschedulable.
-    pub fn shut(&mut self, why: Rejection<'static>) {
-        self.shut = Some(why);
-        self.mark = RecordVersion::default();
+    pub fn mark_unschedulable(&mut self, reason: Rejection<'static>) {
+        self.unschedulable = Some(reason);
+        self.version = RecordVersion::default();
     }
 
     /// The CPU and memory that the VM is charged on this node.
-    pub fn size(&self, wish: &PlacementRequest<'_>) -> Capacity {
-        capacity::size(&self.node, &wish.size)
+    pub fn size(&self, request: &PlacementRequest<'_>) -> Capacity {
+        capacity::charged_size(&self.node, &request.size)
     }
 
     /// The allocation that the VM would get on this node.
-    pub fn assignment(&self, wish: &PlacementRequest<'_>) -> Option<Assignment> {
-        let (size, cells) = (self.size(wish), numa::shares(self, wish).ok()?);
+    pub fn assignment(&self, request: &PlacementRequest<'_>) -> Option<Assignment> {
+        let (size, cells) = (self.size(request), numa::shares(self, request).ok()?);
         let share = VmAllocation { cpu: size.cpu, memory: size.memory, cells };
         Some(Assignment { node: self.node.clone(), share })
     }
 
     /// The capacity allocated to other VMs.
-    fn others(&self, wish: &PlacementRequest<'_>) -> Capacity {
-        let own = wish.own.as_ref().filter(|(name, _)| **name == self.name);
-        let (cpu, memory) = own.map_or((0, 0), |(_, own)| (own.cpu.0, own.memory.0));
+    fn allocated_to_others(&self, request: &PlacementRequest<'_>) -> Capacity {
+        let current = request.current.as_ref().filter(|(name, _)| **name == self.name);
+        let (cpu, memory) =
+            current.map_or((0, 0), |(_, current)| (current.cpu.0, current.memory.0));
         Capacity {
-            cpu: MilliCpu(self.held.cpu.0.saturating_sub(cpu)),
-            memory: Bytes(self.held.memory.0.saturating_sub(memory)),
+            cpu: MilliCpu(self.allocated.cpu.0.saturating_sub(cpu)),
+            memory: Bytes(self.allocated.memory.0.saturating_sub(memory)),
         }
     }
 
     /// How many other VMs are here.
-    pub fn neighbours(&self, wish: &PlacementRequest<'_>) -> u64 {
-        let own = wish.own.as_ref().is_some_and(|(name, _)| **name == self.name);
-        self.held.vms.saturating_sub(u64::from(own))
+    pub fn other_vm_count(&self, request: &PlacementRequest<'_>) -> u64 {
+        let current = request.current.as_ref().is_some_and(|(name, _)| **name == self.name);
+        self.allocated.vms.saturating_sub(u64::from(current))
     }
 
     /// The capacity available to the VM.
-    pub fn left(&self, wish: &PlacementRequest<'_>) -> Capacity {
-        let others = self.others(wish);
+    pub fn available(&self, request: &PlacementRequest<'_>) -> Capacity {
+        let others = self.allocated_to_others(request);
         Capacity {
-            cpu: MilliCpu(self.all.cpu.0.saturating_sub(others.cpu.0)),
-            memory: Bytes(self.all.memory.0.saturating_sub(others.memory.0)),
+            cpu: MilliCpu(self.capacity.cpu.0.saturating_sub(others.cpu.0)),
+            memory: Bytes(self.capacity.memory.0.saturating_sub(others.memory.0)),
         }
     }
 
     /// The allocated fractions of the node's CPU and memory with the VM added, in thousandths.
-    pub fn fullness(&self, wish: &PlacementRequest<'_>) -> (u32, u32) {
-        let (others, size) = (self.others(wish), self.size(wish));
-        let share = |used: u64, all: u64| {
-            let share = used.saturating_mul(1000) / all.max(1);
-            u32::try_from(share).unwrap_or(u32::MAX).min(1000)
+    pub fn utilization(&self, request: &PlacementRequest<'_>) -> (u32, u32) {
+        let (others, size) = (self.allocated_to_others(request), self.size(request));
+        let fraction = |used: u64, capacity: u64| {
+            let fraction = used.saturating_mul(1000) / capacity.max(1);
+            u32::try_from(fraction).unwrap_or(u32::MAX).min(1000)
         };
         (
-            share(others.cpu.0 + size.cpu.0, self.all.cpu.0),
-            share(others.memory.0 + size.memory.0, self.all.memory.0),
+            fraction(others.cpu.0 + size.cpu.0, self.capacity.cpu.0),
+            fraction(others.memory.0 + size.memory.0, self.capacity.memory.0),
         )
     }
 }
 
-fn shut(at: &Snapshot, node: &Object<Node>) -> Option<Rejection<'static>> {
+fn unschedulable_reason(state: &Snapshot, node: &Object<Node>) -> Option<Rejection<'static>> {
     let Some(report) = &node.status.report else { return Some(Rejection::Unreported) };
     if node.status.is_in_maintenance() {
         return Some(Rejection::Maintenance);
@@ -191,10 +193,10 @@ fn shut(at: &Snapshot, node: &Object<Node>) -> Option<Rejection<'static>> {
     if node.status.state != NodeState::Ready {
         return Some(Rejection::NotReady);
     }
-    if storage_placement::is_witness(at, node.name()) {
+    if storage_placement::is_witness(state, node.name()) {
         return Some(Rejection::Witness);
     }
-    if storage_placement::is_awaited(at, node.name()) {
+    if storage_placement::is_awaited(state, node.name()) {
         return Some(Rejection::Awaited);
     }
     report.hypervisors.is_empty().then_some(Rejection::NoHypervisor)

@@ -19,37 +19,37 @@ use crate::storage::{storage_placement, volume_copy};
 #[derive(Debug, Default)]
 pub(crate) struct PlacementConstraints {
     /// The sources that the VM's volumes are being copied from: (`volume "data"`, its node).
-    pub(super) fixed: Vec<(String, Name)>,
+    pub(super) copy_sources: Vec<(String, Name)>,
     /// Volumes in node-local pools.
-    pub local: Vec<Local>,
+    pub local: Vec<LocalVolume>,
     /// Disks of other VMs that are migrating into the same destination pools: (pool, node, bytes).
-    pub(super) brought: Vec<(Name, Name, Bytes)>,
+    pub(super) incoming_disks: Vec<(Name, Name, Bytes)>,
     /// Volumes that have no node yet, with their object keys.
-    pub(super) free: Vec<(String, Object<Volume>)>,
+    pub(super) unplaced_volumes: Vec<(String, Object<Volume>)>,
     /// Keys of the volumes in shared pools. They are reassigned to the VM's node.
-    pub(super) follow: Vec<String>,
+    pub(super) shared_volumes: Vec<String>,
     /// The shared pools that the VM's volumes and images are in.
     pub(super) pools: Vec<Object<Pool>>,
     /// For each image in a local pool, the nodes that have a copy.
-    pub(super) holders: Vec<BTreeSet<Name>>,
+    pub(super) image_nodes: Vec<BTreeSet<Name>>,
     /// Bridge networks, which some nodes may lack.
     pub(super) networks: Vec<Object<Network>>,
     /// Machine features that some nodes lack, named as in node reports.
-    pub(super) parts: Vec<&'static str>,
+    pub(super) features: Vec<&'static str>,
     pub(super) on: Option<On>,
-    pub(super) companies: Vec<GroupMembers>,
+    pub(super) groups: Vec<GroupMembers>,
     /// The project's placement policy.
     pub(super) policy: PlacementPolicy,
     /// Excluded nodes, each with the reason.
-    pub barred: Vec<(Name, String)>,
+    pub excluded_nodes: Vec<(Name, String)>,
 }
 
 /// A volume in a node-local pool.
 #[derive(Debug)]
-pub(crate) struct Local {
+pub(crate) struct LocalVolume {
     pub volume: Object<Volume>,
     /// `volume "data"`
-    pub(super) called: String,
+    pub(super) display_name: String,
     pub(super) node: Name,
     /// The destination pool on the VM's next node. If `None`, the volume pins the VM to its node.
     pub into: Option<Object<Pool>>,
@@ -57,135 +57,141 @@ pub(crate) struct Local {
 
 /// The constraints of a migrating VM. Its local volumes are copied to the pool `into`, or else to
 /// pools of the same names.
-pub(crate) fn moving(
-    at: &Snapshot,
-    home: &ProjectRef,
+pub(crate) fn migration_constraints(
+    state: &Snapshot,
+    project: &ProjectRef,
     vm: &Object<Vm>,
     into: Option<&Name>,
 ) -> Result<PlacementConstraints> {
-    let mut ties = placement_constraints(at, home, vm)?;
-    for local in &mut ties.local {
+    let mut constraints = placement_constraints(state, project, vm)?;
+    for local in &mut constraints.local {
         let pool = into.unwrap_or(&local.volume.spec.pool);
-        local.into = object::get::<Pool>(at, None, pool.as_str())?;
+        local.into = object::get::<Pool>(state, None, pool.as_str())?;
     }
     let mut pools: Vec<&str> =
-        ties.local.iter().filter_map(|local| Some(local.into.as_ref()?.name())).collect();
+        constraints.local.iter().filter_map(|local| Some(local.into.as_ref()?.name())).collect();
     pools.sort_unstable();
     pools.dedup();
     for pool in pools {
-        ties.brought.extend(brought(at, vm, pool)?);
+        constraints.incoming_disks.extend(incoming_disks(state, vm, pool)?);
     }
-    Ok(ties)
+    Ok(constraints)
 }
 
 /// The used bytes of other VMs' disks that are migrating into a pool, with their target nodes.
-fn brought(at: &Snapshot, vm: &Object<Vm>, pool: &str) -> Result<Vec<(Name, Name, Bytes)>> {
+fn incoming_disks(
+    state: &Snapshot,
+    vm: &Object<Vm>,
+    pool: &str,
+) -> Result<Vec<(Name, Name, Bytes)>> {
     let prefix = key::prefix::<Vm>(None);
-    let keys = at.index_keys(index::POOL, pool, &prefix);
-    let under_way = keys
+    let keys = state.index_keys(index::POOL, pool, &prefix);
+    let migrations = keys
         .take_while(|key| key.as_str().starts_with(&prefix))
         .filter(|key| key.section() == Some(migration::MIGRATION));
     let mut found = Vec::new();
-    for key in under_way {
-        let Some(other) = object::by_key::<Vm>(at, key.object_key())? else { continue };
+    for key in migrations {
+        let Some(other) = object::by_key::<Vm>(state, key.object_key())? else { continue };
         let Some(migration) = other.status.migration.as_ref() else { continue };
         if other.meta.uid == vm.meta.uid {
             continue;
         }
-        let home = ProjectRef::of(at, &other)?;
+        let project = ProjectRef::of(state, &other)?;
         for disk in migration.disks.iter().filter(|disk| migration.pool_of(disk).as_str() == pool) {
-            let volume = object::get::<Volume>(at, Some(home.uid), disk.volume.as_str())?;
-            let held = volume.and_then(|volume| volume.status.data).map(|data| data.used);
+            let volume = object::get::<Volume>(state, Some(project.uid), disk.volume.as_str())?;
+            let used = volume.and_then(|volume| volume.status.data).map(|data| data.used);
             let into = migration.pool_of(disk).clone();
-            found.push((into, migration.to.clone(), held.unwrap_or_default()));
+            found.push((into, migration.to.clone(), used.unwrap_or_default()));
         }
     }
     Ok(found)
 }
 
 pub(crate) fn placement_constraints(
-    at: &Snapshot,
-    home: &ProjectRef,
+    state: &Snapshot,
+    project_ref: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<PlacementConstraints> {
-    let project = object::expect::<Project>(at, None, home.name.as_str())?;
-    let mut ties = PlacementConstraints {
-        parts: parts(&vm.spec),
+    let project = object::expect::<Project>(state, None, project_ref.name.as_str())?;
+    let mut constraints = PlacementConstraints {
+        features: required_features(&vm.spec),
         on: vm.spec.on.clone(),
-        companies: group::members_by_group(at, home, vm)?,
+        groups: group::members_by_group(state, project_ref, vm)?,
         policy: project.spec.placement,
-        barred: unclean(vm),
+        excluded_nodes: nodes_pending_cleanup(vm),
         ..PlacementConstraints::default()
     };
     let media = vm.spec.cdroms.iter().filter_map(|cdrom| cdrom.image.clone());
     let media = media.map(ImageName::from);
     let mut images: Vec<ImageName> = vm.spec.image.clone().into_iter().chain(media).collect();
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        if let Some(volume) = object::get::<Volume>(at, Some(home.uid), name.as_str())? {
-            constrain_by_volume(at, home, volume, &mut ties, &mut images)?;
+        if let Some(volume) = object::get::<Volume>(state, Some(project_ref.uid), name.as_str())? {
+            constrain_by_volume(state, project_ref, volume, &mut constraints, &mut images)?;
         }
     }
     for name in vm.spec.nics.iter().flatten().filter_map(|nic| nic.network.as_ref()) {
-        let network = object::get::<Network>(at, Some(home.uid), name.as_str())?;
-        ties.networks.extend(network.filter(|network| network.spec.kind == NetworkKind::Bridge));
+        let network = object::get::<Network>(state, Some(project_ref.uid), name.as_str())?;
+        constraints
+            .networks
+            .extend(network.filter(|network| network.spec.kind == NetworkKind::Bridge));
     }
     images.sort();
     images.dedup();
     for name in images {
         // An image in a local pool is copied to any node that needs it.
-        if let Some(image) = object::get::<Image>(at, Some(home.uid), name.as_str())? {
-            match storage_placement::shared(at, &image.spec.pool)? {
-                Some(pool) => ties.pools.push(pool),
-                None => ties.holders.push(holders(image)),
+        if let Some(image) = object::get::<Image>(state, Some(project_ref.uid), name.as_str())? {
+            match storage_placement::shared(state, &image.spec.pool)? {
+                Some(pool) => constraints.pools.push(pool),
+                None => constraints.image_nodes.push(nodes_with_image(image)),
             }
         }
     }
-    Ok(ties)
+    Ok(constraints)
 }
 
-fn holders(image: Object<Image>) -> BTreeSet<Name> {
+fn nodes_with_image(image: Object<Image>) -> BTreeSet<Name> {
     let copies = image.status.copies.into_iter().filter(|copy| copy.ready.is_some());
     let first = image.status.location.map(|location| location.node);
     copies.map(|copy| copy.node).chain(first).collect()
 }
 
 /// Nodes that have not cleaned up after the VM. A leftover process could be mistaken for its guest.
-fn unclean(vm: &Object<Vm>) -> Vec<(Name, String)> {
-    let why = "it has not finished cleaning up after this VM";
-    vm.status.left.iter().map(|left| (left.node.clone(), why.to_owned())).collect()
+fn nodes_pending_cleanup(vm: &Object<Vm>) -> Vec<(Name, String)> {
+    let reason = "it has not finished cleaning up after this VM";
+    vm.status.left.iter().map(|left| (left.node.clone(), reason.to_owned())).collect()
 }
 
 fn constrain_by_volume(
-    at: &Snapshot,
-    home: &ProjectRef,
+    state: &Snapshot,
+    project: &ProjectRef,
     volume: Object<Volume>,
-    ties: &mut PlacementConstraints,
+    constraints: &mut PlacementConstraints,
     images: &mut Vec<ImageName>,
 ) -> Result<()> {
-    let family = key::object::<Volume>(Some(home.uid), volume.name());
-    let shared = storage_placement::shared(at, &volume.spec.pool)?;
+    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+    let shared = storage_placement::shared(state, &volume.spec.pool)?;
     if let Some(location) = &volume.status.location {
         if let Some(pool) = shared {
-            ties.follow.push(family);
-            ties.pools.push(pool);
+            constraints.shared_volumes.push(volume_key);
+            constraints.pools.push(pool);
         } else {
-            let (called, node) = (display_ref(&volume.reference()), location.node.clone());
-            ties.local.push(Local { volume, called, node, into: None });
+            let (display_name, node) = (display_ref(&volume.reference()), location.node.clone());
+            constraints.local.push(LocalVolume { volume, display_name, node, into: None });
         }
         return Ok(());
     }
-    ties.pools.extend(shared);
-    if let Some(source) = volume_copy::source(at, home, &volume)?
+    constraints.pools.extend(shared);
+    if let Some(source) = volume_copy::source(state, project, &volume)?
         && let Some(location) = &source.status.location
     {
-        ties.fixed.push((display_ref(&source.reference()), location.node.clone()));
+        constraints.copy_sources.push((display_ref(&source.reference()), location.node.clone()));
     }
     images.extend(volume.spec.image.clone());
-    ties.free.push((family, volume));
+    constraints.unplaced_volumes.push((volume_key, volume));
     Ok(())
 }
 
-fn parts(spec: &VmSpec) -> Vec<&'static str> {
+fn required_features(spec: &VmSpec) -> Vec<&'static str> {
     let firmware = match spec.firmware {
         Firmware::Bios => None,
         Firmware::Uefi => Some("uefi"),

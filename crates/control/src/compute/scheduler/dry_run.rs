@@ -4,7 +4,7 @@ use novacron_model::compute::placement::{Rehearsal, Rehearsed};
 use novacron_model::{Node, Object, Result, Vm};
 use novacron_store::{Snapshot, object};
 
-use super::constraints::{PlacementConstraints, moving, placement_constraints};
+use super::constraints::{PlacementConstraints, migration_constraints, placement_constraints};
 use super::node_cache::NodeCache;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
@@ -12,61 +12,70 @@ use crate::admission::ProjectRef;
 use crate::index;
 
 /// Where each VM of a node would be placed, in order, if the node failed.
-pub fn without(at: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
-    suppose(at, node, &|vm| placement_constraints(at, &ProjectRef::of(at, vm)?, vm))
+pub fn dry_run_node_failure(state: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
+    dry_run_without(state, node, &|vm| {
+        placement_constraints(state, &ProjectRef::of(state, vm)?, vm)
+    })
 }
 
-/// Like [`without`], but the node is still up, so its local disks can be copied.
-pub(crate) fn emptied(at: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
-    suppose(at, node, &|vm| moving(at, &ProjectRef::of(at, vm)?, vm, None))
+/// Like [`dry_run_node_failure`], but the node is still up, so its local disks can be copied.
+pub(crate) fn dry_run_evacuation(state: &Snapshot, node: &Object<Node>) -> Result<Rehearsal> {
+    dry_run_without(state, node, &|vm| {
+        migration_constraints(state, &ProjectRef::of(state, vm)?, vm, None)
+    })
 }
 
-fn suppose(
-    at: &Snapshot,
+fn dry_run_without(
+    state: &Snapshot,
     node: &Object<Node>,
-    tie: &dyn Fn(&Object<Vm>) -> Result<PlacementConstraints>,
+    constraints_of: &dyn Fn(&Object<Vm>) -> Result<PlacementConstraints>,
 ) -> Result<Rehearsal> {
-    let mut fleet = NodeCache::of(at);
-    fleet.shut(node.name(), Rejection::Supposed);
+    let mut cache = NodeCache::of(state);
+    cache.mark_unschedulable(node.name(), Rejection::AssumedDown);
     let mut vms = Vec::new();
-    for vm in object::indexed::<Vm>(at, index::NODE, node.name()) {
+    for vm in object::indexed::<Vm>(state, index::NODE, node.name()) {
         if vm.meta.deleting.is_none() {
-            vms.push(dry_run_placement(&mut fleet, &vm, tie(&vm)?));
+            vms.push(dry_run_placement(&mut cache, &vm, constraints_of(&vm)?));
         }
     }
-    let (all, stuck) = (vms.len(), vms.iter().filter(|each| each.node.is_none()).count());
-    let summary = match (all, stuck) {
+    let (total, blocked) = (vms.len(), vms.iter().filter(|entry| entry.node.is_none()).count());
+    let summary = match (total, blocked) {
         (0, _) => format!("no VM is on node \"{}\"", node.name()),
         (_, 0) => format!("all VMs of node \"{}\" would fit on other nodes", node.name()),
-        _ => format!("{stuck} of {all} VMs of node \"{}\" would fit on no other node", node.name()),
+        _ => format!(
+            "{blocked} of {total} VMs of node \"{}\" would fit on no other node",
+            node.name()
+        ),
     };
     Ok(Rehearsal { summary, vms })
 }
 
 fn dry_run_placement(
-    fleet: &mut NodeCache,
+    cache: &mut NodeCache,
     vm: &Object<Vm>,
-    mut ties: PlacementConstraints,
+    mut constraints: PlacementConstraints,
 ) -> Rehearsed {
-    fleet.join(&mut ties);
-    let wish = PlacementRequest::of(fleet, vm, &ties);
-    let node = fleet.best(&wish).map(|site| site.name.clone());
-    let reason = node.is_none().then(|| reason(fleet, &wish));
+    cache.add_group_members(&mut constraints);
+    let request = PlacementRequest::of(cache, vm, &constraints);
+    let node = cache.best(&request).map(|candidate| candidate.name.clone());
+    let reason = node.is_none().then(|| reason(cache, &request));
     if let Some(node) = &node {
-        fleet.hold(node.as_str(), vm, &wish);
+        cache.reserve(node.as_str(), vm, &request);
     }
     Rehearsed { vm: vm.reference(), node, reason }
 }
 
 /// Why the VM fits nowhere. If all nodes fail because its disks are on the lost node, says so once.
-fn reason(fleet: &NodeCache, wish: &PlacementRequest<'_>) -> String {
-    let mut others =
-        fleet.against(wish).map(|(_, why)| why).filter(|why| *why != Rejection::Supposed);
+fn reason(cache: &NodeCache, request: &PlacementRequest<'_>) -> String {
+    let mut others = cache
+        .rejections(request)
+        .map(|(_, reason)| reason)
+        .filter(|reason| *reason != Rejection::AssumedDown);
     match others.next() {
         None => "there is no other node".to_owned(),
-        Some(first @ Rejection::Elsewhere(..)) if others.all(|why| why == first) => {
+        Some(first @ Rejection::Elsewhere(..)) if others.all(|reason| reason == first) => {
             first.to_string()
         }
-        Some(_) => fleet.unfit(wish),
+        Some(_) => cache.no_fit_reason(request),
     }
 }

@@ -11,37 +11,37 @@ use super::constraints::placement_constraints;
 use super::node_cache::NodeCache;
 use super::request::PlacementRequest;
 use super::score::SCORES;
-use super::{awaited, filter};
+use super::{filter, wait_reason};
 use crate::admission::ProjectRef;
 
 /// Returns the filter results and scores of every node, even if the VM is already placed.
-pub fn explain(at: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
-    let home = ProjectRef::of(at, vm)?;
-    let ties = placement_constraints(at, &home, vm)?;
-    let mut fleet = NodeCache::of(at);
-    let wish = PlacementRequest::of(&fleet, vm, &ties);
-    let choice = fleet.best(&wish).map(|site| site.name.clone());
-    let node = wish.own.as_ref().map(|(name, _)| (*name).clone());
+pub fn explain(state: &Snapshot, vm: &Object<Vm>) -> Result<Explanation> {
+    let project = ProjectRef::of(state, vm)?;
+    let constraints = placement_constraints(state, &project, vm)?;
+    let mut cache = NodeCache::of(state);
+    let request = PlacementRequest::of(&cache, vm, &constraints);
+    let choice = cache.best(&request).map(|candidate| candidate.name.clone());
+    let node = request.current.as_ref().map(|(name, _)| (*name).clone());
     let mut nodes: Vec<NodeFit> =
-        fleet.candidate_nodes().iter().map(|site| fit(site, &wish)).collect();
+        cache.candidate_nodes().iter().map(|candidate| node_fit(candidate, &request)).collect();
     nodes.sort_by_key(|fit| Reverse(fit.score));
     let summary = match &node {
-        None => match awaited(at, &home, vm)? {
+        None => match wait_reason(state, &project, vm)? {
             Some(reason) => reason,
-            None => choice
-                .as_ref()
-                .map_or_else(nowhere, |choice| format!("it will be placed on node \"{choice}\"")),
+            None => choice.as_ref().map_or_else(no_fit_summary, |choice| {
+                format!("it will be placed on node \"{choice}\"")
+            }),
         },
-        Some(node) => placed(node, choice.as_ref()),
+        Some(node) => placed_summary(node, choice.as_ref()),
     };
     Ok(Explanation { node, choice, summary, nodes })
 }
 
-fn nowhere() -> String {
+fn no_fit_summary() -> String {
     "no node fits; it will be placed on the first that does".to_owned()
 }
 
-fn placed(node: &Name, choice: Option<&Name>) -> String {
+fn placed_summary(node: &Name, choice: Option<&Name>) -> String {
     match choice {
         Some(choice) if choice == node => format!("it is on node \"{node}\", which suits it best"),
         Some(choice) => format!("it is on node \"{node}\"; now node \"{choice}\" suits it better"),
@@ -49,15 +49,16 @@ fn placed(node: &Name, choice: Option<&Name>) -> String {
     }
 }
 
-fn fit(site: &CandidateNode, wish: &PlacementRequest<'_>) -> NodeFit {
-    let reasons: Vec<String> = filter::all(site, wish).map(|why| why.to_string()).collect();
-    let node = site.name.clone();
+fn node_fit(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> NodeFit {
+    let reasons: Vec<String> =
+        filter::all(candidate, request).map(|reason| reason.to_string()).collect();
+    let node = candidate.name.clone();
     if !reasons.is_empty() {
         return NodeFit { node, reasons, score: None, scores: Vec::new() };
     }
     let points = |score: &super::score::Score| Score {
         name: score.name.to_owned(),
-        points: (score.points)(site, wish),
+        points: (score.points)(candidate, request),
         most: score.most,
     };
     let scores: Vec<Score> = SCORES.iter().map(points).collect();

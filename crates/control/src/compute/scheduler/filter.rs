@@ -16,12 +16,12 @@ type Filter = for<'a> fn(&'a CandidateNode, &'a PlacementRequest<'a>) -> Result<
 
 /// Ordered by usefulness to the user: if a VM's disks are elsewhere, no other reason matters.
 static FILTERS: [Filter; 12] = [
-    barred,
-    storage::beside,
-    takes_vms,
+    not_excluded,
+    storage::local_disks,
+    schedulable,
     machine::check,
-    storage::reached,
-    storage::taken,
+    storage::shared_pools,
+    storage::destination_pools,
     networks::check,
     node_selector::check,
     groups::check,
@@ -32,32 +32,33 @@ static FILTERS: [Filter; 12] = [
 
 /// The first reason against a node.
 pub(super) fn check<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'_>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'_>,
 ) -> Result<(), Rejection<'a>> {
-    FILTERS.iter().try_for_each(|filter| filter(site, wish))
+    FILTERS.iter().try_for_each(|filter| filter(candidate, request))
 }
 
 /// All reasons against a node.
 pub(super) fn all<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'_>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'_>,
 ) -> impl Iterator<Item = Rejection<'a>> {
-    FILTERS.iter().filter_map(move |filter| filter(site, wish).err())
+    FILTERS.iter().filter_map(move |filter| filter(candidate, request).err())
 }
 
 /// Rejects the nodes that the caller has excluded.
-fn barred<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+fn not_excluded<'a>(
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let barred = wish.ties.barred.iter().find(|(node, _)| *node == site.name);
-    barred.map_or(Ok(()), |(_, why)| Err(Rejection::Said(why)))
+    let excluded_nodes =
+        request.constraints.excluded_nodes.iter().find(|(node, _)| *node == candidate.name);
+    excluded_nodes.map_or(Ok(()), |(_, reason)| Err(Rejection::Other(reason)))
 }
 
-fn takes_vms<'a>(
-    site: &'a CandidateNode,
-    _wish: &'a PlacementRequest<'a>,
+fn schedulable<'a>(
+    candidate: &'a CandidateNode,
+    _request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    site.shut.clone().map_or(Ok(()), Err)
+    candidate.unschedulable.clone().map_or(Ok(()), Err)
 }

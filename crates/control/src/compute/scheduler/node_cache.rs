@@ -2,7 +2,7 @@
 //! read.
 //!
 //! ```text
-//!  state ─▶ follow: reads changes ─▶ best, hold, best, hold … ─▶ turn ─▶ next state ─▶ follow …
+//!  state ─▶ refresh ─▶ best, reserve, best, reserve … ─▶ start_round ─▶ next state ─▶ refresh …
 //! ```
 //!
 //! Data cached from earlier states saves work and never changes a result. Tentative placements are
@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::candidate::{self, CandidateNode};
 use super::constraints::PlacementConstraints;
-use super::place::unfit;
+use super::place::format_rejections;
 use super::ranking::Rankings;
 use super::rejection::Rejection;
 use super::request::PlacementRequest;
@@ -25,114 +25,119 @@ use crate::compute::group;
 #[derive(Debug, Default)]
 pub(crate) struct NodeCache {
     /// The candidate nodes, sorted by name.
-    sites: Vec<CandidateNode>,
+    nodes: Vec<CandidateNode>,
     rankings: Rankings,
-    /// Group members placed since the state was read: (group, VM, index in `sites`).
-    joined: Vec<(Uuid, String, usize)>,
+    /// Group members placed since the state was read: (group, VM, index in `nodes`).
+    new_members: Vec<(Uuid, String, usize)>,
     is_read: bool,
     has_cells: bool,
 }
 
 impl NodeCache {
-    pub fn of(at: &Snapshot) -> Self {
-        let mut fleet = Self::default();
-        fleet.follow(at);
-        fleet
+    pub fn of(state: &Snapshot) -> Self {
+        let mut cache = Self::default();
+        cache.refresh(state);
+        cache
     }
 
-    /// Starts a new round: the next [`Self::follow`] reads its snapshot.
-    pub fn turn(&mut self) {
+    /// Starts a new round: the next [`Self::refresh`] reads its snapshot.
+    pub fn start_round(&mut self) {
         self.is_read = false;
     }
 
-    /// Refreshes the cache from a snapshot, once after each [`Self::turn`].
-    pub fn follow(&mut self, at: &Snapshot) {
+    /// Refreshes the cache from a snapshot, once after each [`Self::start_round`].
+    pub fn refresh(&mut self, state: &Snapshot) {
         if std::mem::replace(&mut self.is_read, true) {
             return;
         }
-        self.joined.clear();
-        let marks = candidate::marks(at);
-        let known = self.sites.iter().map(|site| site.name.as_str());
-        if known.eq(marks.iter().map(|(name, _)| *name)) {
-            for (number, (_, mark)) in marks.into_iter().enumerate() {
-                if self.sites[number].follow(at, mark) {
-                    self.rankings.touch(number);
+        self.new_members.clear();
+        let versions = candidate::record_versions(state);
+        let known = self.nodes.iter().map(|candidate| candidate.name.as_str());
+        if known.eq(versions.iter().map(|(name, _)| *name)) {
+            for (position, (_, version)) in versions.into_iter().enumerate() {
+                if self.nodes[position].refresh(state, version) {
+                    self.rankings.touch(position);
                 }
             }
         } else {
             self.rankings = Rankings::default();
-            self.sites = marks
+            self.nodes = versions
                 .into_iter()
-                .filter_map(|(name, mark)| CandidateNode::of(at, name, mark))
+                .filter_map(|(name, version)| CandidateNode::of(state, name, version))
                 .collect();
         }
-        self.has_cells = self.sites.iter().any(|site| site.rooms.len() > 1);
+        self.has_cells = self.nodes.iter().any(|candidate| candidate.cells.len() > 1);
     }
 
     pub fn candidate_nodes(&self) -> &[CandidateNode] {
-        &self.sites
+        &self.nodes
     }
 
     /// The feasible node with the highest score; ties go to the first by name.
-    pub fn best(&mut self, wish: &PlacementRequest<'_>) -> Option<&CandidateNode> {
-        let sites = &self.sites;
-        let fits = |site: &&CandidateNode| filter::check(site, wish).is_ok();
-        if let Some(ranked) = self.rankings.of(sites, wish) {
-            return ranked.map(|number| &sites[number]).find(fits);
+    pub fn best(&mut self, request: &PlacementRequest<'_>) -> Option<&CandidateNode> {
+        let nodes = &self.nodes;
+        let fits = |candidate: &&CandidateNode| filter::check(candidate, request).is_ok();
+        if let Some(ranked) = self.rankings.of(nodes, request) {
+            return ranked.map(|position| &nodes[position]).find(fits);
         }
-        sites.iter().rev().filter(fits).max_by_key(|site| score::sum(site, wish))
+        nodes.iter().rev().filter(fits).max_by_key(|candidate| score::sum(candidate, request))
     }
 
     /// The nodes that do not fit, each with the first reason against it.
-    pub fn against<'a>(
+    pub fn rejections<'a>(
         &'a self,
-        wish: &'a PlacementRequest<'_>,
+        request: &'a PlacementRequest<'_>,
     ) -> impl Iterator<Item = (&'a CandidateNode, Rejection<'a>)> {
-        self.sites.iter().filter_map(move |site| Some((site, filter::check(site, wish).err()?)))
+        self.nodes.iter().filter_map(move |candidate| {
+            Some((candidate, filter::check(candidate, request).err()?))
+        })
     }
 
     /// Why no node fits, a reason for each.
-    pub fn unfit(&self, wish: &PlacementRequest<'_>) -> String {
-        let reasons = self.against(wish).map(|(site, why)| (&site.name, why));
-        unfit(self.sites.len(), reasons)
+    pub fn no_fit_reason(&self, request: &PlacementRequest<'_>) -> String {
+        let reasons = self.rejections(request).map(|(candidate, reason)| (&candidate.name, reason));
+        format_rejections(self.nodes.len(), reasons)
     }
 
     /// Whether any schedulable node supports this machine feature.
-    pub fn offers(&self, part: &str) -> bool {
-        self.sites.iter().any(|site| site.shut.is_none() && !filter::machine::lacks(site, part))
+    pub fn supports(&self, feature: &str) -> bool {
+        self.nodes.iter().any(|candidate| {
+            candidate.unschedulable.is_none() && !filter::machine::lacks(candidate, feature)
+        })
     }
 
     /// Whether this node, or any node in this zone, is schedulable.
-    pub fn is_open(&self, place: &str, over: GroupPlace) -> bool {
-        let here = |site: &CandidateNode| group::place_on(&site.node, over) == Some(place);
-        self.sites.iter().any(|site| site.shut.is_none() && here(site))
+    pub fn is_schedulable(&self, place: &str, over: GroupPlace) -> bool {
+        let here =
+            |candidate: &CandidateNode| group::location_of(&candidate.node, over) == Some(place);
+        self.nodes.iter().any(|candidate| candidate.unschedulable.is_none() && here(candidate))
     }
 
     /// Adds the group members placed since the state was read to a VM's constraints.
-    pub fn join(&self, ties: &mut PlacementConstraints) {
-        for company in &mut ties.companies {
-            let uid = company.group.meta.uid;
-            for (_, vm, number) in self.joined.iter().filter(|(group, ..)| *group == uid) {
-                company.add(vm, &self.sites[*number].node);
+    pub fn add_group_members(&self, constraints: &mut PlacementConstraints) {
+        for members in &mut constraints.groups {
+            let uid = members.group.meta.uid;
+            for (_, vm, position) in self.new_members.iter().filter(|(group, ..)| *group == uid) {
+                members.add(vm, &self.nodes[*position].node);
             }
         }
     }
 
     /// Tentatively reserves a VM's resources on a node.
-    pub fn hold(&mut self, node: &str, vm: &Object<Vm>, wish: &PlacementRequest<'_>) {
-        let Some(number) = self.number(node) else { return };
-        let site = &mut self.sites[number];
-        site.hold(wish);
-        self.rankings.touch(number);
-        let groups = wish.groups.iter().map(|beside| beside.group.meta.uid);
-        self.joined.extend(groups.map(|group| (group, vm.name().to_owned(), number)));
+    pub fn reserve(&mut self, node: &str, vm: &Object<Vm>, request: &PlacementRequest<'_>) {
+        let Some(position) = self.position_of(node) else { return };
+        let candidate = &mut self.nodes[position];
+        candidate.reserve(request);
+        self.rankings.touch(position);
+        let groups = request.groups.iter().map(|constraint| constraint.group.meta.uid);
+        self.new_members.extend(groups.map(|group| (group, vm.name().to_owned(), position)));
     }
 
-    /// Undoes a reservation made by [`Self::hold`].
-    pub fn release(&mut self, node: &str, wish: &PlacementRequest<'_>) {
-        if let Some(number) = self.number(node) {
-            self.sites[number].release(wish);
-            self.rankings.touch(number);
+    /// Undoes a reservation made by [`Self::reserve`].
+    pub fn release(&mut self, node: &str, request: &PlacementRequest<'_>) {
+        if let Some(position) = self.position_of(node) {
+            self.nodes[position].release(request);
+            self.rankings.touch(position);
         }
     }
 
@@ -142,14 +147,14 @@ impl NodeCache {
     }
 
     /// Treats a node as unschedulable.
-    pub fn shut(&mut self, node: &str, why: Rejection<'static>) {
-        if let Some(number) = self.number(node) {
-            self.sites[number].shut(why);
-            self.rankings.touch(number);
+    pub fn mark_unschedulable(&mut self, node: &str, reason: Rejection<'static>) {
+        if let Some(position) = self.position_of(node) {
+            self.nodes[position].mark_unschedulable(reason);
+            self.rankings.touch(position);
         }
     }
 
-    fn number(&self, node: &str) -> Option<usize> {
-        self.sites.binary_search_by(|site| site.name.as_str().cmp(node)).ok()
+    fn position_of(&self, node: &str) -> Option<usize> {
+        self.nodes.binary_search_by(|candidate| candidate.name.as_str().cmp(node)).ok()
     }
 }

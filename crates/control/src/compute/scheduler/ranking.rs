@@ -15,7 +15,7 @@ use super::{filter, score};
 use crate::compute::capacity::cells::ResourceRequest;
 
 /// Maximum number of cached shapes. The least recently used one is evicted.
-const KINDS: usize = 64;
+const SHAPES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Rankings {
@@ -27,97 +27,106 @@ pub(super) struct Rankings {
 #[derive(Debug)]
 struct Ranking {
     size: ResourceRequest,
-    parts: Vec<&'static str>,
+    features: Vec<&'static str>,
     /// Only the constraints that scores depend on.
-    ties: PlacementConstraints,
+    constraints: PlacementConstraints,
     cells: bool,
     /// How many entries of `changes` have been applied.
-    seen: usize,
+    applied_changes: usize,
     /// The score of each node that can run a VM of this shape.
     points: Tournament,
 }
 
 impl Rankings {
     /// Records that a node has changed.
-    pub fn touch(&mut self, site: usize) {
-        self.changes.push(site);
+    pub fn touch(&mut self, position: usize) {
+        self.changes.push(position);
     }
 
     /// Node indexes from best to worst, excluding nodes that cannot run a VM of this shape.
     pub fn of(
         &mut self,
-        sites: &[CandidateNode],
-        wish: &PlacementRequest<'_>,
+        nodes: &[CandidateNode],
+        request: &PlacementRequest<'_>,
     ) -> Option<impl Iterator<Item = usize>> {
-        if wish.own.is_some() || wish.groups.iter().any(|beside| beside.group.spec.preferred) {
+        if request.current.is_some()
+            || request.groups.iter().any(|constraint| constraint.group.spec.preferred)
+        {
             return None;
         }
-        if self.changes.len() > 16 * sites.len().max(64) {
+        if self.changes.len() > 16 * nodes.len().max(64) {
             *self = Self::default();
         }
-        let known = self.rankings.iter().position(|ranking| ranking.is_for(wish));
-        let number = known.unwrap_or_else(|| self.add(sites, wish));
-        let ranking = &mut self.rankings[number];
-        ranking.follow(sites, &self.changes);
+        let known = self.rankings.iter().position(|ranking| ranking.is_for(request));
+        let position = known.unwrap_or_else(|| self.add(nodes, request));
+        let ranking = &mut self.rankings[position];
+        ranking.refresh(nodes, &self.changes);
         Some(ranking.points.ranked())
     }
 
     /// Adds a ranking, evicting the least recently used one if the cache is full.
-    fn add(&mut self, sites: &[CandidateNode], wish: &PlacementRequest<'_>) -> usize {
-        if self.rankings.len() >= KINDS {
-            let oldest = self.rankings.iter().enumerate().min_by_key(|(_, ranking)| ranking.seen);
-            let oldest = oldest.map_or(0, |(number, _)| number);
+    fn add(&mut self, nodes: &[CandidateNode], request: &PlacementRequest<'_>) -> usize {
+        if self.rankings.len() >= SHAPES_MAX {
+            let oldest =
+                self.rankings.iter().enumerate().min_by_key(|(_, ranking)| ranking.applied_changes);
+            let oldest = oldest.map_or(0, |(position, _)| position);
             self.rankings.swap_remove(oldest);
         }
-        self.rankings.push(Ranking::new(sites, wish, self.changes.len()));
+        self.rankings.push(Ranking::new(nodes, request, self.changes.len()));
         self.rankings.len() - 1
     }
 }
 
 impl Ranking {
-    fn new(sites: &[CandidateNode], wish: &PlacementRequest<'_>, seen: usize) -> Self {
-        let (on, holders) = (wish.ties.on.clone(), wish.ties.holders.clone());
-        let ties = PlacementConstraints {
+    fn new(
+        nodes: &[CandidateNode],
+        request: &PlacementRequest<'_>,
+        applied_changes: usize,
+    ) -> Self {
+        let (on, image_nodes) =
+            (request.constraints.on.clone(), request.constraints.image_nodes.clone());
+        let constraints = PlacementConstraints {
             on,
-            holders,
-            policy: wish.ties.policy,
+            image_nodes,
+            policy: request.constraints.policy,
             ..PlacementConstraints::default()
         };
-        let (size, parts) = (wish.size, wish.parts.clone());
-        let (cells, points) = (wish.cells, Tournament::default());
-        let mut ranking = Self { size, parts, ties, cells, seen, points };
-        ranking.points = Tournament::new(sites.iter().map(|site| ranking.judge(site)));
+        let (size, features) = (request.size, request.features.clone());
+        let (cells, points) = (request.cells, Tournament::default());
+        let mut ranking = Self { size, features, constraints, cells, applied_changes, points };
+        ranking.points =
+            Tournament::new(nodes.iter().map(|candidate| ranking.score_node(candidate)));
         ranking
     }
 
-    fn is_for(&self, wish: &PlacementRequest<'_>) -> bool {
-        self.size == wish.size
-            && self.cells == wish.cells
-            && self.ties.policy == wish.ties.policy
-            && self.parts == wish.parts
-            && self.ties.on == wish.ties.on
-            && self.ties.holders == wish.ties.holders
+    fn is_for(&self, request: &PlacementRequest<'_>) -> bool {
+        self.size == request.size
+            && self.cells == request.cells
+            && self.constraints.policy == request.constraints.policy
+            && self.features == request.features
+            && self.constraints.on == request.constraints.on
+            && self.constraints.image_nodes == request.constraints.image_nodes
     }
 
-    fn follow(&mut self, sites: &[CandidateNode], changes: &[usize]) {
+    fn refresh(&mut self, nodes: &[CandidateNode], changes: &[usize]) {
         // Consecutive changes often affect the same node; score it once.
-        for same in changes[self.seen..].chunk_by(|one, next| one == next) {
-            let points = self.judge(&sites[same[0]]);
+        for same in changes[self.applied_changes..].chunk_by(|one, next| one == next) {
+            let points = self.score_node(&nodes[same[0]]);
             self.points.set(same[0], points);
         }
-        self.seen = changes.len();
+        self.applied_changes = changes.len();
     }
 
-    fn judge(&self, site: &CandidateNode) -> Option<u32> {
-        let wish = PlacementRequest {
+    fn score_node(&self, candidate: &CandidateNode) -> Option<u32> {
+        let request = PlacementRequest {
             size: self.size,
-            ties: &self.ties,
-            parts: self.parts.clone(),
+            constraints: &self.constraints,
+            features: self.features.clone(),
             groups: Vec::new(),
-            own: None,
-            own_cells: &[],
+            current: None,
+            current_cells: &[],
             cells: self.cells,
         };
-        filter::check(site, &wish).is_ok().then(|| score::sum(site, &wish))
+        filter::check(candidate, &request).is_ok().then(|| score::sum(candidate, &request))
     }
 }

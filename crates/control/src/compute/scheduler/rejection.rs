@@ -19,21 +19,21 @@ pub(crate) enum Rejection<'a> {
     Awaited,
     NoHypervisor,
     /// A dry run assumes that the node is down.
-    Supposed,
+    AssumedDown,
     /// The node lacks this machine feature.
-    Lacks(&'static str),
+    MissingFeature(&'static str),
     /// The node cannot access this pool.
     Pool(&'a str),
     /// This pool has no space for the disks to copy.
-    Full(&'a str),
+    PoolFull(&'a str),
     /// A free-form reason, from the node or the caller.
-    Said(&'a str),
+    Other(&'a str),
     Zone(&'a Name),
     Label(&'a str, &'a str),
     /// (group, a conflicting VM, where that VM is)
-    Apart(&'a str, &'a str, &'static str),
+    AntiAffinity(&'a str, &'a str, &'static str),
     /// (group, `node` or `zone`, the name of that node or zone)
-    Together(&'a str, &'static str, &'a str),
+    Affinity(&'a str, &'static str, &'a str),
     /// The group keeps VMs apart by zone.
     NoZone(&'a str),
     Memory(Bytes),
@@ -44,32 +44,36 @@ pub(crate) enum Rejection<'a> {
 impl fmt::Display for Rejection<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Elsewhere(what, node) => write!(f, "{what} is on node \"{node}\""),
+            Self::Elsewhere(volume, node) => write!(f, "{volume} is on node \"{node}\""),
             Self::Unreported => f.write_str("it has not reported yet"),
             Self::NotReady => f.write_str("it is not ready"),
             Self::Maintenance => f.write_str("it is in maintenance"),
             Self::Witness => f.write_str("it is a witness"),
             Self::Awaited => f.write_str("it has not come back since the cluster was recovered"),
             Self::NoHypervisor => f.write_str("it has no hypervisor"),
-            Self::Supposed => f.write_str("it is down"),
-            Self::Lacks("tpm") => f.write_str("it has no swtpm, which a TPM needs"),
-            Self::Lacks("uefi_secure") => f.write_str("it has no UEFI firmware with secure boot"),
-            Self::Lacks(_) => f.write_str("it has no UEFI firmware"),
+            Self::AssumedDown => f.write_str("it is down"),
+            Self::MissingFeature("tpm") => f.write_str("it has no swtpm, which a TPM needs"),
+            Self::MissingFeature("uefi_secure") => {
+                f.write_str("it has no UEFI firmware with secure boot")
+            }
+            Self::MissingFeature(_) => f.write_str("it has no UEFI firmware"),
             Self::Pool(pool) => write!(f, "it cannot access pool \"{pool}\""),
-            Self::Full(pool) => write!(f, "its pool \"{pool}\" has no space for the VM's disks"),
-            Self::Said(reason) => f.write_str(reason),
+            Self::PoolFull(pool) => {
+                write!(f, "its pool \"{pool}\" has no space for the VM's disks")
+            }
+            Self::Other(reason) => f.write_str(reason),
             Self::Zone(zone) => write!(f, "it is not in zone \"{zone}\""),
             Self::Label(key, value) => write!(f, "it does not carry the label {key}={value}"),
-            Self::Apart(group, vm, place) => {
+            Self::AntiAffinity(group, vm, place) => {
                 write!(f, "VM \"{vm}\" of its group \"{group}\" is {place}")
             }
-            Self::Together(group, word, place) => {
-                write!(f, "its group \"{group}\" is on {word} \"{place}\"")
+            Self::Affinity(group, domain, place) => {
+                write!(f, "its group \"{group}\" is on {domain} \"{place}\"")
             }
             Self::NoZone(group) => write!(f, "it has no zone, which group \"{group}\" requires"),
-            Self::Memory(asked) => write!(f, "it has less than {asked} of memory left"),
-            Self::Cpus(asked) => write!(f, "it has less than {asked} CPUs left"),
-            Self::Cells(lack) => lack.fmt(f),
+            Self::Memory(requested) => write!(f, "it has less than {requested} of memory left"),
+            Self::Cpus(requested) => write!(f, "it has less than {requested} CPUs left"),
+            Self::Cells(misfit) => misfit.fmt(f),
         }
     }
 }

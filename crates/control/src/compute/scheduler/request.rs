@@ -15,15 +15,15 @@ use crate::compute::group::{GroupMembers, MembersAtLocation};
 #[derive(Debug, Clone)]
 pub(crate) struct PlacementRequest<'a> {
     pub size: ResourceRequest,
-    pub ties: &'a PlacementConstraints,
+    pub constraints: &'a PlacementConstraints,
     /// Required machine features that at least one node supports. If no node supports a feature,
     /// the VM is placed anywhere and reports the error when it starts.
-    pub parts: Vec<&'static str>,
+    pub features: Vec<&'static str>,
     pub groups: Vec<GroupConstraint<'a>>,
     /// The VM's current node and its allocation there.
-    pub own: Option<(&'a Name, Capacity)>,
+    pub current: Option<(&'a Name, Capacity)>,
     /// The VM's allocation in the NUMA cells of its current node.
-    pub own_cells: &'a [CellShare],
+    pub current_cells: &'a [CellShare],
     /// Some nodes have several NUMA cells.
     pub cells: bool,
 }
@@ -38,32 +38,41 @@ pub(crate) struct GroupConstraint<'a> {
 }
 
 impl<'a> GroupConstraint<'a> {
-    fn of(fleet: &NodeCache, company: &'a GroupMembers) -> Self {
-        let spec = &company.group.spec;
-        let stay = |place: &str| {
-            spec.policy == GroupPolicy::AntiAffinity || fleet.is_open(place, spec.over)
+    fn of(cache: &NodeCache, members: &'a GroupMembers) -> Self {
+        let spec = &members.group.spec;
+        let counts = |place: &str| {
+            spec.policy == GroupPolicy::AntiAffinity || cache.is_schedulable(place, spec.over)
         };
-        let others = company.others.iter().map(|(place, party)| (place.as_str(), party));
-        Self { group: &company.group, others: others.filter(|(place, _)| stay(place)).collect() }
+        let others = members.others.iter().map(|(place, here)| (place.as_str(), here));
+        Self { group: &members.group, others: others.filter(|(place, _)| counts(place)).collect() }
     }
 }
 
 impl<'a> PlacementRequest<'a> {
-    pub fn of(fleet: &NodeCache, vm: &'a Object<Vm>, ties: &'a PlacementConstraints) -> Self {
+    pub fn of(
+        cache: &NodeCache,
+        vm: &'a Object<Vm>,
+        constraints: &'a PlacementConstraints,
+    ) -> Self {
         let placement = vm.status.placement.as_ref();
-        let own = placement.and_then(|placement| {
-            let held = Capacity { cpu: placement.cpu, memory: placement.memory };
-            Some((placement.node.as_ref()?, held))
+        let current = placement.and_then(|placement| {
+            let allocated = Capacity { cpu: placement.cpu, memory: placement.memory };
+            Some((placement.node.as_ref()?, allocated))
         });
-        let parts = ties.parts.iter().copied().filter(|part| fleet.offers(part));
+        let features =
+            constraints.features.iter().copied().filter(|feature| cache.supports(feature));
         Self {
             size: ResourceRequest::of(&vm.spec),
-            parts: parts.collect(),
-            groups: ties.companies.iter().map(|each| GroupConstraint::of(fleet, each)).collect(),
-            ties,
-            own,
-            own_cells: placement.map(|placement| &*placement.cells).unwrap_or_default(),
-            cells: fleet.has_cells(),
+            features: features.collect(),
+            groups: constraints
+                .groups
+                .iter()
+                .map(|members| GroupConstraint::of(cache, members))
+                .collect(),
+            constraints,
+            current,
+            current_cells: placement.map(|placement| &*placement.cells).unwrap_or_default(),
+            cells: cache.has_cells(),
         }
     }
 }

@@ -19,14 +19,14 @@ pub(super) struct Score {
 }
 
 pub(super) static SCORES: [Score; 6] = [
-    Score { name: "room", most: capacity::MOST, points: capacity::points },
-    Score { name: "balance", most: balance::MOST, points: balance::points },
-    Score { name: "numa", most: numa::MOST, points: numa::points },
-    Score { name: "groups", most: groups::MOST, points: groups::points },
-    Score { name: "preference", most: node_selector::MOST, points: node_selector::points },
-    Score { name: "images", most: images::MOST, points: images::points },
+    Score { name: "room", most: capacity::MAX_POINTS, points: capacity::points },
+    Score { name: "balance", most: balance::MAX_POINTS, points: balance::points },
+    Score { name: "numa", most: numa::MAX_POINTS, points: numa::points },
+    Score { name: "groups", most: groups::MAX_POINTS, points: groups::points },
+    Score { name: "preference", most: node_selector::MAX_POINTS, points: node_selector::points },
+    Score { name: "images", most: images::MAX_POINTS, points: images::points },
 ];
 
-pub(super) fn sum(site: &CandidateNode, wish: &PlacementRequest<'_>) -> u32 {
-    SCORES.iter().map(|score| (score.points)(site, wish)).sum()
+pub(super) fn sum(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> u32 {
+    SCORES.iter().map(|score| (score.points)(candidate, request)).sum()
 }

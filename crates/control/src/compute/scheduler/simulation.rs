@@ -11,30 +11,30 @@ use super::request::PlacementRequest;
 
 #[derive(Debug)]
 pub struct Simulation {
-    fleet: NodeCache,
-    ties: PlacementConstraints,
+    cache: NodeCache,
+    constraints: PlacementConstraints,
 }
 
 impl Simulation {
     /// Simulates on the nodes of a snapshot, for unconstrained VMs under this placement policy.
-    pub fn of(at: &Snapshot, policy: PlacementPolicy) -> Self {
+    pub fn of(state: &Snapshot, policy: PlacementPolicy) -> Self {
         Self {
-            fleet: NodeCache::of(at),
-            ties: PlacementConstraints { policy, ..PlacementConstraints::default() },
+            cache: NodeCache::of(state),
+            constraints: PlacementConstraints { policy, ..PlacementConstraints::default() },
         }
     }
 
     /// Places a VM and returns its node; `None` if it fits nowhere.
     pub fn place(&mut self, vm: &Object<Vm>) -> Option<Name> {
-        let wish = PlacementRequest::of(&self.fleet, vm, &self.ties);
-        let node = self.fleet.best(&wish)?.name.clone();
-        self.fleet.hold(node.as_str(), vm, &wish);
+        let request = PlacementRequest::of(&self.cache, vm, &self.constraints);
+        let node = self.cache.best(&request)?.name.clone();
+        self.cache.reserve(node.as_str(), vm, &request);
         Some(node)
     }
 
     /// Removes a placed VM.
     pub fn remove(&mut self, vm: &Object<Vm>, node: &Name) {
-        let wish = PlacementRequest::of(&self.fleet, vm, &self.ties);
-        self.fleet.release(node.as_str(), &wish);
+        let request = PlacementRequest::of(&self.cache, vm, &self.constraints);
+        self.cache.release(node.as_str(), &request);
     }
 }

@@ -33,13 +33,13 @@ impl Tournament {
         self.tree.len() / 2
     }
 
-    pub fn set(&mut self, player: usize, points: Option<u32>) {
-        let mut node = self.leaves() + player;
+    pub fn set(&mut self, entry: usize, points: Option<u32>) {
+        let mut node = self.leaves() + entry;
         self.tree[node] = stored(points);
         while node > 1 {
             node /= 2;
-            let most = self.tree[2 * node].max(self.tree[2 * node + 1]);
-            if std::mem::replace(&mut self.tree[node], most) == most {
+            let max = self.tree[2 * node].max(self.tree[2 * node + 1]);
+            if std::mem::replace(&mut self.tree[node], max) == max {
                 return;
             }
         }
@@ -76,15 +76,15 @@ mod tests {
 
     proptest! {
         #[test]
-        fn players_are_ranked_as_if_they_were_sorted(
+        fn entries_are_ranked_in_sorted_order(
             mut points in proptest::collection::vec(proptest::option::of(0_u32..6), 1..40),
             changes in proptest::collection::vec((0_usize..40, proptest::option::of(0_u32..6)), 0..40),
         ) {
             let mut tournament = Tournament::new(points.clone().into_iter());
-            for (player, change) in changes {
-                if let Some(slot) = points.get_mut(player) {
+            for (entry, change) in changes {
+                if let Some(slot) = points.get_mut(entry) {
                     *slot = change;
-                    tournament.set(player, change);
+                    tournament.set(entry, change);
                 }
             }
             let mut sorted: Vec<usize> = (0..points.len()).filter(|n| points[*n].is_some()).collect();

@@ -16,14 +16,14 @@ const TEXT_BYTES_MAX: usize = 64 << 10;
 const KEYS_MAX: usize = 64;
 const KEY_BYTES_MAX: usize = 16 << 10;
 
-/// CPUs and memory must be sane, and some node must be able to give them when it is empty.
-pub(super) fn size(at: &Snapshot, spec: &VmSpec) -> Result<()> {
+/// Checks the limits for CPUs and memory, and that at least one empty node could run the VM.
+pub(super) fn size(state: &Snapshot, spec: &VmSpec) -> Result<()> {
     if !(1..=CPUS_MAX).contains(&spec.cpus) {
         let message = format!("a VM has between 1 and {CPUS_MAX} CPUs");
         return Err(Error::invalid("spec.cpus", message));
     }
     if spec.memory < MEMORY_MIN {
-        let message = format!("{} of memory is too little; {MEMORY_MIN} is the least", spec.memory);
+        let message = format!("{} of memory is below the minimum of {MEMORY_MIN}", spec.memory);
         return Err(Error::invalid("spec.memory", message));
     }
     if !spec.memory.0.is_multiple_of(Bytes::MIB) {
@@ -31,70 +31,72 @@ pub(super) fn size(at: &Snapshot, spec: &VmSpec) -> Result<()> {
         return Err(Error::invalid("spec.memory", message));
     }
     if spec.pinned {
-        pinned(at, spec)?;
+        pinned(state, spec)?;
     }
-    if some_node_has(at, MilliCpu(u64::from(spec.cpus) * 1000), spec.memory) {
+    if some_node_has(state, MilliCpu(u64::from(spec.cpus) * 1000), spec.memory) {
         return Ok(());
     }
-    let nodes = object::list::<Node>(at, None);
+    let nodes = object::list::<Node>(state, None);
     let known: Vec<_> = nodes.iter().filter_map(|node| Some((node, capacity::of(node)?))).collect();
     largest(&known, |capacity| capacity.cpu.0, u64::from(spec.cpus) * 1000).map_or(
         Ok(()),
-        |(node, most)| {
-            let (asked, most) = (spec.cpus, MilliCpu(most).0 / 1000);
-            let message = format!("{asked} CPUs are more than any node has (\"{node}\": {most})");
+        |(node, max)| {
+            let (requested, max) = (spec.cpus, MilliCpu(max).0 / 1000);
+            let message =
+                format!("{requested} CPUs are more than any node has (\"{node}\": {max})");
             Err(Error::invalid("spec.cpus", message))
         },
     )?;
-    largest(&known, |capacity| capacity.memory.0, spec.memory.0).map_or(Ok(()), |(node, most)| {
-        let (asked, most) = (spec.memory, Bytes(most));
-        let message = format!("{asked} of memory is more than any node has (\"{node}\": {most})");
+    largest(&known, |capacity| capacity.memory.0, spec.memory.0).map_or(Ok(()), |(node, max)| {
+        let (requested, max) = (spec.memory, Bytes(max));
+        let message =
+            format!("{requested} of memory is more than any node has (\"{node}\": {max})");
         Err(Error::invalid("spec.memory", message))
     })
 }
 
-/// Among thousands the first will do.
-fn some_node_has(at: &Snapshot, cpu: MilliCpu, memory: Bytes) -> bool {
+/// Stops at the first match, because a cluster may have thousands of nodes.
+fn some_node_has(state: &Snapshot, cpu: MilliCpu, memory: Bytes) -> bool {
     let prefix = key::prefix::<Node>(None);
-    let families = at.scan(&prefix, &prefix).map(|record| &record.key);
-    let families = families.filter(|key| key.section().is_none());
-    let mut nodes = families.filter_map(|key| object::by_key::<Node>(at, key.as_str()).ok()?);
-    nodes.any(|node| capacity::of(&node).is_some_and(|all| all.cpu >= cpu && all.memory >= memory))
+    let keys = state.scan(&prefix, &prefix).map(|record| &record.key);
+    let keys = keys.filter(|key| key.section().is_none());
+    let mut nodes = keys.filter_map(|key| object::by_key::<Node>(state, key.as_str()).ok()?);
+    nodes.any(|node| {
+        capacity::of(&node).is_some_and(|total| total.cpu >= cpu && total.memory >= memory)
+    })
 }
 
-/// Some node must have as many CPUs as are to belong to the VM.
-fn pinned(at: &Snapshot, spec: &VmSpec) -> Result<()> {
-    let nodes = object::list::<Node>(at, None);
-    let most = nodes.iter().rev().filter_map(|node| {
+/// Requires a node with enough CPUs for pinning.
+fn pinned(state: &Snapshot, spec: &VmSpec) -> Result<()> {
+    let nodes = object::list::<Node>(state, None);
+    let max = nodes.iter().rev().filter_map(|node| {
         let cells = &node.status.report.as_ref()?.cells;
         Some((cells.iter().map(|cell| pinnable(&cell.cpus).count()).sum::<u32>(), node.name()))
     });
-    // Of equals the first by name.
-    let largest = most.max_by_key(|(cpus, _)| *cpus);
-    let Some((most, node)) = largest.filter(|(most, _)| *most < spec.cpus) else {
+    // Ties go to the first node by name.
+    let largest = max.max_by_key(|(cpus, _)| *cpus);
+    let Some((max, node)) = largest.filter(|(max, _)| *max < spec.cpus) else {
         return Ok(());
     };
-    let message = format!(
-        "{} CPUs of its own are more than a VM can have on any node (\"{node}\": {most})",
-        spec.cpus
-    );
-    Err(Error::invalid("spec.pinned", message).hint("ask for fewer, or share CPUs with other VMs"))
+    let message =
+        format!("{} pinned CPUs are more than any node can provide (\"{node}\": {max})", spec.cpus);
+    Err(Error::invalid("spec.pinned", message).hint("request fewer, or share CPUs with other VMs"))
 }
 
-/// Labels of nodes are like any others.
-pub(super) fn on(spec: &VmSpec) -> Result<()> {
+/// Validates the labels of the node selector.
+pub(super) fn node_selector(spec: &VmSpec) -> Result<()> {
     let Some(on) = &spec.on else { return Ok(()) };
     check_labels(&on.labels).map_err(|error| error.at("spec.on.labels"))
 }
 
-/// The node with the most of something, if even that is less than `asked`.
+/// The node with the most of a resource, if even that is less than `requested`.
 fn largest(
     known: &[(&Object<Node>, Capacity)],
     of: impl Fn(&Capacity) -> u64,
-    asked: u64,
+    requested: u64,
 ) -> Option<(String, u64)> {
     let (node, capacity) = known.iter().max_by_key(|(_, capacity)| of(capacity))?;
-    (of(capacity) < asked).then(|| (node.name().to_owned(), of(capacity)))
+    (of(capacity) < requested).then(|| (node.name().to_owned(), of(capacity)))
 }
 
 /// Validates the cloud-init settings and encrypts the password; `{set: true}` keeps the old one.
@@ -162,10 +164,10 @@ fn ssh_keys(keys: &[String]) -> Result<()> {
         let message = format!("more than {KEYS_MAX} SSH keys");
         return Err(Error::invalid("spec.cloud_init.ssh_keys", message));
     }
-    for (at, key) in keys.iter().enumerate() {
-        let odd = key.trim().is_empty() || key.chars().any(|c| c.is_control() && c != '\t');
-        if odd || key.len() > KEY_BYTES_MAX {
-            let field = format!("spec.cloud_init.ssh_keys[{at}]");
+    for (position, key) in keys.iter().enumerate() {
+        let is_invalid = key.trim().is_empty() || key.chars().any(|c| c.is_control() && c != '\t');
+        if is_invalid || key.len() > KEY_BYTES_MAX {
+            let field = format!("spec.cloud_init.ssh_keys[{position}]");
             return Err(Error::invalid(field, "an SSH key is one line of authorized_keys"));
         }
     }

@@ -22,44 +22,42 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
     if body.run == Run::Paused {
         return Err(Error::invalid("run", "a new VM must be running or stopped"));
     }
-    let home = request.home()?;
+    let project = request.home()?;
     let mut txn = Txn::new();
-    require_unchanged(&mut txn, Some(home.uid), vm);
+    require_unchanged(&mut txn, Some(project.uid), vm);
     let draft = DraftMeta {
         name: body.name.to_string(),
         labels: vm.meta.labels.clone(),
         annotations: vm.meta.annotations.clone(),
     };
     let meta = request.new_meta::<Vm>(&mut txn, draft).map_err(|error| error.at("name"))?;
-    let taken = match &body.snapshot {
+    let temporary = match &body.snapshot {
         None if !is_stopped(vm) && !vm.spec.disks.is_empty() => {
-            Some(volume_copy::take(request, &mut txn, vm, &meta)?)
+            Some(volume_copy::take_temporary_snapshot(request, &mut txn, vm, &meta)?)
         }
         _ => None,
     };
     let (mut spec, mut log) = spec_from(vm, body.run);
-    log.extend(
-        taken
-            .as_ref()
-            .map(|taken| format!("temporary snapshot \"{}\" is taken for the clone", taken.name())),
-    );
-    let rows = hardware::rows(request.at, &mut txn, &home, &mut spec, None)?;
-    let mut made = disks::Disks::default();
+    log.extend(temporary.as_ref().map(|temporary| {
+        format!("temporary snapshot \"{}\" is taken for the clone", temporary.name())
+    }));
+    let rows = hardware::rows(request.at, &mut txn, &project, &mut spec, None)?;
+    let mut disks = disks::Disks::default();
     for disk in &mut spec.disks {
-        made.made.push(copy(request, &mut txn, &home, body, taken.as_ref(), disk)?);
+        disks.created.push(copy_disk(request, &mut txn, &project, body, temporary.as_ref(), disk)?);
     }
     let new = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(&mut txn, &new, rows)?;
-    attach_all(request, &mut txn, &home, &new, made)?;
-    if let Some(taken) = &taken {
-        volume_copy::taken_for(&mut txn, request.at, &home, taken, &new)?;
+    attach_all(request, &mut txn, &project, &new, disks)?;
+    if let Some(temporary) = &temporary {
+        volume_copy::link_to_clone(&mut txn, request.at, &project, temporary, &new)?;
     }
     let task = task::begin(request, &mut txn, Action::Create, &new, 0)?;
     if !log.is_empty() {
         let line = |text| LogLine { time: request.now, text };
         let log: Vec<_> = log.into_iter().map(line).collect();
-        let family = key::object::<Task>(Some(home.uid), &task.to_string());
-        object::put_section(&mut txn, request.at, &family, "log", &log, Vec::new())?;
+        let task_key = key::object::<Task>(Some(project.uid), &task.to_string());
+        object::put_section(&mut txn, request.at, &task_key, "log", &log, Vec::new())?;
     }
     Ok(Admitted::task(txn, task))
 }
@@ -67,8 +65,8 @@ pub fn clone(request: &mut Request<'_>, vm: &Object<Vm>, body: &CloneRequest) ->
 /// The clone's spec, and log lines that describe what was not cloned.
 fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
     let mut spec = VmSpec { run, protected: false, ..vm.spec.clone() };
-    if let Some(told) = &mut spec.cloud_init {
-        told.hostname = None;
+    if let Some(cloud_init) = &mut spec.cloud_init {
+        cloud_init.hostname = None;
     }
     let ports = spec.nics.iter_mut().flatten().flat_map(|nic| std::mem::take(&mut nic.ports));
     let mut log: Vec<String> = ports
@@ -84,27 +82,29 @@ fn spec_from(vm: &Object<Vm>, run: Run) -> (VmSpec, Vec<String>) {
 }
 
 /// Builds the volume for one disk of the clone. It is deleted with the clone.
-fn copy(
+fn copy_disk(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     body: &CloneRequest,
-    taken: Option<&Object<Snapshot>>,
+    temporary: Option<&Object<Snapshot>>,
     disk: &mut Disk,
-) -> Result<disks::Made> {
+) -> Result<disks::NewVolume> {
     let missing = || Error::internal(format!("disk \"{}\" has no volume", disk.name));
     let volume = disk.volume.clone().ok_or_else(missing)?;
-    let of = object::expect::<Volume>(request.at, Some(home.uid), volume.as_str())?;
-    let own = taken.and_then(|taken| Name::new(taken.name().split_once('.')?.1).ok());
-    let snapshot = body.snapshot.clone().or(own);
+    let original = object::expect::<Volume>(request.at, Some(project.uid), volume.as_str())?;
+    let short_name =
+        temporary.and_then(|temporary| Name::new(temporary.name().split_once('.')?.1).ok());
+    let snapshot = body.snapshot.clone().or(short_name);
     let source = Some(VolumeSource { volume, snapshot });
-    let mut spec = VolumeSpec { source, ..of.spec.clone() };
+    let mut spec = VolumeSpec { source, ..original.spec.clone() };
     let field = body.snapshot.as_ref().map(|_| "snapshot".to_owned());
-    let copying = volume_copy::resolve_source(request, txn, home, &mut spec, "", taken)
+    let copying = volume_copy::resolve_source(request, txn, project, &mut spec, "", temporary)
         .map_err(|error| Error { field, ..error })?;
-    let rows = volume::resolve_spec(request, txn, home, &mut spec, "spec")?;
+    let rows = volume::resolve_spec(request, txn, project, &mut spec, "spec")?;
     let name = format!("{}-{}", body.name, disk.name);
-    let draft = DraftMeta { name, labels: of.meta.labels, annotations: of.meta.annotations };
+    let draft =
+        DraftMeta { name, labels: original.meta.labels, annotations: original.meta.annotations };
     let meta = request.new_meta::<Volume>(txn, draft).map_err(|error| error.at("name"))?;
     disk.volume = Some(Name::new(meta.name.as_str())?);
     disk.owned = true;

@@ -14,7 +14,7 @@ use crate::storage::{catalogue, volume, volume_copy};
 use crate::{reference, task};
 
 pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admitted> {
-    let home = request.home()?;
+    let project = request.home()?;
     let mut txn = Txn::new();
     let mut spec = draft.spec;
     let meta = request.new_meta::<Vm>(&mut txn, draft.meta)?;
@@ -26,72 +26,72 @@ pub(super) fn create(request: &mut Request<'_>, draft: Draft<Vm>) -> Result<Admi
     if spec.image.is_some() {
         spec.cloud_init.get_or_insert_default();
     }
-    if let Some(told) = &mut spec.cloud_init {
-        check::cloud_init(request, told, None)?;
+    if let Some(cloud_init) = &mut spec.cloud_init {
+        check::cloud_init(request, cloud_init, None)?;
     }
-    let image = image(request, &mut txn, &home, &mut spec)?;
+    let image = resolve_image(request, &mut txn, &project, &mut spec)?;
     if let Some(image) = &image {
         volume::refuse_iso(image, "spec.image")?;
     }
     spec.nics.get_or_insert_with(|| vec![Nic::default()]);
-    let mut rows = hardware::rows(request.at, &mut txn, &home, &mut spec, None)?;
-    let own = image.iter().map(|image| row(index::IMAGE, &image.meta.uid));
-    let own: Vec<_> = own.filter(|row| !rows.contains(row)).collect();
-    rows.extend(own);
+    let mut rows = hardware::rows(request.at, &mut txn, &project, &mut spec, None)?;
+    let image_rows = image.iter().map(|image| row(index::IMAGE, &image.meta.uid));
+    let image_rows: Vec<_> = image_rows.filter(|row| !rows.contains(row)).collect();
+    rows.extend(image_rows);
     let disks =
-        disks::resolve_disks(request, &mut txn, &home, &meta.name, &mut spec, image.as_ref())?;
+        disks::resolve_disks(request, &mut txn, &project, &meta.name, &mut spec, image.as_ref())?;
     hardware::check(&spec)?;
     schedule::check(&spec)?;
-    ha::check(request.at, &home, &spec, &disks.made)?;
-    check::on(&spec)?;
+    ha::check(request.at, &project, &spec, &disks.created)?;
+    check::node_selector(&spec)?;
 
     let vm = Object::<Vm> { meta, spec, status: VmStatus::default() };
     request.put_new(&mut txn, &vm, rows)?;
-    attach_all(request, &mut txn, &home, &vm, disks)?;
-    if ha::leaves_ports(&vm.spec) {
-        let about = vm.reference();
+    attach_all(request, &mut txn, &project, &vm, disks)?;
+    if ha::ports_move_on_failover(&vm.spec) {
+        let reference = vm.reference();
         let text = format!(
             "{} may fail over to another node; its forwarded ports then move to that node",
-            display_ref(&about)
+            display_ref(&reference)
         );
-        request.note(&mut txn, "vm.ports_stay", &about, text)?;
+        request.note(&mut txn, "vm.ports_stay", &reference, text)?;
     }
     let task = task::begin(request, &mut txn, Action::Create, &vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
 /// Resolves the VM's image, and turns catalogue entries into images.
-fn image(
+fn resolve_image(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     spec: &mut VmSpec,
 ) -> Result<Option<Object<Image>>> {
-    catalogue::settle(request, txn, &mut spec.image, "spec.image")?;
+    catalogue::resolve_entry(request, txn, &mut spec.image, "spec.image")?;
     for (n, disk) in spec.disks.iter_mut().enumerate() {
-        catalogue::settle(request, txn, &mut disk.image, &format!("spec.disks[{n}].image"))?;
+        catalogue::resolve_entry(request, txn, &mut disk.image, &format!("spec.disks[{n}].image"))?;
     }
     let Some(name) = &spec.image else { return Ok(None) };
-    reference::image_to_come(request, txn, home, name, "spec.image").map(Some)
+    reference::image_to_come(request, txn, project, name, "spec.image").map(Some)
 }
 
 pub(super) fn attach_all(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     vm: &Object<Vm>,
     disks: disks::Disks,
 ) -> Result<()> {
-    for (made, rows) in disks.made {
-        object::create(txn, Some(home.uid), &made, rows)?;
-        let family = key::object::<Volume>(Some(home.uid), made.name());
-        volume::attach(txn, request.at, &family, vm)?;
-        if let Some(copying) = &made.status.copying {
-            volume_copy::begin(txn, request.at, home, &made, copying)?;
+    for (created, rows) in disks.created {
+        object::create(txn, Some(project.uid), &created, rows)?;
+        let volume_key = key::object::<Volume>(Some(project.uid), created.name());
+        volume::attach(txn, request.at, &volume_key, vm)?;
+        if let Some(copying) = &created.status.copying {
+            volume_copy::begin(txn, request.at, project, &created, copying)?;
         }
     }
-    for family in disks.taken {
-        volume::attach(txn, request.at, &family, vm)?;
+    for volume_key in disks.existing {
+        volume::attach(txn, request.at, &volume_key, vm)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use novacron_model::request::DeletePreview;
 use novacron_model::task::Action;
 use novacron_model::{Error, Object, Result, Snapshot, Vm, Volume};
-use novacron_store::{Snapshot as At, Txn, object};
+use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
 use super::is_live;
 use crate::admission::{Admitted, DeleteOptions, ProjectRef, Request};
@@ -18,9 +18,9 @@ pub(super) fn delete(
     options: DeleteOptions,
 ) -> Result<Admitted> {
     if old.meta.deleting.is_some() {
-        return task::again(request, old, Action::Delete);
+        return task::find_or_begin(request, old, Action::Delete);
     }
-    migration::check_none(old)?;
+    migration::check_not_migrating(old)?;
     if old.spec.protected && !options.unprotect {
         let message = format!("VM \"{}\" is protected against deletion", old.name());
         let hint = "to delete it anyway, use --unprotect";
@@ -31,23 +31,23 @@ pub(super) fn delete(
             .hint("stop it first, or delete it with --force"));
     }
     let mut txn = Txn::new();
-    volume_copy::none_of_disks(request.at, &mut txn, &request.home()?, old)?;
+    volume_copy::require_no_disk_copies(request.at, &mut txn, &request.home()?, old)?;
     let task = storage_placement::begin_deletion(request, &mut txn, old)?;
     Ok(Admitted::task(txn, task))
 }
 
 /// Volumes created with the VM and its snapshots are deleted; other volumes are kept.
-pub(super) fn preview(at: &At, vm: &Object<Vm>) -> DeletePreview {
+pub(super) fn preview(state: &StateSnapshot, vm: &Object<Vm>) -> DeletePreview {
     let mut preview = DeletePreview::default();
-    let Ok(home) = ProjectRef::of(at, vm) else { return preview };
+    let Ok(project) = ProjectRef::of(state, vm) else { return preview };
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
-        let volume = object::get::<Volume>(at, Some(home.uid), name.as_str());
+        let volume = object::get::<Volume>(state, Some(project.uid), name.as_str());
         let Ok(Some(volume)) = volume else { continue };
         let list = if disk.owned { &mut preview.goes } else { &mut preview.stays };
         list.push(volume.reference());
     }
-    let snapshots = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
+    let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     preview.goes.extend(snapshots.iter().map(Object::reference));
     preview
 }

@@ -17,22 +17,22 @@ pub(super) const DISKS_MAX: usize = 16;
 /// A virtio disk's serial number has 20 bytes (VIRTIO 1.2, `VIRTIO_BLK_ID_BYTES`).
 pub(super) const NAME_BYTES_MAX: usize = 20;
 
-/// A volume that is made with a VM, and its index rows.
-pub(super) type Made = (Object<Volume>, Vec<Row>);
+/// A volume that is created with a VM, and its index rows.
+pub(super) type NewVolume = (Object<Volume>, Vec<Row>);
 
 /// The volumes of a new VM.
 #[derive(Default)]
 pub(super) struct Disks {
-    pub made: Vec<Made>,
+    pub created: Vec<NewVolume>,
     /// Keys of the existing volumes to attach.
-    pub taken: Vec<String>,
+    pub existing: Vec<String>,
 }
 
 /// Brings `spec.disks` into the stored form, in which each names its volume.
 pub(super) fn resolve_disks(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     vm: &str,
     spec: &mut VmSpec,
     image: Option<&Object<Image>>,
@@ -43,18 +43,19 @@ pub(super) fn resolve_disks(
     for (n, disk) in spec.disks.iter_mut().enumerate() {
         let path = format!("spec.disks[{n}]");
         if let Some(name) = disk.volume.clone() {
-            check_taken(disk, &path)?;
-            let volume = take(request.at, txn, home, &name, &format!("{path}.volume"))?;
-            let family = key::object::<Volume>(Some(home.uid), volume.name());
-            if disks.taken.contains(&family) {
+            check_existing(disk, &path)?;
+            let volume =
+                resolve_free_volume(request.at, txn, project, &name, &format!("{path}.volume"))?;
+            let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+            if disks.existing.contains(&volume_key) {
                 let message = format!("volume \"{name}\" is named twice");
                 return Err(Error::invalid(format!("{path}.volume"), message));
             }
-            disks.taken.push(family);
+            disks.existing.push(volume_key);
             disk.owned = false;
         } else {
-            let image = image.filter(|image| n == 0 || held_by(image, disk).is_some());
-            disks.made.push(make(request, txn, home, vm, disk, &path, image)?);
+            let image = image.filter(|image| n == 0 || image_disk_for(image, disk).is_some());
+            disks.created.push(new_volume(request, txn, project, vm, disk, &path, image)?);
         }
     }
     Ok(disks)
@@ -63,11 +64,11 @@ pub(super) fn resolve_disks(
 /// Adds a root disk if the VM's image has a disk, even if the request lists only existing volumes.
 fn add_root(spec: &mut VmSpec, image: Option<&Object<Image>>) -> Result<()> {
     let has_disk = image.is_some_and(|image| is_awaited(image) || volume::disk_of(image).is_some());
-    let named = |image: &Object<Image>| {
+    let is_full_vm = |image: &Object<Image>| {
         image.status.content.as_ref().is_some_and(|content| content.machine.is_some())
     };
     // The disks of a full-VM image are already in the spec.
-    let has_disk = has_disk && !image.is_some_and(named);
+    let has_disk = has_disk && !image.is_some_and(is_full_vm);
     let root = Name::new("root")?;
     let given = spec.disks.iter().any(|disk| disk.volume.is_none() || disk.name == root);
     if has_disk && !given {
@@ -106,7 +107,7 @@ pub(super) fn check_names(disks: &[Disk]) -> Result<()> {
     Ok(())
 }
 
-fn check_taken(disk: &Disk, path: &str) -> Result<()> {
+fn check_existing(disk: &Disk, path: &str) -> Result<()> {
     let given = [
         ("size", disk.size.is_some()),
         ("pool", disk.pool.is_some()),
@@ -122,14 +123,14 @@ fn check_taken(disk: &Disk, path: &str) -> Result<()> {
 }
 
 /// Resolves an existing, unattached volume.
-pub(super) fn take(
-    at: &Snapshot,
+pub(super) fn resolve_free_volume(
+    state: &Snapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     name: &Name,
     field: &str,
 ) -> Result<Object<Volume>> {
-    let Some(found) = object::get::<Volume>(at, Some(home.uid), name.as_str())? else {
+    let Some(found) = object::get::<Volume>(state, Some(project.uid), name.as_str())? else {
         return Err(Error::invalid(field, format!("volume \"{name}\" does not exist"))
             .hint("list volumes with `novacron volume list`"));
     };
@@ -138,25 +139,25 @@ pub(super) fn take(
         let message = format!("volume \"{name}\" failed to be created and cannot be used");
         return Err(Error::conflict(message).at(field));
     }
-    require_unchanged(txn, Some(home.uid), &found);
+    require_unchanged(txn, Some(project.uid), &found);
     Ok(found)
 }
 
-fn make(
+fn new_volume(
     request: &mut Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     vm: &str,
     disk: &mut Disk,
     path: &str,
     image: Option<&Object<Image>>,
-) -> Result<Made> {
+) -> Result<NewVolume> {
     let mut spec = volume_spec(disk, image)?;
     if spec.size == Bytes(0) && spec.image.is_none() {
         let message = format!("disk \"{}\" needs a size", disk.name);
         return Err(Error::invalid(format!("{path}.size"), message));
     }
-    let rows = volume::resolve_spec(request, txn, home, &mut spec, path)?;
+    let rows = volume::resolve_spec(request, txn, project, &mut spec, path)?;
     let name = format!("{vm}-{}", disk.name);
     let draft = DraftMeta { name, ..DraftMeta::default() };
     let meta =
@@ -174,7 +175,7 @@ fn make(
 }
 
 /// The disk of this name in a full-VM image.
-fn held_by<'a>(image: &'a Object<Image>, disk: &Disk) -> Option<&'a ImageDisk> {
+fn image_disk_for<'a>(image: &'a Object<Image>, disk: &Disk) -> Option<&'a ImageDisk> {
     let machine = image.status.content.as_ref()?.machine.as_ref()?;
     machine.disk(disk.name.as_str())
 }
@@ -182,9 +183,10 @@ fn held_by<'a>(image: &'a Object<Image>, disk: &Disk) -> Option<&'a ImageDisk> {
 /// `image` is the VM's image, if this disk is created from it.
 fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec> {
     // A size of zero is filled in once the image is imported.
-    let held = image.and_then(|image| held_by(image, disk)).filter(|_| disk.image.is_none());
-    let known = |image| match held {
-        Some(held) => Some(held.size),
+    let image_disk =
+        image.and_then(|image| image_disk_for(image, disk)).filter(|_| disk.image.is_none());
+    let known = |image| match image_disk {
+        Some(image_disk) => Some(image_disk.size),
         None => volume::disk_of(image).map(|disk| disk.max(ROOT_DISK)),
     };
     let size_of = |image| if is_awaited(image) { Some(Bytes(0)) } else { known(image) };
@@ -204,7 +206,7 @@ fn volume_spec(disk: &Disk, image: Option<&Object<Image>>) -> Result<VolumeSpec>
         pool,
         format: DiskFormat::Qcow2,
         image: from,
-        image_disk: held.map(|held| held.name.clone()),
+        image_disk: image_disk.map(|image_disk| image_disk.name.clone()),
         source: None,
         limits: None,
     })

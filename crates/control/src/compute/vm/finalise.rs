@@ -10,7 +10,7 @@
 //! volumes stay listed on their own until the machine returns or the node is removed.
 
 use novacron_model::{Object, Result, Snapshot, Time, Vm, Volume, key};
-use novacron_store::{Key, Snapshot as At, Txn, object};
+use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 
 use super::{PLACEMENT, attach, node};
 use crate::admission::{ProjectRef, require_unchanged, require_unchanged_record, rewrite};
@@ -24,115 +24,122 @@ use crate::storage::volume::ATTACHMENT;
 /// Status section whose index rows wake the VM when one of its volumes is gone.
 const RELEASING: &str = "releasing";
 
-pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
-    if let Some(txn) = migration::forget_lost(at, family, vm) {
+pub(super) fn plan(
+    state: &StateSnapshot,
+    vm_key: &str,
+    vm: &Object<Vm>,
+    now: Time,
+) -> Result<Option<Txn>> {
+    if let Some(txn) = migration::drop_lost_cleanup(state, vm_key, vm) {
         return Ok(Some(txn));
     }
-    let off = node(vm).filter(|node| fence::is_off(at, node));
-    let cleaned = node(vm).is_none_or(|node| storage_placement::is_cleaned(at, family, node));
-    if !(cleaned || off.is_some()) || !vm.status.left.is_empty() {
+    let fenced_node = node(vm).filter(|node| fence::is_fenced(state, node));
+    let cleaned = node(vm).is_none_or(|node| storage_placement::is_cleaned(state, vm_key, node));
+    if !(cleaned || fenced_node.is_some()) || !vm.status.left.is_empty() {
         return Ok(None);
     }
-    let mut txn = step(at, family, vm, now)?;
-    if let (Some(txn), Some(off)) = (&mut txn, off) {
-        fence::while_lost(txn, at, off.as_str());
+    let mut txn = step(state, vm_key, vm, now)?;
+    if let (Some(txn), Some(fenced_node)) = (&mut txn, fenced_node) {
+        fence::require_still_lost(txn, state, fenced_node.as_str());
     }
     Ok(txn)
 }
 
 /// The next step once nothing of the guest is left.
-fn step(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
-    let home = ProjectRef::of(at, vm)?;
-    let held = held_volumes(at, &home, vm)?;
-    let own: Vec<_> = held.iter().filter(|(_, owned)| *owned).map(|(volume, _)| volume).collect();
-    if own.iter().any(|volume| volume.meta.deleting.is_none()) {
-        return release(at, family, &home, vm, &own, now).map(Some);
+fn step(state: &StateSnapshot, vm_key: &str, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
+    let project = ProjectRef::of(state, vm)?;
+    let attached = attached_volumes(state, &project, vm)?;
+    let owned_volumes: Vec<_> =
+        attached.iter().filter(|(_, owned)| *owned).map(|(volume, _)| volume).collect();
+    if owned_volumes.iter().any(|volume| volume.meta.deleting.is_none()) {
+        return delete_owned_volumes(state, vm_key, &project, vm, &owned_volumes, now).map(Some);
     }
-    if !own.iter().all(|volume| is_out_of_reach(at, volume)) {
+    if !owned_volumes.iter().all(|volume| is_on_fenced_node(state, volume)) {
         return Ok(None);
     }
-    let others: Vec<_> = held.iter().map(|(volume, _)| volume).collect();
-    remove(at, family, &home, vm, &others, now).map(Some)
+    let others: Vec<_> = attached.iter().map(|(volume, _)| volume).collect();
+    remove_vm(state, vm_key, &project, vm, &others, now).map(Some)
 }
 
 /// The volumes that are attached to this VM, and whether they were made with it.
-fn held_volumes(
-    at: &At,
-    home: &ProjectRef,
+fn attached_volumes(
+    state: &StateSnapshot,
+    project: &ProjectRef,
     vm: &Object<Vm>,
 ) -> Result<Vec<(Object<Volume>, bool)>> {
-    let mut held = Vec::new();
+    let mut attached = Vec::new();
     for disk in &vm.spec.disks {
         let Some(name) = &disk.volume else { continue };
-        let Some(volume) = object::get::<Volume>(at, Some(home.uid), name.as_str())? else {
+        let Some(volume) = object::get::<Volume>(state, Some(project.uid), name.as_str())? else {
             continue;
         };
         let attachment = volume.status.attachment.as_ref();
         if attachment.is_some_and(|attachment| attachment.vm_uid == vm.meta.uid) {
-            held.push((volume, disk.owned));
+            attached.push((volume, disk.owned));
         }
     }
-    held.extend(attach::leaving(at, vm).into_iter().map(|volume| (volume, false)));
-    Ok(held)
+    attached.extend(attach::detaching_volumes(state, vm).into_iter().map(|volume| (volume, false)));
+    Ok(attached)
 }
 
 /// Whether the volume is in a local pool of a fenced node.
-fn is_out_of_reach(at: &At, volume: &Object<Volume>) -> bool {
+fn is_on_fenced_node(state: &StateSnapshot, volume: &Object<Volume>) -> bool {
     let location = volume.status.location.as_ref();
-    let shared = storage_placement::shared(at, &volume.spec.pool).is_ok_and(|pool| pool.is_some());
-    !shared && location.is_some_and(|location| fence::is_off(at, &location.node))
+    let shared =
+        storage_placement::shared(state, &volume.spec.pool).is_ok_and(|pool| pool.is_some());
+    !shared && location.is_some_and(|location| fence::is_fenced(state, &location.node))
 }
 
-fn release(
-    at: &At,
-    family: &str,
-    home: &ProjectRef,
+fn delete_owned_volumes(
+    state: &StateSnapshot,
+    vm_key: &str,
+    project: &ProjectRef,
     vm: &Object<Vm>,
-    own: &[&Object<Volume>],
+    owned_volumes: &[&Object<Volume>],
     now: Time,
 ) -> Result<Txn> {
     let mut txn = Txn { frees: true, ..Txn::new() };
-    require_unchanged(&mut txn, Some(home.uid), vm);
+    require_unchanged(&mut txn, Some(project.uid), vm);
     let mut rows = Vec::new();
-    for volume in own {
+    for volume in owned_volumes {
         let marked = object::mark_deleting(volume, now);
-        rewrite(&mut txn, at, Some(home.uid), volume, &marked, None)?;
-        rows.push(row(index::WAITS_ON, &key::object::<Volume>(Some(home.uid), volume.name())));
+        rewrite(&mut txn, state, Some(project.uid), volume, &marked, None)?;
+        rows.push(row(index::WAITS_ON, &key::object::<Volume>(Some(project.uid), volume.name())));
     }
-    object::put_section(&mut txn, at, family, RELEASING, &true, rows)?;
+    object::put_section(&mut txn, state, vm_key, RELEASING, &true, rows)?;
     Ok(txn)
 }
 
-fn remove(
-    at: &At,
-    family: &str,
-    home: &ProjectRef,
+fn remove_vm(
+    state: &StateSnapshot,
+    vm_key: &str,
+    project: &ProjectRef,
     vm: &Object<Vm>,
     others: &[&Object<Volume>],
     now: Time,
 ) -> Result<Txn> {
     let mut txn = Txn { frees: true, ..Txn::new() };
-    object::remove(&mut txn, at, Some(home.uid), vm);
-    require_unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
+    object::remove(&mut txn, state, Some(project.uid), vm);
+    require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
     for volume in others {
-        let volume = key::object::<Volume>(Some(home.uid), volume.name());
+        let volume = key::object::<Volume>(Some(project.uid), volume.name());
         let attachment = key::section(&volume, ATTACHMENT);
-        require_unchanged_record(&mut txn, at, &attachment);
+        require_unchanged_record(&mut txn, state, &attachment);
         txn.deletes.push(Key::from(attachment));
     }
-    for snapshot in object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string()) {
-        object::remove(&mut txn, at, Some(home.uid), &snapshot);
+    for snapshot in object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string()) {
+        object::remove(&mut txn, state, Some(project.uid), &snapshot);
     }
     if let Some(placement) = &vm.status.placement {
         txn.counters.extend(capacity::release(placement));
     }
-    let about = vm.reference();
+    let reference = vm.reference();
     let note = events::EventDraft {
         actor: events::CONTROL,
         level: novacron_model::Level::Info,
         kind: "vm.deleted",
-        text: format!("{} is gone", events::display_ref(&about)),
-        object: Some(about),
+        text: format!("{} is gone", events::display_ref(&reference)),
+        object: Some(reference),
     };
     events::note(&mut txn, now, note)?;
     Ok(txn)

@@ -4,15 +4,20 @@ use novacron_model::compute::vm::{Ha, VmSpec};
 use novacron_model::{Error, Name, Pool, Result, Volume};
 use novacron_store::{Snapshot, object};
 
-use super::disks::Made;
+use super::disks::NewVolume;
 use crate::admission::ProjectRef;
 
-const ORDERS: std::ops::RangeInclusive<i32> = -1000..=1000;
+const RESTART_ORDERS: std::ops::RangeInclusive<i32> = -1000..=1000;
 
-/// `made` are the volumes that are created together with the VM.
-pub(super) fn check(at: &Snapshot, home: &ProjectRef, spec: &VmSpec, made: &[Made]) -> Result<()> {
-    if !ORDERS.contains(&spec.restart_order) {
-        let (min, max) = (ORDERS.start(), ORDERS.end());
+/// `created` are the volumes that are created together with the VM.
+pub(super) fn check(
+    state: &Snapshot,
+    project: &ProjectRef,
+    spec: &VmSpec,
+    created: &[NewVolume],
+) -> Result<()> {
+    if !RESTART_ORDERS.contains(&spec.restart_order) {
+        let (min, max) = (RESTART_ORDERS.start(), RESTART_ORDERS.end());
         let message = format!("the restart order must be between {min} and {max}");
         return Err(Error::invalid("spec.restart_order", message));
     }
@@ -21,8 +26,8 @@ pub(super) fn check(at: &Snapshot, home: &ProjectRef, spec: &VmSpec, made: &[Mad
     }
     for disk in &spec.disks {
         let Some(volume) = &disk.volume else { continue };
-        let Some(pool) = pool_of(at, home, volume, made)? else { continue };
-        let found = object::get::<Pool>(at, None, pool.as_str())?;
+        let Some(pool) = pool_of(state, project, volume, created)? else { continue };
+        let found = object::get::<Pool>(state, None, pool.as_str())?;
         if found.is_some_and(|pool| !pool.spec.shared) {
             let message = format!(
                 "disk \"{}\" is on local pool \"{pool}\"; move it to a shared pool",
@@ -38,16 +43,21 @@ pub(super) fn check(at: &Snapshot, home: &ProjectRef, spec: &VmSpec, made: &[Mad
     Ok(())
 }
 
-fn pool_of(at: &Snapshot, home: &ProjectRef, name: &Name, made: &[Made]) -> Result<Option<Name>> {
-    let new = made.iter().find(|(volume, _)| volume.name() == name.as_str());
+fn pool_of(
+    state: &Snapshot,
+    project: &ProjectRef,
+    name: &Name,
+    created: &[NewVolume],
+) -> Result<Option<Name>> {
+    let new = created.iter().find(|(volume, _)| volume.name() == name.as_str());
     if let Some((volume, _)) = new {
         return Ok(Some(volume.spec.pool.clone()));
     }
-    let there = object::get::<Volume>(at, Some(home.uid), name.as_str())?;
-    Ok(there.map(|volume| volume.spec.pool))
+    let stored = object::get::<Volume>(state, Some(project.uid), name.as_str())?;
+    Ok(stored.map(|volume| volume.spec.pool))
 }
 
 /// Whether the VM has forwarded host ports that would move to another node on failover.
-pub(super) fn leaves_ports(spec: &VmSpec) -> bool {
+pub(super) fn ports_move_on_failover(spec: &VmSpec) -> bool {
     spec.ha == Ha::Restart && spec.nics.iter().flatten().any(|nic| !nic.ports.is_empty())
 }

@@ -57,38 +57,38 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
     Ok(())
 }
 
-/// All index rows of a VM's spec except label rows. `own` is the VM's key, if it already exists.
+/// All index rows of a VM's spec except label rows. `vm_key` is the VM's key, if it already exists.
 pub(super) fn rows(
-    at: &Snapshot,
+    state: &Snapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     spec: &mut VmSpec,
-    own: Option<&str>,
+    vm_key: Option<&str>,
 ) -> Result<Vec<Row>> {
-    let mut rows = vec![kept_by_project(home)];
+    let mut rows = vec![kept_by_project(project)];
     if let Some(name) = &spec.image
-        && let Some(image) = object::get::<Image>(at, Some(home.uid), name.as_str())?
+        && let Some(image) = object::get::<Image>(state, Some(project.uid), name.as_str())?
     {
         rows.push(row(index::IMAGE, &image.meta.uid));
     }
     for (n, cdrom) in spec.cdroms.iter().enumerate() {
         let Some(name) = &cdrom.image else { continue };
         let field = format!("spec.cdroms[{n}].image");
-        let image = reference::image(at, txn, home, name, &field)?;
+        let image = reference::image(state, txn, project, name, &field)?;
         let content = image.status.content.as_ref();
         if content.is_none_or(|content| content.kind != ImageKind::Iso) {
             return Err(Error::invalid(field, format!("image \"{name}\" is not an ISO image"))
                 .hint("`novacron image list` shows the kind of each"));
         }
-        add(&mut rows, row(index::IMAGE, &image.meta.uid));
+        add_row(&mut rows, row(index::IMAGE, &image.meta.uid));
     }
     for (n, name) in spec.groups.iter().enumerate() {
-        let group = reference::group(at, txn, home, name, &format!("spec.groups[{n}]"))?;
-        add(&mut rows, row(index::GROUP, &group.meta.uid));
+        let group = reference::group(state, txn, project, name, &format!("spec.groups[{n}]"))?;
+        add_row(&mut rows, row(index::GROUP, &group.meta.uid));
     }
     let nics = spec.nics.get_or_insert_default();
-    for row in ports::resolve_ports(at, txn, home, nics, own)? {
-        add(&mut rows, row);
+    for row in ports::resolve_ports(state, txn, project, nics, vm_key)? {
+        add_row(&mut rows, row);
     }
     Ok(rows)
 }
@@ -98,7 +98,7 @@ pub(super) fn rows(
 pub(super) fn changed_rows(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     old: &Object<Vm>,
     new: &mut Object<Vm>,
 ) -> Result<Option<Vec<Row>>> {
@@ -106,28 +106,33 @@ pub(super) fn changed_rows(
     if named(&old.spec) == named(&new.spec) {
         return Ok(None);
     }
-    let family = key::object::<Vm>(Some(home.uid), old.name());
-    let mut rows = rows(request.at, txn, home, &mut new.spec, Some(&family))?;
-    check_together(request.at, home, old, &new.spec)?;
+    let vm_key = key::object::<Vm>(Some(project.uid), old.name());
+    let mut rows = rows(request.at, txn, project, &mut new.spec, Some(&vm_key))?;
+    check_images_on_node(request.at, project, old, &new.spec)?;
     if !is_stopped(old) {
-        let kept = held(request.at, &family).into_iter();
+        let kept = stored_rows(request.at, &vm_key).into_iter();
         let kept = kept.filter(|(name, _)| [index::NETWORK, index::PORT].contains(&name.as_str()));
-        kept.for_each(|row| add(&mut rows, row));
+        kept.for_each(|row| add_row(&mut rows, row));
     }
     Ok(Some(rows))
 }
 
 /// Requires that each CD-ROM image is on the VM's node.
-fn check_together(at: &Snapshot, home: &ProjectRef, old: &Object<Vm>, spec: &VmSpec) -> Result<()> {
+fn check_images_on_node(
+    state: &Snapshot,
+    project: &ProjectRef,
+    old: &Object<Vm>,
+    spec: &VmSpec,
+) -> Result<()> {
     let Some(node) = super::node(old) else { return Ok(()) };
     for (n, cdrom) in spec.cdroms.iter().enumerate() {
         let Some(name) = &cdrom.image else { continue };
-        let image = object::get::<Image>(at, Some(home.uid), name.as_str())?;
-        let place = image.and_then(|image| image.status.location);
-        if let Some(place) = place.filter(|place| place.node != *node) {
+        let image = object::get::<Image>(state, Some(project.uid), name.as_str())?;
+        let location = image.and_then(|image| image.status.location);
+        if let Some(location) = location.filter(|location| location.node != *node) {
             let message = format!(
                 "image \"{name}\" is on node \"{}\", but VM \"{}\" is on node \"{node}\"",
-                place.node,
+                location.node,
                 old.name()
             );
             return Err(Error::conflict(message).at(format!("spec.cdroms[{n}].image")));
@@ -139,77 +144,86 @@ fn check_together(at: &Snapshot, home: &ProjectRef, old: &Object<Vm>, spec: &VmS
 /// Releases the ports, networks and node capacity that only the guest's previous configuration
 /// used.
 pub(super) fn resolve_hardware(
-    at: &Snapshot,
-    family: &str,
+    state: &Snapshot,
+    vm_key: &str,
     vm: &Object<Vm>,
 ) -> Result<Option<Txn>> {
-    if !follows(vm, |has, wanted| has.nics == wanted.nics) {
+    if !guest_matches(vm, |actual, wanted| actual.nics == wanted.nics) {
         return Ok(None);
     }
-    let home = ProjectRef::of(at, vm)?;
+    let project = ProjectRef::of(state, vm)?;
     let mut txn = Txn::new();
     let mut spec = vm.spec.clone();
     let wanted: BTreeSet<Row> =
-        rows(at, &mut txn, &home, &mut spec, Some(family))?.into_iter().collect();
-    if held(at, family).into_iter().collect::<BTreeSet<_>>() != wanted {
+        rows(state, &mut txn, &project, &mut spec, Some(vm_key))?.into_iter().collect();
+    if stored_rows(state, vm_key).into_iter().collect::<BTreeSet<_>>() != wanted {
         let rows = Some(wanted.into_iter().collect());
-        crate::admission::rewrite(&mut txn, at, Some(home.uid), vm, vm, rows)?;
+        crate::admission::rewrite(&mut txn, state, Some(project.uid), vm, vm, rows)?;
         return Ok(Some(txn));
     }
-    let same_share =
-        |has: &Hardware, wanted: &Hardware| (has.cpus, has.memory) == (wanted.cpus, wanted.memory);
-    if follows(vm, same_share) { reshare(at, family, vm) } else { Ok(None) }
+    let same_share = |actual: &Hardware, wanted: &Hardware| {
+        (actual.cpus, actual.memory) == (wanted.cpus, wanted.memory)
+    };
+    if guest_matches(vm, same_share) { correct_allocation(state, vm_key, vm) } else { Ok(None) }
 }
 
 /// Whether the guest matches the spec according to `same`, or is not running.
-fn follows(vm: &Object<Vm>, same: impl Fn(&Hardware, &Hardware) -> bool) -> bool {
-    let has = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    !is_live(vm) || has.is_some_and(|has| same(has, &vm.spec.hardware()))
+fn guest_matches(vm: &Object<Vm>, same: impl Fn(&Hardware, &Hardware) -> bool) -> bool {
+    let actual = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    !is_live(vm) || actual.is_some_and(|actual| same(actual, &vm.spec.hardware()))
 }
 
 /// Corrects an allocation that differs from the spec, usually by shrinking it.
-fn reshare(at: &Snapshot, family: &str, vm: &Object<Vm>) -> Result<Option<Txn>> {
+fn correct_allocation(state: &Snapshot, vm_key: &str, vm: &Object<Vm>) -> Result<Option<Txn>> {
     let Some(placement) = &vm.status.placement else { return Ok(None) };
     let Some(name) = &placement.node else { return Ok(None) };
-    let Some(node) = object::get::<Node>(at, None, name.as_str())? else { return Ok(None) };
-    let Some((share, counters)) =
-        capacity::settle(at, &node, &ResourceRequest::of(&vm.spec), placement, is_live(vm))
-    else {
+    let Some(node) = object::get::<Node>(state, None, name.as_str())? else { return Ok(None) };
+    let Some((share, counters)) = capacity::corrected_allocation(
+        state,
+        &node,
+        &ResourceRequest::of(&vm.spec),
+        placement,
+        is_live(vm),
+    ) else {
         return Ok(None);
     };
     let mut txn = Txn { frees: true, counters, ..Txn::new() };
-    let home = ProjectRef::of(at, vm)?;
-    crate::admission::require_unchanged(&mut txn, Some(home.uid), vm);
+    let project = ProjectRef::of(state, vm)?;
+    crate::admission::require_unchanged(&mut txn, Some(project.uid), vm);
     crate::admission::require_unchanged(&mut txn, None, &node);
-    require_unchanged_record(&mut txn, at, &key::section(family, PLACEMENT));
-    require_unchanged_record(&mut txn, at, &key::section(family, "runtime"));
+    require_unchanged_record(&mut txn, state, &key::section(vm_key, PLACEMENT));
+    require_unchanged_record(&mut txn, state, &key::section(vm_key, "runtime"));
     let mut placement = placement.clone();
     share.write(&mut placement);
-    let rows = scheduler::rows_of(at, family);
-    object::put_section(&mut txn, at, family, PLACEMENT, &placement, rows)?;
+    let rows = scheduler::placement_rows(state, vm_key);
+    object::put_section(&mut txn, state, vm_key, PLACEMENT, &placement, rows)?;
     Ok(Some(txn))
 }
 
 /// The hardware of the running guest. For a guest started by an older version, assumes the spec's.
-pub(super) fn still_held(vm: &Object<Vm>) -> Option<Hardware> {
+pub(super) fn running_hardware(vm: &Object<Vm>) -> Option<Hardware> {
     let runtime = vm.status.runtime.as_ref().filter(|_| is_live(vm))?;
     Some(runtime.hardware.clone().unwrap_or_else(|| vm.spec.hardware()))
 }
 
 /// The resources needed for this spec while the current guest is still running.
-pub(super) fn needs(vm: &Object<Vm>, spec: &VmSpec) -> ResourceRequest {
-    let (held, asked) = (still_held(vm), ResourceRequest::of(spec));
-    let (cpus, memory) = held.map_or((0, Bytes(0)), |held| (held.cpus, held.memory));
-    ResourceRequest { cpus: asked.cpus.max(cpus), memory: asked.memory.max(memory), ..asked }
+pub(super) fn required_resources(vm: &Object<Vm>, spec: &VmSpec) -> ResourceRequest {
+    let (running, requested) = (running_hardware(vm), ResourceRequest::of(spec));
+    let (cpus, memory) = running.map_or((0, Bytes(0)), |running| (running.cpus, running.memory));
+    ResourceRequest {
+        cpus: requested.cpus.max(cpus),
+        memory: requested.memory.max(memory),
+        ..requested
+    }
 }
 
-fn held(at: &Snapshot, family: &str) -> Vec<Row> {
+fn stored_rows(state: &Snapshot, vm_key: &str) -> Vec<Row> {
     let label = key::label_index("");
-    let rows = at.get(family).map(|record| record.index.to_vec()).unwrap_or_default();
+    let rows = state.get(vm_key).map(|record| record.index.to_vec()).unwrap_or_default();
     rows.into_iter().filter(|(name, _)| !name.starts_with(&label)).collect()
 }
 
-fn add(rows: &mut Vec<Row>, row: Row) {
+fn add_row(rows: &mut Vec<Row>, row: Row) {
     if !rows.contains(&row) {
         rows.push(row);
     }

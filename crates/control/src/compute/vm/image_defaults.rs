@@ -20,16 +20,16 @@ pub(super) fn fill(request: &Request<'_>, draft: &mut Value) -> Result<()> {
 }
 
 fn fill_from(machine: &ImageMachine, draft: &mut Value) -> Result<()> {
-    let told = serde_json::to_value(machine)
+    let defaults = serde_json::to_value(machine)
         .map_err(|error| Error::internal(format!("image machine definition: {error}")))?;
-    merge(&mut draft["meta"]["labels"], &told["labels"]);
+    merge(&mut draft["meta"]["labels"], &defaults["labels"]);
     let spec = &mut draft["spec"];
     for field in FIELDS {
-        if spec[field].is_null() && !told[field].is_null() {
-            spec[field] = told[field].clone();
+        if spec[field].is_null() && !defaults[field].is_null() {
+            spec[field] = defaults[field].clone();
         }
     }
-    merge(&mut spec["cloud_init"], &told["cloud_init"]);
+    merge(&mut spec["cloud_init"], &defaults["cloud_init"]);
     let disks = disks(machine, spec["disks"].take());
     spec["disks"] = disks.into();
     if spec["boot"].is_null() {
@@ -70,21 +70,21 @@ fn disks(machine: &ImageMachine, drafted: Value) -> Vec<Value> {
     };
     let mut all = Vec::new();
     for disk in &machine.disks {
-        let place = others.iter().position(|other| other["name"] == disk.name.as_str());
-        all.push(disk_of(disk, place.map(|place| others.remove(place))));
+        let position = others.iter().position(|other| other["name"] == disk.name.as_str());
+        all.push(disk_of(disk, position.map(|position| others.remove(position))));
     }
     all.extend(others);
     all
 }
 
 fn disk_of(disk: &ImageDisk, drafted: Option<Value>) -> Value {
-    let mut made = drafted.unwrap_or_else(|| json!({}));
-    let mut told = json!({"name": disk.name});
+    let mut merged = drafted.unwrap_or_else(|| json!({}));
+    let mut defaults = json!({"name": disk.name});
     if let Some(bus) = disk.bus {
-        told["bus"] = json!(bus);
+        defaults["bus"] = json!(bus);
     }
-    merge(&mut made, &told);
-    made
+    merge(&mut merged, &defaults);
+    merged
 }
 
 fn names(drives: &Value) -> Vec<String> {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_left_out_is_the_machines() {
+    fn omitted_fields_come_from_the_image() {
         let draft = filled(&json!({"image": "web"}));
         assert_eq!(draft["meta"], json!({"name": "web2", "labels": {"tier": "web"}}));
         let spec = &draft["spec"];
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_said_stays_also_when_it_is_the_default() {
+    fn explicit_fields_are_kept_even_if_they_equal_the_default() {
         let draft = filled(&json!({
             "image": "web", "cpus": 2, "firmware": "bios", "nics": [], "cdroms": [],
             "disks": [{"name": "more", "size": 7}, {"name": "root", "size": 9, "bus": "virtio"}],
@@ -141,7 +141,7 @@ mod tests {
             json!([{"name": "root", "size": 9, "bus": "virtio"}, {"name": "data"},
                 {"name": "more", "size": 7}])
         );
-        assert_eq!(spec["boot"], json!(["root"]), "the drive is not there any more");
+        assert_eq!(spec["boot"], json!(["root"]), "the removed drive leaves the boot order");
         assert_eq!(spec["cloud_init"], json!({"ssh_keys": ["new"], "hostname": "web"}));
     }
 }

@@ -12,7 +12,7 @@ use novacron_model::request::MigrateRequest;
 use novacron_model::storage::snapshot::SnapshotState;
 use novacron_model::task::{Action, Migrated};
 use novacron_model::{Bytes, Error, Kind, Name, Node, Object, Result, Seconds, Snapshot, Vm, key};
-use novacron_store::{Snapshot as At, Txn, object};
+use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
 use super::{PLACEMENT, hardware, node, put_spec, storage_migration};
 use crate::admission::{
@@ -30,9 +30,9 @@ const DEADLINE_MAX: Seconds = Seconds(24 * 3600);
 /// In bytes per second. With less, the hypervisor would send barely a page per iteration.
 const BANDWIDTH_MIN: Bytes = Bytes(64 << 10);
 /// The driver capability that both nodes need for live migration.
-const POWER: &str = "migration";
+const MIGRATION_CAPABILITY: &str = "migration";
 /// The driver capability that the target needs for post-copy.
-const POST_COPY: &str = "post_copy";
+const POST_COPY_CAPABILITY: &str = "post_copy";
 
 pub fn migrate(
     request: &mut Request<'_>,
@@ -40,25 +40,32 @@ pub fn migrate(
     body: &MigrateRequest,
 ) -> Result<Admitted> {
     super::check_not_deleting_or_migrating(vm)?;
-    check_goal(body)?;
+    check_limits(body)?;
     let from = node(vm).ok_or_else(|| refused(vm, "has not been placed on a node yet"))?;
-    let home = request.home()?;
+    let project = request.home()?;
     let live = is_moved_live(request.at, vm)?;
-    let mut ties = scheduler::moving(request.at, &home, vm, body.pool.as_ref())?;
-    storage_migration::check_pool(request.at, vm, &ties, body.pool.as_ref())?;
-    storage_migration::check(vm, &ties, live)?;
-    ties.barred.extend(barred(request.at, vm, from, live, body.mode)?);
-    let needs = hardware::needs(vm, &vm.spec);
-    let mut held = vm.clone();
-    (held.spec.cpus, held.spec.memory) = (needs.cpus, needs.memory);
-    let to = choose(request.at, &held, &ties, body)?;
-    if !live && ties.local.is_empty() {
-        return move_stopped(request, &home, vm, &to, &ties);
+    let mut constraints =
+        scheduler::migration_constraints(request.at, &project, vm, body.pool.as_ref())?;
+    storage_migration::check_pool(request.at, vm, &constraints, body.pool.as_ref())?;
+    storage_migration::check(vm, &constraints, live)?;
+    constraints.excluded_nodes.extend(ineligible_nodes(request.at, vm, from, live, body.mode)?);
+    let needs = hardware::required_resources(vm, &vm.spec);
+    let mut sized = vm.clone();
+    (sized.spec.cpus, sized.spec.memory) = (needs.cpus, needs.memory);
+    let to = choose_target(request.at, &sized, &constraints, body)?;
+    if !live && constraints.local.is_empty() {
+        return move_stopped(request, &project, vm, &to, &constraints);
     }
-    start_migration(request, &home, vm, &to, &MigrationLimits { body, ties: &ties, live })
+    start_migration(
+        request,
+        &project,
+        vm,
+        &to,
+        &MigrationLimits { body, constraints: &constraints, live },
+    )
 }
 
-fn check_goal(body: &MigrateRequest) -> Result<()> {
+fn check_limits(body: &MigrateRequest) -> Result<()> {
     if body.max_downtime_ms.is_some_and(|downtime| !DOWNTIME_MS.contains(&downtime)) {
         let message = format!(
             "the downtime limit must be between {} and {} ms",
@@ -78,8 +85,8 @@ fn check_goal(body: &MigrateRequest) -> Result<()> {
 }
 
 /// Whether the migration is live. Fails for a VM in a transitional state.
-fn is_moved_live(at: &At, vm: &Object<Vm>) -> Result<bool> {
-    let busy = |why: &str| Err(refused(vm, why).hint("try again in a moment"));
+fn is_moved_live(state: &StateSnapshot, vm: &Object<Vm>) -> Result<bool> {
+    let busy = |reason: &str| Err(refused(vm, reason).hint("try again in a moment"));
     let Some(runtime) = &vm.status.runtime else { return busy("is being created") };
     match (runtime.state, vm.spec.run) {
         (VmState::Running, _) | (VmState::Paused, Run::Paused) if vm.spec.tpm => {
@@ -88,17 +95,19 @@ fn is_moved_live(at: &At, vm: &Object<Vm>) -> Result<bool> {
         (VmState::Running, Run::Running) | (VmState::Paused, Run::Paused) => Ok(true),
         (VmState::Paused, _) => Err(refused(vm, "was halted by its hypervisor")
             .hint("fix the cause shown by `novacron info`, then resume it")),
-        (VmState::Stopped | VmState::Failed, _) => check_rests(at, vm).map(|()| false),
+        (VmState::Stopped | VmState::Failed, _) => {
+            check_can_move_offline(state, vm).map(|()| false)
+        }
         _ => busy("is changing its state"),
     }
 }
 
 /// Checks that a stopped VM has no disk operation in progress and no node-local state besides its
 /// disks.
-fn check_rests(at: &At, vm: &Object<Vm>) -> Result<()> {
+fn check_can_move_offline(state: &StateSnapshot, vm: &Object<Vm>) -> Result<()> {
     let (orders, done) = (&vm.status.orders, vm.status.runtime.as_ref().map(|it| it.done));
     let restored = done.is_some_and(|done| done.restore >= orders.restore);
-    let snapshots = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
+    let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
     let busy = |snapshot: &Object<Snapshot>| {
         matches!(snapshot.status.state, SnapshotState::Creating | SnapshotState::Deleting)
     };
@@ -113,94 +122,96 @@ fn check_rests(at: &At, vm: &Object<Vm>) -> Result<()> {
 }
 
 /// The nodes that cannot be the target, regardless of capacity.
-fn barred(
-    at: &At,
+fn ineligible_nodes(
+    state: &StateSnapshot,
     vm: &Object<Vm>,
     from: &Name,
     live: bool,
     mode: Option<MigrationMode>,
 ) -> Result<Vec<(Name, String)>> {
-    let source = object::get::<Node>(at, None, from.as_str())?;
-    let mut barred = Vec::new();
-    for node in object::list::<Node>(at, None) {
+    let source = object::get::<Node>(state, None, from.as_str())?;
+    let mut excluded_nodes = Vec::new();
+    for node in object::list::<Node>(state, None) {
         let name = Name::new(node.name())?;
-        let why = if name == *from {
+        let reason = if name == *from {
             Some("it is there already".to_owned())
         } else if node.status.held().is_some() {
             Some("it has shut its guests down".to_owned())
-        } else if live && mode == Some(MigrationMode::PostCopy) && !takes_post_copy(&node) {
+        } else if live && mode == Some(MigrationMode::PostCopy) && !supports_post_copy(&node) {
             Some("it may not use userfaultfd, which a post-copy needs".to_owned())
         } else if live {
-            source.as_ref().and_then(|source| unlike(vm, source, &node))
+            source.as_ref().and_then(|source| incompatibility(vm, source, &node))
         } else {
             None
         };
-        barred.extend(why.map(|why| (name, why)));
+        excluded_nodes.extend(reason.map(|reason| (name, reason)));
     }
-    Ok(barred)
+    Ok(excluded_nodes)
 }
 
-fn takes_post_copy(node: &Object<Node>) -> bool {
+fn supports_post_copy(node: &Object<Node>) -> bool {
     let mut drivers = node.status.report.iter().flat_map(|report| &report.hypervisors);
-    drivers.any(|driver| driver.powers.iter().any(|power| power == POST_COPY))
+    drivers.any(|driver| driver.powers.iter().any(|capability| capability == POST_COPY_CAPABILITY))
 }
 
 /// Why a guest running on `source` is incompatible with `node`, if it is.
-fn unlike(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) -> Option<String> {
-    let (theirs, ours) = (source.status.report.as_ref()?, node.status.report.as_ref()?);
-    let able = |driver: &&novacron_model::cluster::node::HypervisorReport| {
-        driver.powers.iter().any(|power| power == POWER)
+fn incompatibility(vm: &Object<Vm>, source: &Object<Node>, node: &Object<Node>) -> Option<String> {
+    let (source_report, target_report) =
+        (source.status.report.as_ref()?, node.status.report.as_ref()?);
+    let can_migrate = |driver: &&novacron_model::cluster::node::HypervisorReport| {
+        driver.powers.iter().any(|capability| capability == MIGRATION_CAPABILITY)
     };
-    let Some(from) = theirs.hypervisors.iter().find(able) else {
+    let Some(from) = source_report.hypervisors.iter().find(can_migrate) else {
         return Some(format!("node \"{}\" does not support live migration", source.name()));
     };
-    let Some(to) = ours.hypervisors.iter().find(able) else {
+    let Some(to) = target_report.hypervisors.iter().find(can_migrate) else {
         return Some("it does not support live migration".to_owned());
     };
     if (&from.driver, &from.accelerator) != (&to.driver, &to.accelerator) {
-        let (has, wants) = (&to.accelerator, &from.accelerator);
-        return Some(format!("its guests run on {has}, this one on {wants}"));
+        let (actual, source_accelerator) = (&to.accelerator, &from.accelerator);
+        return Some(format!("its guests run on {actual}, this one on {source_accelerator}"));
     }
-    let has =
+    let actual =
         vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref()?.cpu.as_ref());
-    if let Some(cpu) = has {
-        return lacking(cpu, to.cpu.as_ref());
+    if let Some(cpu) = actual {
+        return cpu_mismatch(cpu, to.cpu.as_ref());
     }
     // Under TCG the guest CPU is emulated, so the host CPU model does not matter.
-    let same = from.accelerator != "kvm" || theirs.cpu_model == ours.cpu_model;
-    let unlike = || format!("its CPU model differs from the guest's ({})", ours.cpu_model);
-    (!same || from.cpu != to.cpu).then(unlike)
+    let same = from.accelerator != "kvm" || source_report.cpu_model == target_report.cpu_model;
+    let mismatch =
+        || format!("its CPU model differs from the guest's ({})", target_report.cpu_model);
+    (!same || from.cpu != to.cpu).then(mismatch)
 }
 
 /// Describes the CPU vendor mismatch or the missing CPU features, if any.
-fn lacking(cpu: &Cpu, there: Option<&Cpu>) -> Option<String> {
-    let Some(there) = there else {
+fn cpu_mismatch(cpu: &Cpu, target_cpu: Option<&Cpu>) -> Option<String> {
+    let Some(target_cpu) = target_cpu else {
         return Some("it has not reported a guest CPU model".to_owned());
     };
-    if cpu.vendor != there.vendor {
-        return Some(format!("its CPUs are {}, the guest's is {}", there.vendor, cpu.vendor));
+    if cpu.vendor != target_cpu.vendor {
+        return Some(format!("its CPUs are {}, the guest's is {}", target_cpu.vendor, cpu.vendor));
     }
-    let lacks = there.lacks(cpu);
+    let lacks = target_cpu.lacks(cpu);
     (!lacks.is_empty()).then(|| format!("its CPUs lack {}", lacks.join(", ")))
 }
 
 /// The requested target node, or else the best one.
-fn choose(
-    at: &At,
+fn choose_target(
+    state: &StateSnapshot,
     vm: &Object<Vm>,
-    ties: &PlacementConstraints,
+    constraints: &PlacementConstraints,
     body: &MigrateRequest,
 ) -> Result<Assignment> {
     let Some(name) = &body.to else {
-        let why = |why| refused(vm, &format!("cannot migrate: {why}"));
-        return scheduler::choose(at, vm, ties, None).map_err(why);
+        let reason = |reason| refused(vm, &format!("cannot migrate: {reason}"));
+        return scheduler::choose(state, vm, constraints, None).map_err(reason);
     };
-    if object::get::<Node>(at, None, name.as_str())?.is_none() {
+    if object::get::<Node>(state, None, name.as_str())?.is_none() {
         return Err(Error::not_found(Node::KIND, name.as_str()).at("to"));
     }
-    scheduler::choose(at, vm, ties, Some(name)).map_err(|why| {
-        let error = refused(vm, &format!("cannot migrate to node \"{name}\": {why}"));
-        if ties.local.is_empty() || !why.contains(" pool \"") {
+    scheduler::choose(state, vm, constraints, Some(name)).map_err(|reason| {
+        let error = refused(vm, &format!("cannot migrate to node \"{name}\": {reason}"));
+        if constraints.local.is_empty() || !reason.contains(" pool \"") {
             return error.at("to");
         }
         let field = if body.pool.is_some() { "pool" } else { "to" };
@@ -210,36 +221,37 @@ fn choose(
 
 /// Requires that a running guest keeps its NUMA topology on the target.
 fn check_cells(vm: &Object<Vm>, from: &Placement, to: &Assignment) -> Result<()> {
-    let seen = |cells: &[CellShare]| match vm.spec.numa {
+    let guest_cells = |cells: &[CellShare]| match vm.spec.numa {
         NumaPolicy::Strict => cells.len().max(1),
         NumaPolicy::Preferred | NumaPolicy::Interleave => 1,
     };
-    let (has, gets) = (seen(&from.cells), seen(&to.share.cells));
-    if has == gets {
+    let (before, after) = (guest_cells(&from.cells), guest_cells(&to.share.cells));
+    if before == after {
         return Ok(());
     }
     let node = to.node.name();
-    let why = format!("is split over {has} NUMA cells; node \"{node}\" would split it over {gets}");
-    Err(refused(vm, &why).hint("stop the VM first, or name another node"))
+    let reason =
+        format!("is split over {before} NUMA cells; node \"{node}\" would split it over {after}");
+    Err(refused(vm, &reason).hint("stop the VM first, or name another node"))
 }
 
 /// The parameters of a migration.
 struct MigrationLimits<'a> {
     body: &'a MigrateRequest,
-    ties: &'a PlacementConstraints,
+    constraints: &'a PlacementConstraints,
     /// Whether the guest is running or paused.
     live: bool,
 }
 
 impl MigrationLimits<'_> {
     fn mode(&self, to: &Object<Node>) -> MigrationMode {
-        let has_choice = self.live && takes_post_copy(to);
+        let has_choice = self.live && supports_post_copy(to);
         if has_choice { self.body.mode.unwrap_or_default() } else { MigrationMode::PreCopy }
     }
 
     /// The requested deadline, or a default that grows with the amount of disk data.
     fn deadline(&self) -> Seconds {
-        let longer = storage_migration::held(self.ties).0 / DISKS_PER_SECOND.0;
+        let longer = storage_migration::used_bytes(self.constraints).0 / DISKS_PER_SECOND.0;
         self.body.deadline.unwrap_or(Seconds(DEADLINE.0 + longer))
     }
 }
@@ -247,42 +259,42 @@ impl MigrationLimits<'_> {
 /// Starts a migration and reserves the VM's resources on the target.
 fn start_migration(
     request: &mut Request<'_>,
-    home: &ProjectRef,
+    project: &ProjectRef,
     vm: &Object<Vm>,
     to: &Assignment,
-    terms: &MigrationLimits<'_>,
+    limits: &MigrationLimits<'_>,
 ) -> Result<Admitted> {
-    let (at, MigrationLimits { body, ties, live }) = (request.at, terms);
+    let (state, MigrationLimits { body, constraints, live }) = (request.at, limits);
     let missing = || Error::internal(format!("VM \"{}\" has lost its node", vm.name()));
     let placement = vm.status.placement.clone().ok_or_else(missing)?;
     let from = placement.node.clone().ok_or_else(missing)?;
-    let family = key::object::<Vm>(Some(home.uid), vm.name());
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     let mut txn = Txn::new();
     if *live {
         check_cells(vm, &placement, to)?;
     } else {
         // The guest may be about to restart.
-        require_unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
+        require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
     }
     let Assignment { node: to, share } = to;
     // Rewrite the spec, so that concurrent requests for this VM are retried and then rejected.
-    let new = put_spec(&mut txn, at, vm, vm.clone(), None)?;
-    require_unchanged_record(&mut txn, at, &key::section(&family, PLACEMENT));
+    let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
+    require_unchanged_record(&mut txn, state, &key::section(&vm_key, PLACEMENT));
     require_unchanged(&mut txn, None, to);
     txn.counters.extend(capacity::allocate(to, share));
-    let disks = storage_migration::take(at, &mut txn, home, vm, ties, *live)?;
-    migration::clear(&mut txn, at, &family);
+    let disks = storage_migration::disks_to_move(state, &mut txn, project, vm, constraints, *live)?;
+    migration::clear(&mut txn, state, &vm_key);
     let task = task::begin(request, &mut txn, Action::Migrate, &new, placement.epoch + 1)?;
-    let begun = Migration {
+    let migration = Migration {
         task,
-        method: method(at, &from, to)?,
+        method: method(state, &from, to)?,
         from,
         to: Name::new(to.name())?,
         step: MigrationStep::Prepare,
         began: request.now,
         max_downtime_ms: body.max_downtime_ms.unwrap_or(MAX_DOWNTIME_MS),
-        deadline: terms.deadline(),
-        mode: terms.mode(to),
+        deadline: limits.deadline(),
+        mode: limits.mode(to),
         bandwidth: body.bandwidth.filter(|_| *live),
         split: false,
         cpu: share.cpu,
@@ -296,17 +308,17 @@ fn start_migration(
         pause_ms: None,
         failure: None,
     };
-    txn.merge(migration::enter(at, &family, home, &begun)?);
-    let about = vm.reference();
+    txn.merge(migration::put_migration(state, &vm_key, project, &migration)?);
+    let reference = vm.reference();
     let text =
-        format!("migration of {} to node \"{}\" was requested", display_ref(&about), to.name());
-    request.note(&mut txn, "vm.migrate", &about, text)?;
+        format!("migration of {} to node \"{}\" was requested", display_ref(&reference), to.name());
+    request.note(&mut txn, "vm.migrate", &reference, text)?;
     Ok(Admitted::task(txn, task))
 }
 
 /// The part of the method that depends on the two nodes. The rest depends on their measurements.
-fn method(at: &At, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
-    let from = object::get::<Node>(at, None, from.as_str())?;
+fn method(state: &StateSnapshot, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
+    let from = object::get::<Node>(state, None, from.as_str())?;
     let cpus = from.iter().chain([to]).filter_map(|node| Some(node.status.report.as_ref()?.cpus));
     let channels = migration::channels(cpus.min().unwrap_or(0));
     Ok(MigrationMethod { channels, ..MigrationMethod::default() })
@@ -315,29 +327,29 @@ fn method(at: &At, from: &Name, to: &Object<Node>) -> Result<MigrationMethod> {
 /// Moves a stopped VM without local disks in a single transaction.
 fn move_stopped(
     request: &mut Request<'_>,
-    home: &ProjectRef,
+    project: &ProjectRef,
     vm: &Object<Vm>,
-    berth: &Assignment,
-    ties: &PlacementConstraints,
+    assignment: &Assignment,
+    constraints: &PlacementConstraints,
 ) -> Result<Admitted> {
-    let (at, now) = (request.at, request.now);
-    let family = key::object::<Vm>(Some(home.uid), vm.name());
+    let (state, now) = (request.at, request.now);
+    let vm_key = key::object::<Vm>(Some(project.uid), vm.name());
     let from = node(vm).cloned().ok_or_else(|| refused(vm, "has no node"))?;
     let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch) + 1;
-    let mut txn = scheduler::place(at, &family, home, vm, berth, ties, now)?;
+    let mut txn = scheduler::place(state, &vm_key, project, vm, assignment, constraints, now)?;
     txn.appends.clear();
-    let new = put_spec(&mut txn, at, vm, vm.clone(), None)?;
+    let new = put_spec(&mut txn, state, vm, vm.clone(), None)?;
     // The guest may be about to restart.
-    require_unchanged_record(&mut txn, at, &key::section(&family, "runtime"));
-    migration::leave(&mut txn, at, &family, &from, Vec::new())?;
-    let to = Name::new(berth.node.name())?;
+    require_unchanged_record(&mut txn, state, &key::section(&vm_key, "runtime"));
+    migration::request_cleanup(&mut txn, state, &vm_key, &from, Vec::new())?;
+    let to = Name::new(assignment.node.name())?;
     let migrated = Migrated { from, to, forecast: None, measured: None, method: None };
     migration::note_arrival(&mut txn, vm, &migrated, now)?;
     let task = task::begin(request, &mut txn, Action::Migrate, &new, epoch)?;
-    task::note_migration(&mut txn, at, home, task, &migrated)?;
+    task::note_migration(&mut txn, state, project, task, &migrated)?;
     Ok(Admitted::task(txn, task))
 }
 
-pub(super) fn refused(vm: &Object<Vm>, why: &str) -> Error {
-    Error::conflict(format!("VM \"{}\" {why}", vm.name()))
+pub(super) fn refused(vm: &Object<Vm>, reason: &str) -> Error {
+    Error::conflict(format!("VM \"{}\" {reason}", vm.name()))
 }

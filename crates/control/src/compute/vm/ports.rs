@@ -13,13 +13,13 @@ const NICS_MAX: usize = 8;
 const PORTS_MAX: usize = 64;
 
 /// Fills in default networks, checks ports for conflicts within this VM and with all other VMs, and
-/// returns the NICs' index rows. `own` is the VM's key, if it already exists.
+/// returns the NICs' index rows. `vm_key` is the VM's key, if it already exists.
 pub(super) fn resolve_ports(
-    at: &Snapshot,
+    state: &Snapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     nics: &mut [Nic],
-    own: Option<&str>,
+    vm_key: Option<&str>,
 ) -> Result<Vec<Row>> {
     if nics.len() > NICS_MAX {
         return Err(Error::invalid("spec.nics", format!("a VM has at most {NICS_MAX} NICs")));
@@ -31,9 +31,9 @@ pub(super) fn resolve_ports(
             None => Name::new(network::DEFAULT)?,
         };
         let found =
-            reference::network(at, txn, home, &network, &format!("spec.nics[{n}].network"))?;
+            reference::network(state, txn, project, &network, &format!("spec.nics[{n}].network"))?;
         nic.network = Some(network);
-        add(&mut rows, row(index::NETWORK, &found.meta.uid));
+        add_row(&mut rows, row(index::NETWORK, &found.meta.uid));
         if found.spec.kind == NetworkKind::Bridge && !nic.ports.is_empty() {
             let message = format!("network \"{}\" is a bridge: it forwards no ports", found.name());
             return Err(Error::invalid(format!("spec.nics[{n}].ports"), message)
@@ -44,7 +44,7 @@ pub(super) fn resolve_ports(
             return Err(Error::invalid(format!("spec.nics[{n}].ports"), message));
         }
         for (p, port) in nic.ports.iter().enumerate() {
-            claim(at, txn, home, port, &mut rows, own).map_err(|error| {
+            claim_port(state, txn, project, port, &mut rows, vm_key).map_err(|error| {
                 let field = error.field.clone().unwrap_or_default();
                 error.at(format!("spec.nics[{n}].ports[{p}]{field}"))
             })?;
@@ -53,47 +53,47 @@ pub(super) fn resolve_ports(
     Ok(rows)
 }
 
-fn claim(
-    at: &Snapshot,
+fn claim_port(
+    state: &Snapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     port: &PortForward,
     rows: &mut Vec<Row>,
-    own: Option<&str>,
+    vm_key: Option<&str>,
 ) -> Result<()> {
     if port.host == 0 || port.guest == 0 {
         let field = if port.host == 0 { ".host" } else { ".guest" };
         return Err(Error::invalid(field, "a port must be between 1 and 65535"));
     }
     let (host, address) = (port.host, port.address);
-    for rival in port_conflicts(port) {
-        if rows.contains(&rival) {
+    for conflict in port_conflicts(port) {
+        if rows.contains(&conflict) {
             let message = format!("port {host} on {address} is forwarded twice");
             return Err(Error::invalid("", message));
         }
-        let (name, value) = rival.clone();
-        let mut holders = at.indexed(&name, &value, "");
-        holders.retain(|holder| Some(holder.as_str()) != own);
+        let (name, value) = conflict.clone();
+        let mut holders = state.indexed(&name, &value, "");
+        holders.retain(|holder| Some(holder.as_str()) != vm_key);
         if !holders.is_empty() {
             // Do not reveal VMs of other projects.
-            holders.retain(|holder| holder.as_str().contains(&format!("/{}/", home.uid)));
+            holders.retain(|holder| holder.as_str().contains(&format!("/{}/", project.uid)));
             let by = if holders.is_empty() { String::new() } else { " by ".to_owned() };
             let message = format!("port {host} on {address} is used{by}{}", named(&holders));
             return Err(Error::conflict(message).at("").hint("choose another host port"));
         }
-        txn.preconditions.push(match own {
+        txn.preconditions.push(match vm_key {
             None => Precondition::NoIndex(name, value),
-            Some(family) => Precondition::NoIndexBeside(name, value, family.into()),
+            Some(object_key) => Precondition::NoIndexBeside(name, value, object_key.into()),
         });
     }
-    for mine in carried(port) {
-        add(rows, mine);
+    for row in port_rows(port) {
+        add_row(rows, row);
     }
     Ok(())
 }
 
 /// The index rows that mark this port as taken.
-fn carried(port: &PortForward) -> [Row; 2] {
+fn port_rows(port: &PortForward) -> [Row; 2] {
     let address =
         if port.address.is_unspecified() { "*".to_owned() } else { port.address.to_string() };
     [port_row(&address, port), port_row("any", port)]
@@ -116,7 +116,7 @@ fn port_row(address: &str, port: &PortForward) -> Row {
     row(index::PORT, &format!("{address}:{}/{protocol}", port.host))
 }
 
-fn add(rows: &mut Vec<Row>, row: Row) {
+fn add_row(rows: &mut Vec<Row>, row: Row) {
     if !rows.contains(&row) {
         rows.push(row);
     }

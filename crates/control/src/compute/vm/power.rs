@@ -23,29 +23,29 @@ pub fn start(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     if vm.spec.run == Run::Paused || state == VmState::Paused {
         return Err(refused(vm, "is paused").hint("resume it"));
     }
-    let under_way =
+    let in_progress =
         vm.spec.run == Run::Running && !matches!(state, VmState::Failed | VmState::Stopped);
-    if under_way {
-        return join(request, vm, Action::Start);
+    if in_progress {
+        return task_only(request, vm, Action::Start);
     }
-    check_not_held(request, vm)?;
+    check_node_allows_start(request, vm)?;
     let mut new = vm.clone();
     new.spec.run = Run::Running;
-    put(request, vm, new, &vm.status.orders, Action::Start, 0)
+    admit_action(request, vm, new, &vm.status.orders, Action::Start, 0)
 }
 
 /// Presses the power button; with `force`, cuts the power when the time is up.
 pub fn stop(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
     let order = stop_order(body)?;
-    let under_way = vm.spec.run == Run::Stopped && !(order.force && is_live(vm));
-    if under_way {
-        return join(request, vm, Action::Stop);
+    let in_progress = vm.spec.run == Run::Stopped && !(order.force && is_live(vm));
+    if in_progress {
+        return task_only(request, vm, Action::Stop);
     }
     let mut new = vm.clone();
     new.spec.run = Run::Stopped;
     let orders = Orders { stop: order, ..vm.status.orders.clone() };
-    put(request, vm, new, &orders, Action::Stop, 0)
+    admit_action(request, vm, new, &orders, Action::Stop, 0)
 }
 
 /// Stops and starts the guest, like [`stop`] followed by [`start`].
@@ -55,7 +55,7 @@ pub fn restart(request: &mut Request<'_>, vm: &Object<Vm>, body: &StopRequest) -
     let before = &vm.status.orders;
     let orders = Orders { restart: before.restart + 1, stop, ..before.clone() };
     let order = orders.restart;
-    put(request, vm, vm.clone(), &orders, Action::Restart, order)
+    admit_action(request, vm, vm.clone(), &orders, Action::Restart, order)
 }
 
 /// Hard-resets the guest, without a shutdown.
@@ -64,33 +64,33 @@ pub fn reset(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     let before = &vm.status.orders;
     let orders = Orders { reset: before.reset + 1, ..before.clone() };
     let order = orders.reset;
-    put(request, vm, vm.clone(), &orders, Action::Reset, order)
+    admit_action(request, vm, vm.clone(), &orders, Action::Reset, order)
 }
 
 /// Halts the guest's CPUs.
 pub fn pause(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
     if vm.spec.run == Run::Paused {
-        return join(request, vm, Action::Pause);
+        return task_only(request, vm, Action::Pause);
     }
     check_running(vm, "paused")?;
     let mut new = vm.clone();
     new.spec.run = Run::Paused;
-    put(request, vm, new, &vm.status.orders, Action::Pause, 0)
+    admit_action(request, vm, new, &vm.status.orders, Action::Pause, 0)
 }
 
 /// Resumes a paused guest, including one that was paused because a disk was full.
 pub fn resume(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
     if vm.spec.run == Run::Running && vm.status.state == VmState::Running {
-        return join(request, vm, Action::Resume);
+        return task_only(request, vm, Action::Resume);
     }
     if vm.spec.run != Run::Paused && vm.status.state != VmState::Paused {
         return Err(refused(vm, "is not paused"));
     }
     let mut new = vm.clone();
     new.spec.run = Run::Running;
-    put(request, vm, new, &vm.status.orders, Action::Resume, 0)
+    admit_action(request, vm, new, &vm.status.orders, Action::Resume, 0)
 }
 
 /// Restores the VM's disks to a snapshot. The VM must be stopped, or its node stops it, restores
@@ -101,21 +101,21 @@ pub fn restore(
     body: &RestoreRequest,
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
-    let home = request.home()?;
+    let project = request.home()?;
     let name = format!("{}.{}", vm.name(), body.snapshot);
-    let snapshot = volume_copy::of_vm(request.at, &home, vm, &name)?;
+    let snapshot = volume_copy::snapshot_of_vm(request.at, &project, vm, &name)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found("snapshot", &name).at("snapshot"))?;
     if snapshot.status.state != SnapshotState::Ready {
         let message = format!("snapshot \"{name}\" is not ready");
         return Err(Error::conflict(message).at("snapshot"));
     }
     if !is_stopped(vm) && !body.stop {
-        let why = match vm.status.state {
+        let reason = match vm.status.state {
             VmState::Running => "is running",
             VmState::Paused => "is paused",
             _ => "is not stopped",
         };
-        return Err(refused(vm, why).hint("stop it first, or use --stop"));
+        return Err(refused(vm, reason).hint("stop it first, or use --stop"));
     }
     let before = &vm.status.orders;
     let restore_from = Some(name);
@@ -124,30 +124,35 @@ pub fn restore(
     let restore = before.restore + 1;
     let orders = Orders { restore, restore_from, restore_at, stop, ..before.clone() };
     let order = orders.restore;
-    let mut admitted = put(request, vm, vm.clone(), &orders, Action::Restore, order)?;
-    require_unchanged(&mut admitted.txn, Some(home.uid), &snapshot);
-    volume_copy::none_of_disks(request.at, &mut admitted.txn, &home, vm)?;
+    let mut admitted = admit_action(request, vm, vm.clone(), &orders, Action::Restore, order)?;
+    require_unchanged(&mut admitted.txn, Some(project.uid), &snapshot);
+    volume_copy::require_no_disk_copies(request.at, &mut admitted.txn, &project, vm)?;
     Ok(admitted)
 }
 
 /// Sets `spec.run` to roll back a cancelled task.
-pub(crate) fn turn(request: &Request<'_>, txn: &mut Txn, vm: &Object<Vm>, run: Run) -> Result<()> {
+pub(crate) fn set_run_state(
+    request: &Request<'_>,
+    txn: &mut Txn,
+    vm: &Object<Vm>,
+    run: Run,
+) -> Result<()> {
     let mut new = vm.clone();
     new.spec.run = run;
     let stop = StopOrder { force: run == Run::Stopped, ..StopOrder::default() };
     let orders = Orders { stop, ..vm.status.orders.clone() };
-    write(request, txn, vm, new, &orders).map(drop)
+    write_spec_and_orders(request, txn, vm, new, &orders).map(drop)
 }
 
 /// Creates only a task, for a VM that is already in or approaching the requested state.
-fn join(request: &mut Request<'_>, vm: &Object<Vm>, action: Action) -> Result<Admitted> {
+fn task_only(request: &mut Request<'_>, vm: &Object<Vm>, action: Action) -> Result<Admitted> {
     let mut txn = Txn::new();
     require_unchanged(&mut txn, Some(request.home()?.uid), vm);
     let task = task::begin(request, &mut txn, action, vm, 0)?;
     Ok(Admitted::task(txn, task))
 }
 
-fn put(
+fn admit_action(
     request: &mut Request<'_>,
     old: &Object<Vm>,
     new: Object<Vm>,
@@ -156,8 +161,8 @@ fn put(
     order: u64,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
-    let new = write(request, &mut txn, old, new, orders)?;
-    let about = old.reference();
+    let new = write_spec_and_orders(request, &mut txn, old, new, orders)?;
+    let reference = old.reference();
     let verb = match action {
         Action::Start => "start",
         Action::Stop => "stop",
@@ -167,13 +172,13 @@ fn put(
         Action::Resume => "resume",
         _ => "restore",
     };
-    let text = format!("{verb} of {} was requested", display_ref(&about));
-    request.note(&mut txn, &format!("vm.{verb}"), &about, text)?;
+    let text = format!("{verb} of {} was requested", display_ref(&reference));
+    request.note(&mut txn, &format!("vm.{verb}"), &reference, text)?;
     let task = task::begin(request, &mut txn, action, &new, order)?;
     Ok(Admitted::task(txn, task))
 }
 
-fn write(
+fn write_spec_and_orders(
     request: &Request<'_>,
     txn: &mut Txn,
     old: &Object<Vm>,
@@ -182,15 +187,15 @@ fn write(
 ) -> Result<Object<Vm>> {
     let new = put_spec(txn, request.at, old, new, None)?;
     if *orders != old.status.orders {
-        let family = key::object::<Vm>(Some(request.home()?.uid), old.name());
-        object::put_section(txn, request.at, &family, ORDERS, orders, Vec::new())?;
+        let vm_key = key::object::<Vm>(Some(request.home()?.uid), old.name());
+        object::put_section(txn, request.at, &vm_key, ORDERS, orders, Vec::new())?;
     }
     Ok(new)
 }
 
 /// Rejects a start on a node that is in maintenance or keeps its guests shut down. The start, and
 /// its caller, could otherwise wait until the host reboots.
-fn check_not_held(request: &Request<'_>, vm: &Object<Vm>) -> Result<()> {
+fn check_node_allows_start(request: &Request<'_>, vm: &Object<Vm>) -> Result<()> {
     let Some(name) = super::node(vm) else { return Ok(()) };
     let Some(node) = object::get::<Node>(request.at, None, name.as_str())? else { return Ok(()) };
     if node.status.is_in_maintenance() {
@@ -217,8 +222,8 @@ fn check_running(vm: &Object<Vm>, participle: &str) -> Result<()> {
     })
 }
 
-fn refused(vm: &Object<Vm>, why: &str) -> Error {
-    Error::conflict(format!("VM \"{}\" {why}", vm.name()))
+fn refused(vm: &Object<Vm>, reason: &str) -> Error {
+    Error::conflict(format!("VM \"{}\" {reason}", vm.name()))
 }
 
 pub(crate) fn stop_order(body: &StopRequest) -> Result<StopOrder> {

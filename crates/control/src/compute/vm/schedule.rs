@@ -21,7 +21,7 @@ use novacron_model::storage::snapshot::{SnapshotSpec, SnapshotState};
 use novacron_model::{
     Code, Error, Level, Name, Object, Project, Result, Seconds, Snapshot, Time, Vm, key,
 };
-use novacron_store::{Key, Snapshot as At, Txn, object};
+use novacron_store::{Key, Snapshot as StateSnapshot, Txn, object};
 use uuid::Uuid;
 
 use super::node;
@@ -38,7 +38,7 @@ const SECTION: &str = "schedule";
 /// The label on scheduled snapshots; its value is the cadence.
 const LABEL: &str = "schedule";
 /// Delays between retries of a failed run. The last one repeats.
-const PAUSES: [Seconds; 4] = [Seconds(60), Seconds(300), Seconds(900), Seconds(3600)];
+const RETRY_DELAYS: [Seconds; 4] = [Seconds(60), Seconds(300), Seconds(900), Seconds(3600)];
 
 /// Validates the spec's snapshot schedule.
 pub(super) fn check(spec: &VmSpec) -> Result<()> {
@@ -46,10 +46,10 @@ pub(super) fn check(spec: &VmSpec) -> Result<()> {
 }
 
 struct ScheduleContext<'a> {
-    at: &'a At,
-    family: &'a str,
+    state: &'a StateSnapshot,
+    vm_key: &'a str,
     vm: &'a Object<Vm>,
-    home: ProjectRef,
+    project: ProjectRef,
     now: Time,
     schedule: SnapshotSchedule,
     /// All snapshots of the VM.
@@ -58,30 +58,35 @@ struct ScheduleContext<'a> {
 
 /// The action to take in addition to storing the state of a run.
 enum RunAction {
-    Nothing,
+    Wait,
     /// Take a snapshot with this name (without the VM prefix).
     Take(String),
     /// Delete a failed snapshot, so that the retry can use its name.
     Remove(Box<Object<Snapshot>>),
 }
 
-pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<Plan> {
-    let section = Key::from(key::section(family, SECTION));
+pub(super) fn plan(
+    state: &StateSnapshot,
+    vm_key: &str,
+    vm: &Object<Vm>,
+    now: Time,
+) -> Result<Plan> {
+    let section = Key::from(key::section(vm_key, SECTION));
     let Some(schedule) = vm.spec.snapshots else {
-        let left = at.get(section.as_str()).is_some();
-        let txn = if left { Txn::new().delete(section) } else { Txn::new() };
+        let has_status = state.get(section.as_str()).is_some();
+        let txn = if has_status { Txn::new().delete(section) } else { Txn::new() };
         return Ok(Plan::commit(txn));
     };
     if node(vm).is_none() || vm.status.runtime.is_none() {
         return Ok(Plan::default());
     }
-    let snapshots = object::indexed::<Snapshot>(at, index::VM, &vm.meta.uid.to_string());
-    let home = ProjectRef::of(at, vm)?;
-    let scene = ScheduleContext { at, family, vm, home, now, schedule, snapshots };
-    if let Some(txn) = scene.follow()? {
+    let snapshots = object::indexed::<Snapshot>(state, index::VM, &vm.meta.uid.to_string());
+    let project = ProjectRef::of(state, vm)?;
+    let context = ScheduleContext { state, vm_key, vm, project, now, schedule, snapshots };
+    if let Some(txn) = context.update_runs()? {
         return Ok(Plan::commit(txn));
     }
-    if let Some(txn) = scene.prune()? {
+    if let Some(txn) = context.prune()? {
         return Ok(Plan::commit(txn));
     }
     let runs = vm.status.schedule.iter().flat_map(|status| &status.runs);
@@ -92,19 +97,19 @@ pub(super) fn plan(at: &At, family: &str, vm: &Object<Vm>, now: Time) -> Result<
 
 impl ScheduleContext<'_> {
     /// Updates all runs, with at most one action per transaction.
-    fn follow(&self) -> Result<Option<Txn>> {
+    fn update_runs(&self) -> Result<Option<Txn>> {
         let before = self.vm.status.schedule.clone().unwrap_or_default();
         let mut runs = Vec::new();
         let mut txn = None;
-        for cadence in Cadence::ALL.into_iter().filter(|each| self.schedule.keep(*each) > 0) {
+        for cadence in Cadence::ALL.into_iter().filter(|cadence| self.schedule.keep(*cadence) > 0) {
             let old = before.runs.iter().find(|run| run.cadence == cadence).cloned();
             if txn.is_some() {
                 runs.extend(old);
                 continue;
             }
-            let mut run = old.unwrap_or_else(|| self.first(cadence));
+            let mut run = old.unwrap_or_else(|| self.first_run(cadence));
             match self.step(&mut run) {
-                RunAction::Nothing => {}
+                RunAction::Wait => {}
                 RunAction::Take(name) => txn = Some(self.take(&mut run, &name)?),
                 RunAction::Remove(snapshot) => txn = Some(self.remove(&snapshot)?),
             }
@@ -115,15 +120,15 @@ impl ScheduleContext<'_> {
             return Ok(None);
         }
         let mut txn = txn.unwrap_or_default();
-        require_unchanged(&mut txn, Some(self.home.uid), self.vm);
-        require_unchanged_record(&mut txn, self.at, &key::section(self.family, SECTION));
-        self.tell(&mut txn, &before, &status)?;
-        object::put_section(&mut txn, self.at, self.family, SECTION, &status, Vec::new())?;
+        require_unchanged(&mut txn, Some(self.project.uid), self.vm);
+        require_unchanged_record(&mut txn, self.state, &key::section(self.vm_key, SECTION));
+        self.note_failures(&mut txn, &before, &status)?;
+        object::put_section(&mut txn, self.state, self.vm_key, SECTION, &status, Vec::new())?;
         Ok(Some(txn))
     }
 
     /// The initial run of a new schedule. It starts at the next due time, not at a past one.
-    fn first(&self, cadence: Cadence) -> ScheduledRun {
+    fn first_run(&self, cadence: Cadence) -> ScheduledRun {
         let due = cadence.due(self.schedule.at, self.now);
         ScheduledRun {
             cadence,
@@ -141,9 +146,9 @@ impl ScheduleContext<'_> {
 
     /// Advances one run and returns the action to take, without taking it.
     fn step(&self, run: &mut ScheduledRun) -> RunAction {
-        let (cadence, at) = (run.cadence, self.schedule.at);
-        let newest = cadence.due(at, self.now);
-        if cadence.due(at, run.due) > cadence.after(at, newest) {
+        let (cadence, time_of_day) = (run.cadence, self.schedule.at);
+        let newest = cadence.due(time_of_day, self.now);
+        if cadence.due(time_of_day, run.due) > cadence.after(time_of_day, newest) {
             // The clock was far ahead; a due time from then must not delay the current one.
             run.due = newest;
         }
@@ -157,18 +162,18 @@ impl ScheduleContext<'_> {
                 (run.open, run.attempts, run.retry_at) = (true, 0, None);
             }
         }
-        run.next = cadence.after(at, run.due);
+        run.next = cadence.after(time_of_day, run.due);
         if !run.open {
-            return RunAction::Nothing;
+            return RunAction::Wait;
         }
-        let Some(name) = run.taking.clone() else { return self.begin(run) };
+        let Some(name) = run.taking.clone() else { return self.start_run(run) };
         let found = self.find(&name);
         match found.map(|snapshot| (snapshot, snapshot.status.state)) {
-            Some((_, SnapshotState::Creating | SnapshotState::Deleting)) => RunAction::Nothing,
+            Some((_, SnapshotState::Creating | SnapshotState::Deleting)) => RunAction::Wait,
             Some((snapshot, SnapshotState::Ready)) => {
-                self.taken(run, snapshot);
+                self.record_success(run, snapshot);
                 Self::close(run);
-                RunAction::Nothing
+                RunAction::Wait
             }
             Some((snapshot, SnapshotState::Failed)) => {
                 let error = snapshot.status.data.as_ref().and_then(|data| data.error.clone());
@@ -179,45 +184,45 @@ impl ScheduleContext<'_> {
             // A user deleted the snapshot.
             None => {
                 Self::close(run);
-                RunAction::Nothing
+                RunAction::Wait
             }
         }
     }
 
-    fn begin(&self, run: &mut ScheduledRun) -> RunAction {
+    fn start_run(&self, run: &mut ScheduledRun) -> RunAction {
         // Ignore a retry time beyond the longest delay; it was set while the clock was ahead.
-        let latest = self.now.plus(PAUSES[PAUSES.len() - 1]);
+        let latest = self.now.plus(RETRY_DELAYS[RETRY_DELAYS.len() - 1]);
         if run.retry_at.is_some_and(|retry| self.now < retry && retry <= latest) {
-            return RunAction::Nothing;
+            return RunAction::Wait;
         }
-        let under_way = |snapshot: &&Object<Snapshot>| {
-            carries(snapshot, run.cadence) && snapshot.status.state == SnapshotState::Creating
+        let in_progress = |snapshot: &&Object<Snapshot>| {
+            is_scheduled(snapshot, run.cadence) && snapshot.status.state == SnapshotState::Creating
         };
-        if let Some(snapshot) = self.snapshots.iter().find(under_way) {
+        if let Some(snapshot) = self.snapshots.iter().find(in_progress) {
             // Adopt a snapshot that was started before the schedule changed.
             run.taking = Some(snapshot.meta.name.clone());
-            return RunAction::Nothing;
+            return RunAction::Wait;
         }
         let name = run.cadence.snapshot_name(run.due);
         match self.find(&format!("{}.{name}", self.vm.name())) {
             None => RunAction::Take(name),
-            Some(left) if left.meta.deleting.is_some() => RunAction::Nothing,
+            Some(existing) if existing.meta.deleting.is_some() => RunAction::Wait,
             // It failed unobserved while the schedule was different.
-            Some(left) if carries(left, run.cadence) && failed(left) => {
-                RunAction::Remove(Box::new(left.clone()))
+            Some(existing) if is_scheduled(existing, run.cadence) && failed(existing) => {
+                RunAction::Remove(Box::new(existing.clone()))
             }
             // This period already has a snapshot.
-            Some(left) => {
-                if carries(left, run.cadence) {
-                    self.taken(run, left);
+            Some(existing) => {
+                if is_scheduled(existing, run.cadence) {
+                    self.record_success(run, existing);
                 }
                 Self::close(run);
-                RunAction::Nothing
+                RunAction::Wait
             }
         }
     }
 
-    fn taken(&self, run: &mut ScheduledRun, snapshot: &Object<Snapshot>) {
+    fn record_success(&self, run: &mut ScheduledRun, snapshot: &Object<Snapshot>) {
         let data = snapshot.status.data.as_ref();
         run.last_taken = Some(data.and_then(|data| data.taken).unwrap_or(self.now));
         run.last = Some(snapshot.meta.name.clone());
@@ -231,12 +236,12 @@ impl ScheduleContext<'_> {
     /// Records a failure and schedules a retry, unless the error is permanent.
     fn fail(&self, run: &mut ScheduledRun, error: Error) {
         run.taking = None;
-        let hopeless = matches!(error.code, Code::Unsupported | Code::Invalid);
+        let is_permanent = matches!(error.code, Code::Unsupported | Code::Invalid);
         run.error = Some(error);
-        run.open = !hopeless;
+        run.open = !is_permanent;
         let tries = usize::try_from(run.attempts.max(1) - 1).unwrap_or(usize::MAX);
-        let pause = PAUSES[tries.min(PAUSES.len() - 1)];
-        run.retry_at = run.open.then(|| self.now.plus(pause));
+        let delay = RETRY_DELAYS[tries.min(RETRY_DELAYS.len() - 1)];
+        run.retry_at = run.open.then(|| self.now.plus(delay));
     }
 
     fn find(&self, name: &str) -> Option<&Object<Snapshot>> {
@@ -245,14 +250,14 @@ impl ScheduleContext<'_> {
 
     /// Creates the snapshot and its task. If admission rejects it, marks the run as failed instead.
     fn take(&self, run: &mut ScheduledRun, name: &str) -> Result<Txn> {
-        let project = object::expect::<Project>(self.at, None, self.home.name.as_str())?;
+        let project = object::expect::<Project>(self.state, None, self.project.name.as_str())?;
         run.attempts = run.attempts.saturating_add(1);
         let mut count = 0;
         let mut fresh_uid = || {
             count += 1;
             self.uid(run, count)
         };
-        let mut request = Request::by(SCHEDULE, self.at, self.now, &project, &mut fresh_uid);
+        let mut request = Request::by(SCHEDULE, self.state, self.now, &project, &mut fresh_uid);
         let meta = DraftMeta {
             name: format!("{}.{name}", self.vm.name()),
             labels: [(LABEL.to_owned(), run.cadence.to_string())].into(),
@@ -287,11 +292,11 @@ impl ScheduleContext<'_> {
     }
 
     fn remove(&self, snapshot: &Object<Snapshot>) -> Result<Txn> {
-        let project = object::expect::<Project>(self.at, None, self.home.name.as_str())?;
+        let project = object::expect::<Project>(self.state, None, self.project.name.as_str())?;
         let mut none = Uuid::nil;
-        let request = Request::by(SCHEDULE, self.at, self.now, &project, &mut none);
+        let request = Request::by(SCHEDULE, self.state, self.now, &project, &mut none);
         let mut txn = Txn::new();
-        storage_placement::mark(&request, &mut txn, snapshot)?;
+        storage_placement::mark_for_deletion(&request, &mut txn, snapshot)?;
         Ok(txn)
     }
 
@@ -303,58 +308,71 @@ impl ScheduleContext<'_> {
                 continue;
             }
             let ready = |snapshot: &&Object<Snapshot>| {
-                carries(snapshot, cadence) && snapshot.status.state == SnapshotState::Ready
+                is_scheduled(snapshot, cadence) && snapshot.status.state == SnapshotState::Ready
             };
-            let mut own: Vec<_> = self.snapshots.iter().filter(ready).collect();
+            let mut scheduled: Vec<_> = self.snapshots.iter().filter(ready).collect();
             // A snapshot dated in the future predates a clock correction, so it sorts as oldest.
             let next = cadence.after(self.schedule.at, cadence.due(self.schedule.at, self.now));
-            own.sort_by_key(|snapshot| {
+            scheduled.sort_by_key(|snapshot| {
                 let created = snapshot.meta.created;
                 (created < next, created, snapshot.meta.name.clone())
             });
-            let beyond = own.len().saturating_sub(keep);
-            let gone = own.into_iter().take(beyond).find(|snapshot| !self.is_in_use(snapshot));
-            let Some(gone) = gone else { continue };
-            let mut txn = self.remove(gone)?;
-            volume_copy::none_from(self.at, &mut txn, gone)?;
-            require_unchanged(&mut txn, Some(self.home.uid), self.vm);
+            let excess = scheduled.len().saturating_sub(keep);
+            let expired =
+                scheduled.into_iter().take(excess).find(|snapshot| !self.is_in_use(snapshot));
+            let Some(expired) = expired else { continue };
+            let mut txn = self.remove(expired)?;
+            volume_copy::require_no_copies(self.state, &mut txn, expired)?;
+            require_unchanged(&mut txn, Some(self.project.uid), self.vm);
             // A concurrent restore request must keep the snapshot.
-            require_unchanged_record(&mut txn, self.at, &key::section(self.family, super::ORDERS));
+            require_unchanged_record(
+                &mut txn,
+                self.state,
+                &key::section(self.vm_key, super::ORDERS),
+            );
             let text = format!(
                 "{} expired: VM \"{}\" keeps {keep} {cadence} snapshots",
-                display_ref(&gone.reference()),
+                display_ref(&expired.reference()),
                 self.vm.name()
             );
-            self.note(&mut txn, Level::Info, "snapshot.expired", &gone.reference(), text)?;
+            self.note(&mut txn, Level::Info, "snapshot.expired", &expired.reference(), text)?;
             return Ok(Some(txn));
         }
         Ok(None)
     }
 
     fn is_in_use(&self, snapshot: &Object<Snapshot>) -> bool {
-        let copied = volume_copy::none_from(self.at, &mut Txn::new(), snapshot).is_err();
-        copied || self.is_restored(snapshot)
+        let copied = volume_copy::require_no_copies(self.state, &mut Txn::new(), snapshot).is_err();
+        copied || self.is_being_restored(snapshot)
     }
 
-    fn is_restored(&self, snapshot: &Object<Snapshot>) -> bool {
+    fn is_being_restored(&self, snapshot: &Object<Snapshot>) -> bool {
         let orders = &self.vm.status.orders;
         let done = self.vm.status.runtime.as_ref().map_or(0, |runtime| runtime.done.restore);
         orders.restore > done && orders.restore_from.as_deref() == Some(snapshot.name())
     }
 
     /// Records an event for each run whose first attempt failed.
-    fn tell(&self, txn: &mut Txn, before: &ScheduleStatus, after: &ScheduleStatus) -> Result<()> {
+    fn note_failures(
+        &self,
+        txn: &mut Txn,
+        before: &ScheduleStatus,
+        after: &ScheduleStatus,
+    ) -> Result<()> {
         for run in &after.runs {
             let old = before.runs.iter().find(|old| old.cadence == run.cadence);
             let new = run.attempts == 1 && old.is_none_or(|old| old.error != run.error);
             let Some(error) = run.error.as_ref().filter(|_| new) else { continue };
-            let again = match run.retry_at {
+            let retry_note = match run.retry_at {
                 Some(_) => "it will be retried",
                 None => "the next one is tried when it is due",
             };
             let vm = self.vm.reference();
-            let text =
-                format!("no {} snapshot of {}: {error}; {again}", run.cadence, display_ref(&vm));
+            let text = format!(
+                "no {} snapshot of {}: {error}; {retry_note}",
+                run.cadence,
+                display_ref(&vm)
+            );
             self.note(txn, Level::Warning, "schedule.failed", &vm, text)?;
         }
         Ok(())
@@ -365,16 +383,16 @@ impl ScheduleContext<'_> {
         txn: &mut Txn,
         level: Level,
         kind: &str,
-        about: &novacron_model::ObjectRef,
+        reference: &novacron_model::ObjectRef,
         text: String,
     ) -> Result<()> {
-        let object = Some(about.clone());
+        let object = Some(reference.clone());
         events::note(txn, self.now, EventDraft { actor: SCHEDULE, level, kind, object, text })
     }
 }
 
 /// Whether the schedule owns the snapshot and its label has not been removed.
-fn carries(snapshot: &Object<Snapshot>, cadence: Cadence) -> bool {
+fn is_scheduled(snapshot: &Object<Snapshot>, cadence: Cadence) -> bool {
     let label = snapshot.meta.labels.get(LABEL);
     snapshot.meta.owner == SCHEDULE && label.is_some_and(|label| label == cadence.as_str())
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use novacron_model::compute::vm::{Disk, MovingDisk};
 use novacron_model::storage::volume::{DiskFormat, VolumeState};
 use novacron_model::{Bytes, Error, Image, Name, Object, Pool, Result, Snapshot, Vm};
-use novacron_store::{Precondition, Snapshot as At, Txn, object};
+use novacron_store::{Precondition, Snapshot as StateSnapshot, Txn, object};
 
 use super::migrate::refused;
 use crate::admission::{ProjectRef, require_unchanged};
@@ -16,21 +16,21 @@ use crate::storage::volume_copy;
 
 /// Validates the destination pool.
 pub(super) fn check_pool(
-    at: &At,
+    state: &StateSnapshot,
     vm: &Object<Vm>,
-    ties: &PlacementConstraints,
+    constraints: &PlacementConstraints,
     pool: Option<&Name>,
 ) -> Result<()> {
     let Some(name) = pool else { return Ok(()) };
     let bad = |message: String| Err(Error::invalid("pool", message));
-    let Some(pool) = object::get::<Pool>(at, None, name.as_str())? else {
+    let Some(pool) = object::get::<Pool>(state, None, name.as_str())? else {
         let error = Error::invalid("pool", format!("pool \"{name}\" does not exist"));
         return Err(error.hint("see `novacron pool list`"));
     };
     if pool.spec.shared {
         return bad(format!("pool \"{name}\" is shared; disks migrate only into local pools"));
     }
-    if ties.local.is_empty() {
+    if constraints.local.is_empty() {
         let vm = vm.name();
         return bad(format!(
             "VM \"{vm}\" has no local disks to migrate; its disks stay in their pools"
@@ -40,72 +40,73 @@ pub(super) fn check_pool(
 }
 
 /// Rejects a migration that could lose disk data.
-pub(super) fn check(vm: &Object<Vm>, ties: &PlacementConstraints, live: bool) -> Result<()> {
-    for volume in ties.local.iter().map(|local| &local.volume) {
+pub(super) fn check(vm: &Object<Vm>, constraints: &PlacementConstraints, live: bool) -> Result<()> {
+    for volume in constraints.local.iter().map(|local| &local.volume) {
         if volume.status.state != VolumeState::Ready {
-            let why = format!("has a disk that is not ready: volume \"{}\"", volume.name());
-            return Err(refused(vm, &why).hint("try again in a moment"));
+            let reason = format!("has a disk that is not ready: volume \"{}\"", volume.name());
+            return Err(refused(vm, &reason).hint("try again in a moment"));
         }
     }
-    if live && !ties.local.is_empty() && has_others(vm) {
-        let why = "has disk changes that its guest has not applied";
-        return Err(refused(vm, why).hint("restart the VM, then migrate it"));
+    if live && !constraints.local.is_empty() && has_pending_disk_changes(vm) {
+        let reason = "has disk changes that its guest has not applied";
+        return Err(refused(vm, reason).hint("restart the VM, then migrate it"));
     }
     Ok(())
 }
 
 /// Whether the spec's disks differ from those of the running guest.
-fn has_others(vm: &Object<Vm>) -> bool {
+fn has_pending_disk_changes(vm: &Object<Vm>) -> bool {
     let names = |disks: &[Disk]| -> BTreeSet<Name> {
         disks.iter().filter_map(|disk| disk.volume.clone()).collect()
     };
     let runtime = vm.status.runtime.as_ref();
-    let has = runtime.and_then(|runtime| runtime.hardware.as_ref());
-    has.is_some_and(|has| names(&has.disks) != names(&vm.spec.disks))
+    let hardware = runtime.and_then(|runtime| runtime.hardware.as_ref());
+    hardware.is_some_and(|hardware| names(&hardware.disks) != names(&vm.spec.disks))
 }
 
 /// Whether any of the disks contains a snapshot, including one of a VM that had the volume earlier.
 fn have_snapshots(
-    at: &At,
-    home: &ProjectRef,
+    state: &StateSnapshot,
+    project: &ProjectRef,
     vm: &Object<Vm>,
-    ties: &PlacementConstraints,
+    constraints: &PlacementConstraints,
 ) -> bool {
-    let snapshots = object::list::<Snapshot>(at, Some(home.uid));
+    let snapshots = object::list::<Snapshot>(state, Some(project.uid));
     let covers = |snapshot: &Object<Snapshot>| {
         let mut volumes = snapshot.status.data.iter().flat_map(|data| &data.volumes);
-        let is_ours =
-            |name: &Name| ties.local.iter().any(|local| local.volume.name() == name.as_str());
-        snapshot.spec.vm.as_str() == vm.name() || volumes.any(is_ours)
+        let is_local = |name: &Name| {
+            constraints.local.iter().any(|local| local.volume.name() == name.as_str())
+        };
+        snapshot.spec.vm.as_str() == vm.name() || volumes.any(is_local)
     };
     snapshots.iter().any(covers)
 }
 
 /// Lists the disks to copy and requires that they are unchanged at commit. For a live migration
 /// without snapshots, also requires that none is created, because it would not be copied.
-pub(super) fn take(
-    at: &At,
+pub(super) fn disks_to_move(
+    state: &StateSnapshot,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     vm: &Object<Vm>,
-    ties: &PlacementConstraints,
+    constraints: &PlacementConstraints,
     live: bool,
 ) -> Result<Vec<MovingDisk>> {
-    if !ties.local.is_empty() {
-        volume_copy::none_of_disks(at, txn, home, vm)?;
+    if !constraints.local.is_empty() {
+        volume_copy::require_no_disk_copies(state, txn, project, vm)?;
     }
-    let mirrored = live && !ties.local.is_empty();
-    let snapshots = mirrored && have_snapshots(at, home, vm, ties);
+    let mirrored = live && !constraints.local.is_empty();
+    let snapshots = mirrored && have_snapshots(state, project, vm, constraints);
     if mirrored && !snapshots {
         let (name, value) = row(index::VM, &vm.meta.uid);
         txn.preconditions.push(Precondition::NoIndex(name, value));
     }
-    let mut disks = Vec::with_capacity(ties.local.len());
-    for volume in ties.local.iter().map(|local| &local.volume) {
-        require_unchanged(txn, Some(home.uid), volume);
+    let mut disks = Vec::with_capacity(constraints.local.len());
+    for volume in constraints.local.iter().map(|local| &local.volume) {
+        require_unchanged(txn, Some(project.uid), volume);
         let image = match volume.spec.image.as_ref() {
             Some(name) if volume.spec.format == DiskFormat::Qcow2 => {
-                object::get::<Image>(at, Some(home.uid), name.as_str())?
+                object::get::<Image>(state, Some(project.uid), name.as_str())?
             }
             _ => None,
         };
@@ -121,7 +122,7 @@ pub(super) fn take(
 }
 
 /// The total used bytes of the local disks.
-pub(super) fn held(ties: &PlacementConstraints) -> Bytes {
-    let data = ties.local.iter().filter_map(|local| local.volume.status.data.as_ref());
+pub(super) fn used_bytes(constraints: &PlacementConstraints) -> Bytes {
+    let data = constraints.local.iter().filter_map(|local| local.volume.status.data.as_ref());
     Bytes(data.map(|data| data.used.0).sum())
 }

@@ -8,7 +8,7 @@ use novacron_store::{Snapshot, Txn};
 
 use crate::events::{self, CONTROL, EventDraft, display_ref};
 
-pub(super) fn plan(at: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
+pub(super) fn plan(state: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<Txn>> {
     let Some(runtime) = &vm.status.runtime else { return Ok(None) };
     if runtime.observed_generation < vm.meta.generation {
         return Ok(None);
@@ -17,7 +17,7 @@ pub(super) fn plan(at: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<T
     let (run, level, kind, text) = if shut_itself_down(vm, runtime) {
         let text = format!("{name} shut itself down and stays down");
         (Run::Stopped, Level::Info, "vm.shut_down", text)
-    } else if let Some(run) = given_up(vm, runtime) {
+    } else if let Some(run) = state_after_failed_request(vm, runtime) {
         let text = format!("{name} keeps its previous state: a request failed");
         (run, Level::Warning, "vm.request_failed", text)
     } else {
@@ -26,7 +26,7 @@ pub(super) fn plan(at: &Snapshot, vm: &Object<Vm>, now: Time) -> Result<Option<T
     let mut new = vm.clone();
     new.spec.run = run;
     let mut txn = Txn::new();
-    super::put_spec(&mut txn, at, vm, new, None)?;
+    super::put_spec(&mut txn, state, vm, new, None)?;
     let object = Some(vm.reference());
     events::note(&mut txn, now, EventDraft { actor: CONTROL, level, kind, object, text })?;
     Ok(Some(txn))
@@ -42,12 +42,12 @@ fn shut_itself_down(vm: &Object<Vm>, runtime: &Runtime) -> bool {
 }
 
 /// The guest's actual run state, if a failed request left it different from the spec.
-fn given_up(vm: &Object<Vm>, runtime: &Runtime) -> Option<Run> {
+fn state_after_failed_request(vm: &Object<Vm>, runtime: &Runtime) -> Option<Run> {
     let failure = runtime.failure.as_ref()?;
     // A stop with a sequence number is a node-wide shutdown, which the spec did not request.
-    let verb = matches!(failure.action, Action::Stop | Action::Pause | Action::Resume)
+    let is_power_action = matches!(failure.action, Action::Stop | Action::Pause | Action::Resume)
         && failure.order == 0;
-    if !verb || failure.generation != vm.meta.generation {
+    if !is_power_action || failure.generation != vm.meta.generation {
         return None;
     }
     let run = match runtime.state {

@@ -22,34 +22,34 @@ pub(super) fn update(
     mut new: Object<Vm>,
 ) -> Result<Admitted> {
     check_not_deleting_or_migrating(old)?;
-    check_fixed(old, &new)?;
+    check_immutable(old, &new)?;
     hardware::check(&new.spec)?;
     schedule::check(&new.spec)?;
-    check::on(&new.spec)?;
-    let home = request.home()?;
+    check::node_selector(&new.spec)?;
+    let project = request.home()?;
     let ha = |spec: &VmSpec| (spec.ha, spec.restart_order, spec.tpm);
     if ha(&old.spec) != ha(&new.spec) {
-        ha::check(request.at, &home, &new.spec, &[])?;
+        ha::check(request.at, &project, &new.spec, &[])?;
     }
     let mut txn = Txn::new();
-    if let Some(told) = &mut new.spec.cloud_init {
-        check::cloud_init(request, told, old.spec.cloud_init.as_ref())?;
+    if let Some(cloud_init) = &mut new.spec.cloud_init {
+        check::cloud_init(request, cloud_init, old.spec.cloud_init.as_ref())?;
     }
     let size = |spec: &VmSpec| (spec.cpus, spec.memory, spec.numa, spec.pinned);
     if size(&old.spec) != size(&new.spec) {
         check::size(request.at, &new.spec)?;
-        check_counted(request, old, &new.spec)?;
-        resize(request, &mut txn, &home, old, &new)?;
+        check_quota_shrink(request, old, &new.spec)?;
+        resize(request, &mut txn, &project, old, &new)?;
     }
-    let rows = hardware::changed_rows(request, &mut txn, &home, old, &mut new)?;
+    let rows = hardware::changed_rows(request, &mut txn, &project, old, &mut new)?;
     if old.spec.run != new.spec.run {
-        turn_by_hand(request, &mut txn, &home, old, &new)?;
+        handle_run_change(request, &mut txn, &project, old, &new)?;
     }
     request.put_changed(&mut txn, old, &new, rows)?;
     Ok(Admitted::done(txn))
 }
 
-fn check_fixed(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
+fn check_immutable(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
     if old.spec.image != new.spec.image {
         return Err(immutable_field("spec.image").hint("create another VM"));
     }
@@ -61,18 +61,18 @@ fn check_fixed(old: &Object<Vm>, new: &Object<Vm>) -> Result<()> {
 
 /// Quotas count specs, so shrinking the spec of a running guest would release quota that is still
 /// in use.
-fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
-    let held = hardware::still_held(old).unwrap_or_else(|| old.spec.hardware());
+fn check_quota_shrink(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Result<()> {
+    let running = hardware::running_hardware(old).unwrap_or_else(|| old.spec.hardware());
     let shrinks = [
-        (QuotaResource::Cpus, new.cpus < held.cpus),
-        (QuotaResource::Memory, new.memory < held.memory),
+        (QuotaResource::Cpus, new.cpus < running.cpus),
+        (QuotaResource::Memory, new.memory < running.memory),
     ];
-    for (what, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
-        if quota::limits(request.at, old, what) {
+    for (resource, _) in shrinks.into_iter().filter(|(_, shrinks)| *shrinks && !is_stopped(old)) {
+        if quota::limits(request.at, old, resource) {
             let message =
                 format!("VM \"{}\" is under a quota and cannot shrink while it runs", old.name());
             return Err(Error::conflict(message)
-                .at(format!("spec.{}", what.as_str()))
+                .at(format!("spec.{}", resource.as_str()))
                 .hint("stop it first"));
         }
     }
@@ -83,47 +83,47 @@ fn check_counted(request: &Request<'_>, old: &Object<Vm>, new: &VmSpec) -> Resul
 fn resize(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     old: &Object<Vm>,
     new: &Object<Vm>,
 ) -> Result<()> {
     let Some(placement) = &old.status.placement else { return Ok(()) };
     let Some(name) = &placement.node else { return Ok(()) };
     let node = object::expect::<Node>(request.at, None, name.as_str())?;
-    let Some(all) = capacity::of(&node) else {
+    let Some(total) = capacity::of(&node) else {
         return Err(Error::unavailable(format!("node \"{name}\" has not reported yet")));
     };
     check_affinity(old, &new.spec)?;
     // A running guest keeps its resources until it stops.
-    let ask = hardware::needs(old, &new.spec);
-    let size = capacity::size(&node, &ask);
-    let promised = capacity::allocated(request.at, name.as_str());
+    let resources = hardware::required_resources(old, &new.spec);
+    let size = capacity::charged_size(&node, &resources);
+    let allocated = capacity::allocated(request.at, name.as_str());
     if size.memory > placement.memory
-        && promised.memory.0.saturating_sub(placement.memory.0) + size.memory.0 > all.memory.0
+        && allocated.memory.0.saturating_sub(placement.memory.0) + size.memory.0 > total.memory.0
     {
         return Err(capacity::exhausted(&format!("memory/{name}")).at("spec.memory"));
     }
     if size.cpu > placement.cpu
-        && promised.cpu.0.saturating_sub(placement.cpu.0) + size.cpu.0 > all.cpu.0
+        && allocated.cpu.0.saturating_sub(placement.cpu.0) + size.cpu.0 > total.cpu.0
     {
         return Err(capacity::exhausted(&format!("cpu/{name}")).at("spec.cpus"));
     }
-    let share = capacity::reallocate(request.at, &node, &ask, placement, is_live(old));
-    let share = share.map_err(|lack| {
-        let error = capacity::unfit(name.as_str(), lack);
+    let share = capacity::reallocate(request.at, &node, &resources, placement, is_live(old));
+    let share = share.map_err(|misfit| {
+        let error = capacity::numa_misfit_error(name.as_str(), misfit);
         let hint = "a running VM can grow only within its NUMA cells; stop it first";
         if is_live(old) { error.hint(hint) } else { error }
     })?;
     require_unchanged(txn, None, &node);
-    let family = key::object::<Vm>(Some(home.uid), old.name());
-    require_unchanged_record(txn, request.at, &key::section(&family, PLACEMENT));
+    let vm_key = key::object::<Vm>(Some(project.uid), old.name());
+    require_unchanged_record(txn, request.at, &key::section(&vm_key, PLACEMENT));
     // A guest that starts concurrently may use more.
-    require_unchanged_record(txn, request.at, &key::section(&family, "runtime"));
+    require_unchanged_record(txn, request.at, &key::section(&vm_key, "runtime"));
     txn.counters.extend(capacity::resize(&node, placement, &share));
     let mut placement = placement.clone();
     share.write(&mut placement);
-    let rows = scheduler::rows_of(request.at, &family);
-    object::put_section(txn, request.at, &family, PLACEMENT, &placement, rows)
+    let rows = scheduler::placement_rows(request.at, &vm_key);
+    object::put_section(txn, request.at, &vm_key, PLACEMENT, &placement, rows)
 }
 
 /// Rejects changes to NUMA policy and CPU pinning while the guest runs; both are fixed at start.
@@ -141,10 +141,10 @@ fn check_affinity(old: &Object<Vm>, new: &VmSpec) -> Result<()> {
 }
 
 /// Handles a direct write of `spec.run`, which acts like the matching operation without a task.
-fn turn_by_hand(
+fn handle_run_change(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     old: &Object<Vm>,
     new: &Object<Vm>,
 ) -> Result<()> {
@@ -154,8 +154,8 @@ fn turn_by_hand(
     let mut orders = old.status.orders.clone();
     orders.stop = StopOrder::default();
     if orders != old.status.orders {
-        let family = key::object::<Vm>(Some(home.uid), old.name());
-        object::put_section(txn, request.at, &family, ORDERS, &orders, Vec::new())?;
+        let vm_key = key::object::<Vm>(Some(project.uid), old.name());
+        object::put_section(txn, request.at, &vm_key, ORDERS, &orders, Vec::new())?;
     }
     Ok(())
 }
@@ -164,8 +164,8 @@ fn turn_by_hand(
 pub fn revert(request: &mut Request<'_>, vm: &Object<Vm>) -> Result<Admitted> {
     check_not_deleting_or_migrating(vm)?;
     let mut new = vm.clone();
-    if let Some(has) = hardware::still_held(vm) {
-        new.spec.revert_to(&has);
+    if let Some(running) = hardware::running_hardware(vm) {
+        new.spec.revert_to(&running);
     }
     if new.spec == vm.spec {
         let message = format!("VM \"{}\" has no pending changes", vm.name());

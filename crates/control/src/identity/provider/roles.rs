@@ -27,44 +27,48 @@ pub(crate) fn is_owner(owner: &str) -> bool {
 /// The index rows that block deletion of the mapped role and scope; otherwise another tenant could
 /// reuse their names. An organization's provider cannot grant roles outside that organization.
 pub(super) fn rows(
-    at: &Snapshot,
+    state: &Snapshot,
     txn: &mut Txn,
     spec: &ProviderSpec,
-    given: &GroupRole,
+    mapping: &GroupRole,
 ) -> Result<[Row; 2]> {
-    let role = grant::role(at, txn, &given.role)?;
-    let (_, place) = grant::place(at, txn, given.organization.as_ref(), given.project.as_ref())?;
-    let within = given.project.as_ref().map(|project| organization_of(project.as_str()));
-    let within = within.or(given.organization.as_ref().map(Name::as_str));
+    let role = grant::role_row(state, txn, &mapping.role)?;
+    let (_, place) =
+        grant::scope_row(state, txn, mapping.organization.as_ref(), mapping.project.as_ref())?;
+    let within = mapping.project.as_ref().map(|project| organization_of(project.as_str()));
+    let within = within.or(mapping.organization.as_ref().map(Name::as_str));
     match &spec.organization {
-        Some(own) if within != Some(own.as_str()) => {
-            let message = format!("a provider of organization \"{own}\" grants roles only there");
+        Some(organization) if within != Some(organization.as_str()) => {
+            let message =
+                format!("a provider of organization \"{organization}\" grants roles only there");
             Err(Error::invalid("spec.roles", message).hint("specify it or one of its projects"))
         }
-        _ if given.project.is_some() => Ok([role, row(index::PROJECT, &place)]),
+        _ if mapping.project.is_some() => Ok([role, row(index::PROJECT, &place)]),
         _ => Ok([role, row(index::ORGANIZATION, &place)]),
     }
 }
 
 /// The role mappings that apply to members of these groups.
-pub(super) fn of<'a>(
+pub(super) fn mappings_for<'a>(
     provider: &'a Object<Provider>,
     groups: &'a [String],
 ) -> impl Iterator<Item = &'a GroupRole> {
     let roles = provider.spec.roles.iter();
-    roles.filter(|given| given.group == EVERYBODY || groups.contains(&given.group))
+    roles.filter(|mapping| mapping.group == EVERYBODY || groups.contains(&mapping.group))
 }
 
 /// Revokes the provider's grants that the user's groups no longer map to. A user left with no role
 /// loses all sessions and tokens.
-pub(super) fn withdraw(
+pub(super) fn revoke_unmapped(
     request: &mut Request<'_>,
     txn: &mut Txn,
     provider: &Object<Provider>,
     user: &Object<User>,
 ) -> Result<()> {
-    let wanted = wanted(provider, user)?;
-    for grant in held(request.at, user).iter().filter(|grant| !wanted.contains(&grant.spec)) {
+    let wanted = mapped_grants(provider, user)?;
+    for grant in
+        provider_grants(request.at, user).iter().filter(|grant| !wanted.contains(&grant.spec))
+    {
         txn.merge(Txn {
             frees: false,
             ..Grant::delete(request, grant, DeleteOptions::default())?.txn
@@ -77,35 +81,36 @@ pub(super) fn withdraw(
 }
 
 /// Creates the missing grants that the user's groups map to.
-pub(super) fn give(
+pub(super) fn grant_mapped(
     request: &mut Request<'_>,
     txn: &mut Txn,
     provider: &Object<Provider>,
     user: &Object<User>,
 ) -> Result<()> {
-    let mut held: Vec<_> = held(request.at, user).into_iter().map(|grant| grant.spec).collect();
-    for spec in wanted(provider, user)? {
-        if held.contains(&spec) {
+    let mut existing: Vec<_> =
+        provider_grants(request.at, user).into_iter().map(|grant| grant.spec).collect();
+    for spec in mapped_grants(provider, user)? {
+        if existing.contains(&spec) {
             continue;
         }
         let rows = grant::rows(request.at, txn, &spec)?;
         let draft = DraftMeta { name: (request.fresh_uid)().to_string(), ..DraftMeta::default() };
         let meta = Meta { owner: owner(provider), ..request.new_meta::<Grant>(txn, draft)? };
         grant::add(request, txn, meta, spec.clone(), rows)?;
-        held.push(spec);
+        existing.push(spec);
     }
     Ok(())
 }
 
-fn wanted(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec<GrantSpec>> {
+fn mapped_grants(provider: &Object<Provider>, user: &Object<User>) -> Result<Vec<GrantSpec>> {
     let groups = user.status.identity.as_ref().map_or(&[][..], |identity| &identity.groups);
     let spec = |GroupRole { role, organization, project, .. }| {
         Ok(GrantSpec { role, user: session::reference(user)?, organization, project })
     };
-    of(provider, groups).cloned().map(spec).collect()
+    mappings_for(provider, groups).cloned().map(spec).collect()
 }
 
-fn held(at: &Snapshot, user: &Object<User>) -> Vec<Object<Grant>> {
-    let all = object::indexed(at, GRANTEE_INDEX, &user.meta.uid.to_string());
+fn provider_grants(state: &Snapshot, user: &Object<User>) -> Vec<Object<Grant>> {
+    let all = object::indexed(state, GRANTEE_INDEX, &user.meta.uid.to_string());
     all.into_iter().filter(|grant: &Object<Grant>| is_owner(&grant.meta.owner)).collect()
 }

@@ -22,7 +22,7 @@ const IDENTITY: &str = "identity";
 /// Leaves space for a numeric suffix.
 const NAME_CHARS_MAX: usize = 48;
 /// Maximum length of an event that quotes data from a provider.
-const TOLD_CHARS_MAX: usize = 1024;
+const EVENT_CHARS_MAX: usize = 1024;
 
 /// The claims that a provider returns about a user.
 #[derive(Debug, Clone, Default)]
@@ -36,14 +36,14 @@ pub struct Profile {
 }
 
 /// The name of the matching user, or the name that a new user would get.
-pub fn name(at: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> String {
-    known(at, provider, profile)
-        .map_or_else(|| free_name(at, provider, &profile.login), |user| user.meta.name)
+pub fn name(state: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> String {
+    find_user(state, provider, profile)
+        .map_or_else(|| free_name(state, provider, &profile.login), |user| user.meta.name)
 }
 
 /// Whether any of the profile's groups maps to a role.
 pub fn is_allowed(provider: &Object<Provider>, profile: &Profile) -> bool {
-    roles::of(provider, &profile.groups).next().is_some()
+    roles::mappings_for(provider, &profile.groups).next().is_some()
 }
 
 /// Creates the user if needed, syncs their roles with their groups, and opens a session. Returns
@@ -55,16 +55,16 @@ pub fn complete_sign_in(
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
-    let mut user = match known(request.at, provider, profile) {
+    let mut user = match find_user(request.at, provider, profile) {
         Some(user) => user,
-        None => make(request, &mut txn, provider, profile)?,
+        None => create_user(request, &mut txn, provider, profile)?,
     };
     if user.spec.disabled {
         let error = Error::new(Code::Denied, format!("user \"{}\" is disabled", user.name()));
         return Err(error.hint("ask an administrator"));
     }
-    follow(request, &mut txn, provider, profile, &mut user)?;
-    roles::give(request, &mut txn, provider, &user)?;
+    sync_groups(request, &mut txn, provider, profile, &mut user)?;
+    roles::grant_mapped(request, &mut txn, provider, &user)?;
     let session = session::open(request, &mut txn, Some(&user), &roles::owner(provider), address)?;
     Ok((Admitted::done(txn), session))
 }
@@ -75,16 +75,16 @@ pub fn deny_sign_in(
     provider: &Object<Provider>,
     profile: &Profile,
 ) -> Result<Admitted> {
-    let (mut txn, mut user) = (Txn::new(), known(request.at, provider, profile));
+    let (mut txn, mut user) = (Txn::new(), find_user(request.at, provider, profile));
     if let Some(user) = &mut user {
-        follow(request, &mut txn, provider, profile, user)?;
+        sync_groups(request, &mut txn, provider, profile, user)?;
     }
     let (by, Profile { login, groups, .. }) = (provider.name(), profile);
     let text = format!(
         "sign-in denied for {login:?} of provider \"{by}\": none of the groups {groups:?} has a \
          role"
     );
-    let text = text.chars().take(TOLD_CHARS_MAX).collect();
+    let text = text.chars().take(EVENT_CHARS_MAX).collect();
     let (object, level, kind) =
         (user.as_ref().map(Object::reference), Level::Warning, "user.refused");
     events::note(
@@ -99,27 +99,31 @@ fn subject(provider: &Object<Provider>, profile: &Profile) -> String {
     format!("{}/{}", provider.meta.uid, profile.subject)
 }
 
-fn known(at: &Snapshot, provider: &Object<Provider>, profile: &Profile) -> Option<Object<User>> {
-    object::indexed(at, index::SUBJECT, &subject(provider, profile)).pop()
+fn find_user(
+    state: &Snapshot,
+    provider: &Object<Provider>,
+    profile: &Profile,
+) -> Option<Object<User>> {
+    object::indexed(state, index::SUBJECT, &subject(provider, profile)).pop()
 }
 
 /// Stores the user's current groups and revokes the roles from former groups.
-fn follow(
+fn sync_groups(
     request: &mut Request<'_>,
     txn: &mut Txn,
     provider: &Object<Provider>,
     profile: &Profile,
     user: &mut Object<User>,
 ) -> Result<()> {
-    let family = key::object::<User>(None, user.name());
+    let user_key = key::object::<User>(None, user.name());
     if object::expect::<Provider>(request.at, None, provider.name())?.meta != provider.meta {
         return Err(Error::conflict("the provider was changed meanwhile").hint("sign in again"));
     }
     require_unchanged(txn, None, provider);
-    require_unchanged_record(txn, request.at, &key::section(&family, IDENTITY));
+    require_unchanged_record(txn, request.at, &key::section(&user_key, IDENTITY));
     note_sign_in(request, txn, provider)?;
     let mut groups: Vec<_> =
-        roles::of(provider, &profile.groups).map(|it| it.group.clone()).collect();
+        roles::mappings_for(provider, &profile.groups).map(|it| it.group.clone()).collect();
     groups.sort();
     groups.dedup();
     let identity = Identity {
@@ -131,12 +135,12 @@ fn follow(
         row(index::PROVIDER, &provider.meta.uid),
         row(index::SUBJECT, &subject(provider, profile)),
     ];
-    object::put_section(txn, request.at, &family, IDENTITY, &identity, rows)?;
+    object::put_section(txn, request.at, &user_key, IDENTITY, &identity, rows)?;
     user.status.identity = Some(identity);
-    roles::withdraw(request, txn, provider, user)
+    roles::revoke_unmapped(request, txn, provider, user)
 }
 
-fn make(
+fn create_user(
     request: &mut Request<'_>,
     txn: &mut Txn,
     provider: &Object<Provider>,
@@ -145,14 +149,15 @@ fn make(
     check_line("sub", &profile.subject)?;
     txn.preconditions
         .push(Precondition::NoIndex(index::SUBJECT.to_owned(), subject(provider, profile)));
-    let bare = UserSpec { organization: provider.spec.organization.clone(), ..UserSpec::default() };
-    let told = UserSpec {
+    let minimal =
+        UserSpec { organization: provider.spec.organization.clone(), ..UserSpec::default() };
+    let full = UserSpec {
         full_name: profile.full_name.clone(),
         email: profile.email.clone(),
-        ..bare.clone()
+        ..minimal.clone()
     };
     // An invalid name or e-mail address must not block the sign-in.
-    let spec = if user::check(&told).is_ok() { told } else { bare };
+    let spec = if user::check(&full).is_ok() { full } else { minimal };
     let draft =
         DraftMeta { name: free_name(request.at, provider, &profile.login), ..DraftMeta::default() };
     let meta = Meta { owner: roles::owner(provider), ..request.new_meta::<User>(txn, draft)? };
@@ -165,16 +170,18 @@ fn make(
 /// Derives an unused user name: `Ana.Lima@example.org` becomes `ana-lima` or `ana-lima-2`. In an
 /// organization, the name starts with the organization's, so the suffix reveals nothing about other
 /// tenants.
-fn free_name(at: &Snapshot, provider: &Object<Provider>, login: &str) -> String {
+fn free_name(state: &Snapshot, provider: &Object<Provider>, login: &str) -> String {
     let login = login.split('@').next().unwrap_or_default().to_lowercase();
-    let words =
+    let parts =
         login.split(|letter: char| !letter.is_ascii_alphanumeric()).filter(|it| !it.is_empty());
-    let words = provider.spec.organization.iter().map(Name::as_str).chain(words);
-    let mut stem = words.collect::<Vec<_>>().join("-");
+    let parts = provider.spec.organization.iter().map(Name::as_str).chain(parts);
+    let mut stem = parts.collect::<Vec<_>>().join("-");
     stem.truncate(NAME_CHARS_MAX);
     let stem = if stem.is_empty() { "user" } else { stem.trim_end_matches('-') };
     let (mut name, mut number) = (stem.to_owned(), 1);
-    while user::TAKEN.contains(&&*name) || at.get(&key::object::<User>(None, &name)).is_some() {
+    while user::RESERVED_NAMES.contains(&&*name)
+        || state.get(&key::object::<User>(None, &name)).is_some()
+    {
         number += 1;
         name = format!("{stem}-{number}");
     }

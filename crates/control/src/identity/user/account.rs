@@ -10,7 +10,7 @@ use novacron_model::{Code, Error, Object, Result, Seconds, Time, Token, User, ke
 use novacron_store::{Key, Snapshot, Txn, object};
 
 use super::credentials::{Credentials, PresentedFactor, SecondFactor};
-use super::sign_in::{Account, clear_failures, used_up};
+use super::sign_in::{Account, clear_failures, code_already_used};
 use crate::admission::{Admitted, Request};
 use crate::identity::{session, token};
 
@@ -73,11 +73,11 @@ fn check_has_password(user: &Object<User>) -> Result<()> {
 }
 
 /// Finds the invitation and account for the code with this hash.
-pub fn invited(at: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<Token>, Account)> {
-    let invitation = token::find(at, now, code_hash)
+pub fn invited(state: &Snapshot, now: Time, code_hash: &str) -> Result<(Object<Token>, Account)> {
+    let invitation = token::find(state, now, code_hash)
         .filter(|token| token.spec.purpose == TokenPurpose::Invitation);
     let account = |invitation: &Object<Token>| {
-        Account::find(at, invitation.spec.user.as_ref()?.name.as_str()).ok()?
+        Account::find(state, invitation.spec.user.as_ref()?.name.as_str()).ok()?
     };
     let found = invitation.and_then(|it| account(&it).map(|account| (it, account)));
     found.ok_or_else(|| {
@@ -91,17 +91,17 @@ pub fn accept(
     request: &mut Request<'_>,
     code_hash: &str,
     account: &Account,
-    (password, shown): (&str, &PresentedFactor),
+    (password, presented): (&str, &PresentedFactor),
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
     let (invitation, _) = invited(request.at, request.now, code_hash)?;
-    let Account { user, mut credentials } = account.again(request, &mut txn)?;
-    if !credentials.spend(shown) {
-        return Err(used_up());
+    let Account { user, mut credentials } = account.reload(request, &mut txn)?;
+    if !credentials.consume(presented) {
+        return Err(code_already_used());
     }
     object::remove(&mut txn, request.at, None, &invitation);
-    choose(request, &mut txn, &user, credentials, password)?;
+    set_password(request, &mut txn, &user, credentials, password)?;
     let session = session::open(request, &mut txn, Some(&user), "", address)?;
     Ok((Admitted::done(txn), session))
 }
@@ -114,15 +114,15 @@ pub fn change_password(
     kept: Option<&str>,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
-    let Account { user, credentials } = account.again(request, &mut txn)?;
+    let Account { user, credentials } = account.reload(request, &mut txn)?;
     session::end_all(&mut txn, request.at, &user, |token| {
         token.spec.purpose != TokenPurpose::Api && Some(token.name()) != kept
     });
-    choose(request, &mut txn, &user, credentials, password)?;
+    set_password(request, &mut txn, &user, credentials, password)?;
     Ok(Admitted::done(txn))
 }
 
-fn choose(
+fn set_password(
     request: &Request<'_>,
     txn: &mut Txn,
     user: &Object<User>,
@@ -131,8 +131,8 @@ fn choose(
 ) -> Result<()> {
     let credentials = Credentials { password: Some(password.to_owned()), ..credentials };
     credentials.put(txn, request.at, user)?;
-    let family = key::object::<User>(None, user.name());
-    object::put_section(txn, request.at, &family, PASSWORD, &request.now, Vec::new())?;
+    let user_key = key::object::<User>(None, user.name());
+    object::put_section(txn, request.at, &user_key, PASSWORD, &request.now, Vec::new())?;
     let text = format!("user \"{}\" has chosen a password", user.name());
     request.note(txn, "user.password_chosen", &user.reference(), text)
 }
@@ -141,21 +141,21 @@ fn choose(
 pub fn set_second_factor(
     request: &mut Request<'_>,
     account: &Account,
-    shown: &PresentedFactor,
+    presented: &PresentedFactor,
     second_factor: Option<SecondFactor>,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
-    let Account { user, mut credentials } = account.again(request, &mut txn)?;
-    if !credentials.spend(shown) {
-        return Err(used_up());
+    let Account { user, mut credentials } = account.reload(request, &mut txn)?;
+    if !credentials.consume(presented) {
+        return Err(code_already_used());
     }
     let name = user.name();
     let text = if second_factor.is_some() {
-        let family = key::object::<User>(None, name);
+        let user_key = key::object::<User>(None, name);
         object::put_section(
             &mut txn,
             request.at,
-            &family,
+            &user_key,
             SECOND_FACTOR,
             &request.now,
             Vec::new(),

@@ -9,7 +9,7 @@ pub const FREE_FOR_USER: u32 = 5;
 pub const FREE_FOR_ADDRESS: u32 = 20;
 const WAIT_MAX: Seconds = Seconds(15 * 60);
 /// Failures are forgotten this long after the last lock expires.
-const FORGOTTEN: Seconds = Seconds(60 * 60);
+const RESET_AFTER: Seconds = Seconds(60 * 60);
 
 /// The lock after one more failure.
 pub fn next(before: Option<&SignInLock>, free: u32, now: Time) -> SignInLock {
@@ -17,7 +17,7 @@ pub fn next(before: Option<&SignInLock>, free: u32, now: Time) -> SignInLock {
     let failures = counted.saturating_add(1);
     let wait = match failures.checked_sub(free) {
         None | Some(0) => Seconds(0),
-        Some(over) => Seconds(2_u64.saturating_pow(over - 1)).min(WAIT_MAX),
+        Some(excess) => Seconds(2_u64.saturating_pow(excess - 1)).min(WAIT_MAX),
     };
     SignInLock { failures, until: now.plus(wait) }
 }
@@ -29,7 +29,7 @@ pub fn too_early(until: Time, now: Time) -> Error {
 }
 
 pub fn is_forgotten(lock: &SignInLock, now: Time) -> bool {
-    lock.until.plus(FORGOTTEN) <= now
+    lock.until.plus(RESET_AFTER) <= now
 }
 
 #[cfg(test)]
@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn waits_double_up_to_a_quarter_of_an_hour_and_are_forgotten() {
+    fn backoff_doubles_up_to_15_minutes_and_then_expires() {
         let (mut lock, now) = (None, Time(1_000_000));
         let mut waits = Vec::new();
         for _ in 0..17 {

@@ -41,13 +41,13 @@ pub enum PresentedFactor {
 }
 
 impl Credentials {
-    pub fn of(at: &Snapshot, user: &Object<User>) -> Result<Self> {
-        Ok(at.read(&key(user.meta.uid))?.unwrap_or_default())
+    pub fn of(state: &Snapshot, user: &Object<User>) -> Result<Self> {
+        Ok(state.read(&key(user.meta.uid))?.unwrap_or_default())
     }
 
     /// Consumes the presented factor. Returns whether it was valid.
-    pub(crate) fn spend(&mut self, shown: &PresentedFactor) -> bool {
-        match (&mut self.second_factor, shown) {
+    pub(crate) fn consume(&mut self, presented: &PresentedFactor) -> bool {
+        match (&mut self.second_factor, presented) {
             (None, PresentedFactor::Nothing) => true,
             (Some(factor), PresentedFactor::Step(step)) if *step > factor.step => {
                 factor.step = *step;
@@ -63,9 +63,9 @@ impl Credentials {
     }
 
     /// Writes the credentials, unless they have changed concurrently.
-    pub(crate) fn put(&self, txn: &mut Txn, at: &Snapshot, user: &Object<User>) -> Result<()> {
+    pub(crate) fn put(&self, txn: &mut Txn, state: &Snapshot, user: &Object<User>) -> Result<()> {
         let key = key(user.meta.uid);
-        require_unchanged_record(txn, at, &key);
+        require_unchanged_record(txn, state, &key);
         txn.puts.push(Put::json(Key::new(&key), self)?);
         Ok(())
     }
@@ -80,18 +80,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_shown_is_good_once() {
+    fn second_factor_code_is_valid_once() {
         let secret = Secret::Sealed { sealed: String::new() };
         let factor = SecondFactor { secret, step: 7, recovery: vec!["aa".into(), "bb".into()] };
-        let mut it = Credentials { password: None, second_factor: Some(factor) };
-        assert!(!it.spend(&PresentedFactor::Nothing));
-        assert!(!it.spend(&PresentedFactor::Step(7)));
-        assert!(it.spend(&PresentedFactor::Step(8)));
-        assert!(!it.spend(&PresentedFactor::Step(8)));
-        assert!(it.spend(&PresentedFactor::Recovery("aa".into())));
-        assert!(!it.spend(&PresentedFactor::Recovery("aa".into())));
+        let mut credentials = Credentials { password: None, second_factor: Some(factor) };
+        assert!(!credentials.consume(&PresentedFactor::Nothing));
+        assert!(!credentials.consume(&PresentedFactor::Step(7)));
+        assert!(credentials.consume(&PresentedFactor::Step(8)));
+        assert!(!credentials.consume(&PresentedFactor::Step(8)));
+        assert!(credentials.consume(&PresentedFactor::Recovery("aa".into())));
+        assert!(!credentials.consume(&PresentedFactor::Recovery("aa".into())));
         let mut plain = Credentials::default();
-        assert!(plain.spend(&PresentedFactor::Nothing));
-        assert!(!plain.spend(&PresentedFactor::Step(9)));
+        assert!(plain.consume(&PresentedFactor::Nothing));
+        assert!(!plain.consume(&PresentedFactor::Step(9)));
     }
 }

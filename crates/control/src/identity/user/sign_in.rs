@@ -1,8 +1,8 @@
 //! Password sign-in: the state changes after a successful or failed attempt.
 //!
 //! ```text
-//!  account ─▶ the API verifies password and MFA ─┬─ right ─▶ let_in ─▶ a session, or locked
-//!                                                └─ wrong ─▶ refuse ─▶ a longer backoff
+//!  account ─▶ the API verifies password and MFA ─┬─ right ─▶ a session, or locked
+//!                                                └─ wrong ─▶ a longer backoff
 //! ```
 //!
 //! Verification is slow, so the account is checked again afterwards. Of many concurrent guesses,
@@ -31,9 +31,9 @@ pub struct Account {
 }
 
 impl Account {
-    pub fn find(at: &Snapshot, name: &str) -> Result<Option<Self>> {
-        let Some(user) = object::get::<User>(at, None, name)? else { return Ok(None) };
-        let credentials = Credentials::of(at, &user)?;
+    pub fn find(state: &Snapshot, name: &str) -> Result<Option<Self>> {
+        let Some(user) = object::get::<User>(state, None, name)? else { return Ok(None) };
+        let credentials = Credentials::of(state, &user)?;
         Ok(Some(Self { user, credentials }))
     }
 
@@ -50,7 +50,7 @@ impl Account {
 
     /// Reads the account again, and fails if it has changed or is locked. Requires that the
     /// credentials are unchanged at commit.
-    pub(super) fn again(&self, request: &Request<'_>, txn: &mut Txn) -> Result<Self> {
+    pub(super) fn reload(&self, request: &Request<'_>, txn: &mut Txn) -> Result<Self> {
         let found = Self::find(request.at, self.user.name())?;
         let same = found.filter(|found| {
             found.user.meta.uid == self.user.meta.uid
@@ -76,7 +76,7 @@ pub fn refuse(
     address: Option<IpAddr>,
 ) -> Result<Admitted> {
     let mut txn = Txn::new();
-    let from = from(address);
+    let from = from_address(address);
     let Some(account) = account else {
         let text = format!("sign-in failed for an unknown user{from}");
         warn(request, &mut txn, "user.refused", None, text)?;
@@ -89,9 +89,9 @@ pub fn refuse(
         return Err(backoff::too_early(lock.until, request.now));
     }
     let lock = backoff::next(user.status.lock.as_ref(), backoff::FREE_FOR_USER, request.now);
-    let family = key::object::<User>(None, name);
-    require_unchanged_record(&mut txn, request.at, &key::section(&family, LOCK));
-    object::put_section(&mut txn, request.at, &family, LOCK, &lock, Vec::new())?;
+    let user_key = key::object::<User>(None, name);
+    require_unchanged_record(&mut txn, request.at, &key::section(&user_key, LOCK));
+    object::put_section(&mut txn, request.at, &user_key, LOCK, &lock, Vec::new())?;
     let (kind, text) = if lock.until > request.now {
         let wait = lock.until.since(request.now) / 1000;
         ("user.locked", format!("sign-in failed for {name}{from}; {name} is locked for {wait} s"))
@@ -107,15 +107,15 @@ pub fn refuse(
 pub fn complete_sign_in(
     request: &mut Request<'_>,
     account: &Account,
-    shown: &PresentedFactor,
+    presented: &PresentedFactor,
     address: Option<IpAddr>,
 ) -> Result<(Admitted, String)> {
     let mut txn = Txn::new();
-    let Account { user, mut credentials } = account.again(request, &mut txn)?;
-    if !credentials.spend(shown) {
-        return Err(used_up());
+    let Account { user, mut credentials } = account.reload(request, &mut txn)?;
+    if !credentials.consume(presented) {
+        return Err(code_already_used());
     }
-    if *shown != PresentedFactor::Nothing {
+    if *presented != PresentedFactor::Nothing {
         credentials.put(&mut txn, request.at, &user)?;
     }
     clear_failures(&mut txn, request.at, &user);
@@ -124,23 +124,23 @@ pub fn complete_sign_in(
 }
 
 /// The error for a second-factor code that was already used.
-pub(super) fn used_up() -> Error {
+pub(super) fn code_already_used() -> Error {
     Error::new(Code::Unauthenticated, "this code was used already")
         .at("second_factor")
         .hint("wait for the next one")
 }
 
 /// Clears the failed sign-in count. The commit fails if another failure is recorded first.
-pub(super) fn clear_failures(txn: &mut Txn, at: &Snapshot, user: &Object<User>) {
+pub(super) fn clear_failures(txn: &mut Txn, state: &Snapshot, user: &Object<User>) {
     if user.status.lock.is_some() {
         let lock = key::section(&key::object::<User>(None, user.name()), LOCK);
-        require_unchanged_record(txn, at, &lock);
+        require_unchanged_record(txn, state, &lock);
         txn.deletes.push(Key::from(lock));
     }
 }
 
 /// ` from 10.0.0.1`
-pub(crate) fn from(address: Option<IpAddr>) -> String {
+pub(crate) fn from_address(address: Option<IpAddr>) -> String {
     address.map(|address| format!(" from {address}")).unwrap_or_default()
 }
 

@@ -6,7 +6,7 @@ use novacron_model::storage::volume::{Copying, DiskFormat, VolumeSource, VolumeS
 use novacron_model::{Bytes, Error, Kind, Object, Result, Snapshot, Vm, Volume, key};
 use novacron_store::{Txn, object};
 
-use super::{failure, holder, of_vm};
+use super::{attached_vm, failure, snapshot_of_vm};
 use crate::admission::{
     ProjectRef, Request, check_alive, require_unchanged, require_unchanged_record,
 };
@@ -14,18 +14,18 @@ use crate::compute::vm;
 use crate::storage::volume::ATTACHMENT;
 
 /// Validates the source of a new volume and fills omitted fields from it. `path` is the spec's
-/// field path in the request; `taken` is a snapshot created in the same transaction.
+/// field path in the request; `temporary` is a snapshot created in the same transaction.
 pub(crate) fn resolve_source(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     spec: &mut VolumeSpec,
     path: &str,
-    taken: Option<&Object<Snapshot>>,
+    temporary: Option<&Object<Snapshot>>,
 ) -> Result<Option<Copying>> {
     let Some(source) = spec.source.clone() else { return Ok(None) };
     let field = format!("{path}.source.volume");
-    let found = object::get::<Volume>(request.at, Some(home.uid), source.volume.as_str())?;
+    let found = object::get::<Volume>(request.at, Some(project.uid), source.volume.as_str())?;
     let found = found.ok_or_else(|| {
         Error::invalid(&field, format!("volume \"{}\" does not exist", source.volume))
             .hint("list volumes with `novacron volume list`")
@@ -34,67 +34,69 @@ pub(crate) fn resolve_source(
     if let Some(error) = failure(&found) {
         return Err(error.at(field));
     }
-    require_unchanged(txn, Some(home.uid), &found);
-    let snapshot_uid = match (&source.snapshot, taken) {
-        (_, Some(taken)) => {
+    require_unchanged(txn, Some(project.uid), &found);
+    let snapshot_uid = match (&source.snapshot, temporary) {
+        (_, Some(temporary)) => {
             check_format(&found, &field)
                 .map_err(|error| error.hint("stop its VM, then clone the VM"))?;
-            Some(taken.meta.uid)
+            Some(temporary.meta.uid)
         }
-        (Some(_), None) => Some(covering(request, txn, home, &found, &source, path)?),
-        (None, None) => is_idle(request, txn, home, &found, &field).map(|()| None)?,
+        (Some(_), None) => Some(resolve_snapshot(request, txn, project, &found, &source, path)?),
+        (None, None) => require_idle(request, txn, project, &found, &field).map(|()| None)?,
     };
-    take_over(&found, spec, path)?;
+    inherit_from_source(&found, spec, path)?;
     Ok(Some(Copying { volume_uid: found.meta.uid, snapshot_uid }))
 }
 
 /// A copy has the pool, format and image of its source; only its size may be larger.
-fn take_over(source: &Object<Volume>, spec: &mut VolumeSpec, path: &str) -> Result<()> {
-    let (name, of) = (source.name(), &source.spec);
-    if spec.pool != of.pool {
-        let message = format!("a copy must be in the pool of its source: \"{}\"", of.pool);
+fn inherit_from_source(source: &Object<Volume>, spec: &mut VolumeSpec, path: &str) -> Result<()> {
+    let (name, original) = (source.name(), &source.spec);
+    if spec.pool != original.pool {
+        let message = format!("a copy must be in the pool of its source: \"{}\"", original.pool);
         return Err(Error::invalid(format!("{path}.pool"), message));
     }
-    if spec.format != of.format {
-        let message = format!("a copy must have the format of its source: {}", of.format.as_str());
+    if spec.format != original.format {
+        let message =
+            format!("a copy must have the format of its source: {}", original.format.as_str());
         return Err(Error::invalid(format!("{path}.format"), message));
     }
-    let other_disk = spec.image_disk.is_some() && spec.image_disk != of.image_disk;
-    if other_disk || spec.image.is_some() && spec.image != of.image {
+    let other_disk = spec.image_disk.is_some() && spec.image_disk != original.image_disk;
+    if other_disk || spec.image.is_some() && spec.image != original.image {
         let message = "a copy inherits the image of its source; omit the image";
         return Err(Error::invalid(format!("{path}.image"), message));
     }
-    if of.size == Bytes(0) {
+    if original.size == Bytes(0) {
         let message = format!("volume \"{name}\" has no size until its image is imported");
         return Err(Error::conflict(message)
             .at(format!("{path}.source.volume"))
             .hint("wait until it is ready"));
     }
-    spec.image.clone_from(&of.image);
-    spec.image_disk.clone_from(&of.image_disk);
+    spec.image.clone_from(&original.image);
+    spec.image_disk.clone_from(&original.image_disk);
     if spec.size == Bytes(0) {
-        spec.size = of.size;
+        spec.size = original.size;
     }
-    if spec.size < of.size {
-        let message = format!("{} is less than the {} of volume \"{name}\"", spec.size, of.size);
+    if spec.size < original.size {
+        let message =
+            format!("{} is less than the {} of volume \"{name}\"", spec.size, original.size);
         return Err(Error::invalid(format!("{path}.size"), message));
     }
     Ok(())
 }
 
 /// Requires that no guest writes to the volume, now or before the copy is ready.
-fn is_idle(
+fn require_idle(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     volume: &Object<Volume>,
     field: &str,
 ) -> Result<()> {
-    let family = key::object::<Volume>(Some(home.uid), volume.name());
-    require_unchanged_record(txn, request.at, &key::section(&family, ATTACHMENT));
-    let Some(vm) = holder(request.at, home, volume)? else { return Ok(()) };
+    let volume_key = key::object::<Volume>(Some(project.uid), volume.name());
+    require_unchanged_record(txn, request.at, &key::section(&volume_key, ATTACHMENT));
+    let Some(vm) = attached_vm(request.at, project, volume)? else { return Ok(()) };
     check_alive(&vm).map_err(|error| error.at(field))?;
-    require_unchanged(txn, Some(home.uid), &vm);
+    require_unchanged(txn, Some(project.uid), &vm);
     check_stopped(&vm).map_err(|error| error.at(field))
 }
 
@@ -103,20 +105,20 @@ fn check_stopped(vm: &Object<Vm>) -> Result<()> {
     if vm::is_stopped(vm) {
         return Ok(());
     }
-    let why = match vm.status.state {
+    let reason = match vm.status.state {
         VmState::Running => "running",
         VmState::Paused => "paused",
         _ => "not stopped",
     };
-    Err(Error::conflict(format!("VM \"{}\" is {why}", vm.name()))
+    Err(Error::conflict(format!("VM \"{}\" is {reason}", vm.name()))
         .hint("stop it first, or clone one of its snapshots with --snapshot"))
 }
 
 /// Validates the snapshot to copy from and returns its uid.
-fn covering(
+fn resolve_snapshot(
     request: &Request<'_>,
     txn: &mut Txn,
-    home: &ProjectRef,
+    project: &ProjectRef,
     volume: &Object<Volume>,
     source: &VolumeSource,
     path: &str,
@@ -125,25 +127,25 @@ fn covering(
     let short = source.snapshot.as_ref().map_or("", |name| name.as_str());
     let name = volume.name();
     check_format(volume, &field)?;
-    let Some(vm) = holder(request.at, home, volume)? else {
+    let Some(vm) = attached_vm(request.at, project, volume)? else {
         let message = format!("volume \"{name}\" is not attached to a VM and has no snapshots");
         return Err(Error::conflict(message).at(field).hint("copy it without naming a snapshot"));
     };
     check_alive(&vm).map_err(|error| error.at(&field))?;
-    require_unchanged(txn, Some(home.uid), &vm);
+    require_unchanged(txn, Some(project.uid), &vm);
     let full = format!("{}.{short}", vm.name());
-    let snapshot = of_vm(request.at, home, &vm, &full)?;
+    let snapshot = snapshot_of_vm(request.at, project, &vm, &full)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found(Snapshot::KIND, &full).at(&field))?;
     check_alive(&snapshot).map_err(|error| error.at(&field))?;
     if snapshot.status.state != SnapshotState::Ready {
         return Err(Error::conflict(format!("snapshot \"{full}\" is not ready")).at(field));
     }
     let covered = snapshot.status.data.iter().flat_map(|data| &data.volumes);
-    if !covered.into_iter().any(|each| each.as_str() == name) {
+    if !covered.into_iter().any(|covered_name| covered_name.as_str() == name) {
         let message = format!("snapshot \"{full}\" does not cover volume \"{name}\"");
         return Err(Error::conflict(message).at(field));
     }
-    require_unchanged(txn, Some(home.uid), &snapshot);
+    require_unchanged(txn, Some(project.uid), &snapshot);
     Ok(snapshot.meta.uid)
 }
 

@@ -3,9 +3,9 @@
 
 use novacron_model::request::DraftMeta;
 use novacron_model::{Meta, Object, Result, Snapshot, Time, Vm, Volume, key};
-use novacron_store::{Snapshot as At, Txn, object};
+use novacron_store::{Snapshot as StateSnapshot, Txn, object};
 
-use super::none_from;
+use super::require_no_copies;
 use crate::admission::{ProjectRef, Request, rewrite};
 use crate::index::{self, row};
 use crate::storage::snapshot;
@@ -14,7 +14,7 @@ use crate::storage::snapshot;
 const TAKEN_FOR: &str = "taken_for";
 
 /// Takes a snapshot of a VM that is not stopped, for a clone of it.
-pub(crate) fn take(
+pub(crate) fn take_temporary_snapshot(
     request: &mut Request<'_>,
     txn: &mut Txn,
     vm: &Object<Vm>,
@@ -28,32 +28,33 @@ pub(crate) fn take(
 
 /// Links a temporary snapshot to its clone, so that it is reconciled whenever a copy changes and
 /// deleted after the last one.
-pub(crate) fn taken_for(
+pub(crate) fn link_to_clone(
     txn: &mut Txn,
-    at: &At,
-    home: &ProjectRef,
+    state: &StateSnapshot,
+    project: &ProjectRef,
     snapshot: &Object<Snapshot>,
     clone: &Object<Vm>,
 ) -> Result<()> {
     let volumes = clone.spec.disks.iter().filter_map(|disk| disk.volume.as_ref());
     let rows = volumes
-        .map(|name| row(index::WAITS_ON, &key::object::<Volume>(Some(home.uid), name.as_str())));
-    let family = key::object::<Snapshot>(Some(home.uid), snapshot.name());
-    object::put_section(txn, at, &family, TAKEN_FOR, &clone.reference(), rows.collect())
+        .map(|name| row(index::WAITS_ON, &key::object::<Volume>(Some(project.uid), name.as_str())));
+    let snapshot_key = key::object::<Snapshot>(Some(project.uid), snapshot.name());
+    object::put_section(txn, state, &snapshot_key, TAKEN_FOR, &clone.reference(), rows.collect())
 }
 
 /// Marks a temporary snapshot for deletion once no copy reads from it.
-pub(crate) fn served(
-    at: &At,
-    home: &ProjectRef,
+pub(crate) fn delete_if_unused(
+    state: &StateSnapshot,
+    project: &ProjectRef,
     snapshot: &Object<Snapshot>,
     now: Time,
 ) -> Result<Option<Txn>> {
     let mut txn = Txn { frees: true, ..Txn::new() };
-    if snapshot.status.taken_for.is_none() || none_from(at, &mut txn, snapshot).is_err() {
+    if snapshot.status.taken_for.is_none() || require_no_copies(state, &mut txn, snapshot).is_err()
+    {
         return Ok(None);
     }
     let marked = object::mark_deleting(snapshot, now);
-    rewrite(&mut txn, at, Some(home.uid), snapshot, &marked, None)?;
+    rewrite(&mut txn, state, Some(project.uid), snapshot, &marked, None)?;
     Ok(Some(txn))
 }

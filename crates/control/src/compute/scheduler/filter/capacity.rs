@@ -3,17 +3,25 @@
 use super::{CandidateNode, PlacementRequest, Rejection};
 
 pub(super) fn memory<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let asked = wish.size.memory;
-    if site.left(wish).memory < asked { Err(Rejection::Memory(asked)) } else { Ok(()) }
+    let requested = request.size.memory;
+    if candidate.available(request).memory < requested {
+        Err(Rejection::Memory(requested))
+    } else {
+        Ok(())
+    }
 }
 
 pub(super) fn cpus<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let asked = wish.size.cpus;
-    if site.left(wish).cpu < site.size(wish).cpu { Err(Rejection::Cpus(asked)) } else { Ok(()) }
+    let requested = request.size.cpus;
+    if candidate.available(request).cpu < candidate.size(request).cpu {
+        Err(Rejection::Cpus(requested))
+    } else {
+        Ok(())
+    }
 }

@@ -3,36 +3,41 @@
 use novacron_model::compute::group::{GroupPlace, GroupPolicy};
 
 use super::{CandidateNode, PlacementRequest, Rejection};
-use crate::compute::group::place_on;
+use crate::compute::group::location_of;
 use crate::compute::scheduler::request::GroupConstraint;
 
 pub(super) fn check<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let mut strict = wish.groups.iter().filter(|beside| !beside.group.spec.preferred);
-    strict.try_for_each(|beside| keeps(site, beside))
+    let mut strict = request.groups.iter().filter(|constraint| !constraint.group.spec.preferred);
+    strict.try_for_each(|constraint| check_group(candidate, constraint))
 }
 
-fn keeps<'a>(site: &CandidateNode, beside: &'a GroupConstraint<'a>) -> Result<(), Rejection<'a>> {
-    let (name, spec) = (beside.group.name(), &beside.group.spec);
-    let place = place_on(&site.node, spec.over);
-    let (word, there) = match spec.over {
+fn check_group<'a>(
+    candidate: &CandidateNode,
+    constraint: &'a GroupConstraint<'a>,
+) -> Result<(), Rejection<'a>> {
+    let (name, spec) = (constraint.group.name(), &constraint.group.spec);
+    let location = location_of(&candidate.node, spec.over);
+    let (domain, relation) = match spec.over {
         GroupPlace::Node => ("node", "there"),
         GroupPlace::Zone => ("zone", "in the same zone"),
     };
-    match (spec.policy, place) {
+    match (spec.policy, location) {
         (GroupPolicy::AntiAffinity, None) => Err(Rejection::NoZone(name)),
-        (GroupPolicy::AntiAffinity, Some(place)) => {
-            let party = beside.others.get(place);
-            party.map_or(Ok(()), |party| Err(Rejection::Apart(name, &party.first, there)))
+        (GroupPolicy::AntiAffinity, Some(location)) => {
+            let members = constraint.others.get(location);
+            members.map_or(Ok(()), |members| {
+                Err(Rejection::AntiAffinity(name, &members.first, relation))
+            })
         }
-        (GroupPolicy::Affinity, place) => {
-            let Some((elsewhere, _)) = beside.others.first_key_value() else { return Ok(()) };
-            if place.is_some_and(|place| beside.others.contains_key(place)) {
+        (GroupPolicy::Affinity, location) => {
+            let Some((elsewhere, _)) = constraint.others.first_key_value() else { return Ok(()) };
+            if location.is_some_and(|location| constraint.others.contains_key(location)) {
                 return Ok(());
             }
-            Err(Rejection::Together(name, word, elsewhere))
+            Err(Rejection::Affinity(name, domain, elsewhere))
         }
     }
 }

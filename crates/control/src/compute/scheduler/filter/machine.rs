@@ -3,15 +3,15 @@
 use super::{CandidateNode, PlacementRequest, Rejection};
 
 pub(super) fn check<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let missing = wish.parts.iter().find(|part| lacks(site, part));
-    missing.map_or(Ok(()), |part| Err(Rejection::Lacks(part)))
+    let missing = request.features.iter().find(|feature| lacks(candidate, feature));
+    missing.map_or(Ok(()), |feature| Err(Rejection::MissingFeature(feature)))
 }
 
-pub(in crate::compute::scheduler) fn lacks(site: &CandidateNode, part: &str) -> bool {
-    let report = site.node.status.report.as_ref();
+pub(in crate::compute::scheduler) fn lacks(candidate: &CandidateNode, feature: &str) -> bool {
+    let report = candidate.node.status.report.as_ref();
     let mut drivers = report.into_iter().flat_map(|report| &report.hypervisors);
-    drivers.all(|driver| driver.lacks.iter().any(|each| each == part))
+    drivers.all(|driver| driver.lacks.iter().any(|other| other == feature))
 }

@@ -4,15 +4,16 @@
 use super::{CandidateNode, PlacementRequest, Rejection};
 
 pub(super) fn check<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    for network in &wish.ties.networks {
-        let Some(here) = network.status.on(site.name.as_str()).filter(|here| !here.ready) else {
+    for network in &request.constraints.networks {
+        let Some(here) = network.status.on(candidate.name.as_str()).filter(|here| !here.ready)
+        else {
             continue;
         };
-        if network.status.nodes.iter().any(|each| each.ready) {
-            return Err(Rejection::Said(
+        if network.status.nodes.iter().any(|other| other.ready) {
+            return Err(Rejection::Other(
                 here.reason.as_deref().unwrap_or("a network is missing there"),
             ));
         }

@@ -5,24 +5,24 @@ use novacron_model::compute::vm::On;
 use super::{CandidateNode, PlacementRequest, Rejection};
 
 pub(super) fn check<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    match &wish.ties.on {
-        Some(on) if !on.preferred => matches(site, on),
+    match &request.constraints.on {
+        Some(on) if !on.preferred => matches(candidate, on),
         _ => Ok(()),
     }
 }
 
 pub(in crate::compute::scheduler) fn matches<'a>(
-    site: &CandidateNode,
+    candidate: &CandidateNode,
     on: &'a On,
 ) -> Result<(), Rejection<'a>> {
-    let spec = &site.node.spec;
+    let spec = &candidate.node.spec;
     if let Some(zone) = on.zone.as_ref().filter(|zone| spec.zone.as_ref() != Some(*zone)) {
         return Err(Rejection::Zone(zone));
     }
-    let labels = &site.node.meta.labels;
+    let labels = &candidate.node.meta.labels;
     let missing = on.labels.iter().find(|(key, value)| labels.get(*key) != Some(*value));
     missing.map_or(Ok(()), |(key, value)| Err(Rejection::Label(key, value)))
 }

@@ -7,26 +7,26 @@ use crate::compute::capacity::cells::{self, NumaMisfit};
 
 /// Passes if the node as a whole is too small, because the capacity filter reports that.
 pub(super) fn check<'a>(
-    site: &'a CandidateNode,
-    wish: &'a PlacementRequest<'a>,
+    candidate: &'a CandidateNode,
+    request: &'a PlacementRequest<'a>,
 ) -> Result<(), Rejection<'a>> {
-    let (left, asked) = (site.left(wish), site.size(wish));
-    if left.memory < asked.memory || left.cpu < asked.cpu {
+    let (available, requested) = (candidate.available(request), candidate.size(request));
+    if available.memory < requested.memory || available.cpu < requested.cpu {
         return Ok(());
     }
-    shares(site, wish).map(drop).map_err(Rejection::Cells)
+    shares(candidate, request).map(drop).map_err(Rejection::Cells)
 }
 
 /// The allocation that the VM would get in the node's cells.
 pub(in crate::compute::scheduler) fn shares(
-    site: &CandidateNode,
-    wish: &PlacementRequest<'_>,
+    candidate: &CandidateNode,
+    request: &PlacementRequest<'_>,
 ) -> Result<Vec<CellShare>, NumaMisfit> {
-    let is_own = wish.own.as_ref().is_some_and(|(name, _)| **name == site.name);
-    if !is_own || wish.own_cells.is_empty() {
-        return cells::fit(&site.rooms, &wish.size);
+    let is_current = request.current.as_ref().is_some_and(|(name, _)| **name == candidate.name);
+    if !is_current || request.current_cells.is_empty() {
+        return cells::fit(&candidate.cells, &request.size);
     }
-    let mut rooms = site.rooms.clone();
-    cells::release_cells(&mut rooms, wish.own_cells);
-    cells::fit(&rooms, &wish.size)
+    let mut cells = candidate.cells.clone();
+    cells::release_cells(&mut cells, request.current_cells);
+    cells::fit(&cells, &request.size)
 }

@@ -3,9 +3,9 @@
 
 use super::{CandidateNode, PlacementRequest};
 
-pub(super) const MOST: u32 = 250;
+pub(super) const MAX_POINTS: u32 = 250;
 
-pub(super) fn points(site: &CandidateNode, wish: &PlacementRequest<'_>) -> u32 {
-    let (cpu, memory) = site.fullness(wish);
-    MOST - cpu.abs_diff(memory) / (1000 / MOST)
+pub(super) fn points(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> u32 {
+    let (cpu, memory) = candidate.utilization(request);
+    MAX_POINTS - cpu.abs_diff(memory) / (1000 / MAX_POINTS)
 }

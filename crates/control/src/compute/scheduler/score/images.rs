@@ -3,10 +3,11 @@
 
 use super::{CandidateNode, PlacementRequest};
 
-pub(super) const MOST: u32 = 5;
+pub(super) const MAX_POINTS: u32 = 5;
 
-pub(super) fn points(site: &CandidateNode, wish: &PlacementRequest<'_>) -> u32 {
-    let holders = &wish.ties.holders;
-    let has_all = !holders.is_empty() && holders.iter().all(|nodes| nodes.contains(&site.name));
-    if has_all { MOST } else { 0 }
+pub(super) fn points(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> u32 {
+    let image_nodes = &request.constraints.image_nodes;
+    let has_all =
+        !image_nodes.is_empty() && image_nodes.iter().all(|nodes| nodes.contains(&candidate.name));
+    if has_all { MAX_POINTS } else { 0 }
 }

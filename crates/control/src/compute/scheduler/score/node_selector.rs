@@ -3,9 +3,9 @@
 use super::{CandidateNode, PlacementRequest};
 use crate::compute::scheduler::filter::node_selector::matches;
 
-pub(super) const MOST: u32 = 2000;
+pub(super) const MAX_POINTS: u32 = 2000;
 
-pub(super) fn points(site: &CandidateNode, wish: &PlacementRequest<'_>) -> u32 {
-    let wanted = wish.ties.on.as_ref().filter(|on| on.preferred);
-    if wanted.is_some_and(|on| matches(site, on).is_ok()) { MOST } else { 0 }
+pub(super) fn points(candidate: &CandidateNode, request: &PlacementRequest<'_>) -> u32 {
+    let wanted = request.constraints.on.as_ref().filter(|on| on.preferred);
+    if wanted.is_some_and(|on| matches(candidate, on).is_ok()) { MAX_POINTS } else { 0 }
 }
