@@ -1,7 +1,7 @@
 //! End-to-end tests of the built binary with real guests, in one module per area.
 //!
-//! `make test` runs the smoke set that `.config/nextest.toml` lists; `make nightly AREA=NAME` runs a
-//! whole module.
+//! `make test` runs the smoke set that `.config/nextest.toml` lists; `make nightly AREA=NAME` runs
+//! a whole module.
 
 #![expect(clippy::unwrap_used, reason = "a panic shows where a test failed")]
 

@@ -1,12 +1,12 @@
-//! A disk that does not keep what it was given: the node stops, rather than tell what may not be true.
+//! A node whose fsync fails stops instead of acknowledging writes that may be lost.
 
 use std::path::{Path, PathBuf};
 
-use crate::cluster::failover::moved;
-use crate::cluster::membership::three;
-use crate::support::daemon::host;
+use crate::cluster::failover::wait_for_failover;
+use crate::cluster::membership::three_voters;
+use crate::support::daemon::run_on_host;
 
-/// Fails to make anything durable for as long as a file is there.
+/// A preload library that fails `fsync` and `fdatasync` while the file `$DISK_FAILS` exists.
 const LIBRARY: &str = r#"
 #define _GNU_SOURCE
 #include <errno.h>
@@ -14,7 +14,7 @@ const LIBRARY: &str = r#"
 #include <sys/syscall.h>
 #include <unistd.h>
 
-static int keep(long call, int fd) {
+static int sync_or_fail(long call, int fd) {
     const char *fails = getenv("DISK_FAILS");
     if (fails && access(fails, F_OK) == 0) {
         errno = EIO;
@@ -22,21 +22,21 @@ static int keep(long call, int fd) {
     }
     return syscall(call, fd);
 }
-int fsync(int fd) { return keep(SYS_fsync, fd); }
-int fdatasync(int fd) { return keep(SYS_fdatasync, fd); }
+int fsync(int fd) { return sync_or_fail(SYS_fsync, fd); }
+int fdatasync(int fd) { return sync_or_fail(SYS_fdatasync, fd); }
 "#;
 
 fn library(dir: &Path) -> PathBuf {
     let (source, library) = (dir.join("fails.c"), dir.join("fails.so"));
     std::fs::write(&source, LIBRARY).unwrap();
     let [from, to] = [&source, &library].map(|path| path.to_str().unwrap());
-    host("cc", &["-shared", "-fPIC", "-o", to, from]);
+    run_on_host("cc", &["-shared", "-fPIC", "-o", to, from]);
     library
 }
 
 #[test]
-fn a_node_whose_disk_fails_stops_and_others_go_on_with_its_vms() {
-    let (dir, [a, mut b, c]) = three();
+fn a_node_with_a_failing_disk_stops_and_its_vms_fail_over() {
+    let (dir, [a, mut b, c]) = three_voters();
     let (library, fails) = (library(dir.path()), dir.path().join("fails"));
     b.stop();
     let mut b =
@@ -53,14 +53,14 @@ fn a_node_whose_disk_fails_stops_and_others_go_on_with_its_vms() {
 
     std::fs::write(&fails, "").unwrap();
     a.run(&["project", "create", "meanwhile"]);
-    let said = b.ended();
-    assert!(said.contains("the store cannot write its log"), "{said}");
-    moved(&c, &web);
+    let message = b.wait_for_exit();
+    assert!(message.contains("the store cannot write its log"), "{message}");
+    wait_for_failover(&c, &web);
 
     std::fs::remove_file(&fails).unwrap();
     b.up();
     assert!(b.json(&["project", "list"]).to_string().contains("meanwhile"));
-    a.until(&["cluster", "status"], "all there again", |status| {
+    a.until(&["cluster", "status"], "all members reachable", |status| {
         status["members"].as_array().unwrap().iter().all(|member| member["reachable"] == true)
     });
 }

@@ -1,4 +1,5 @@
-//! Several daemons form a cluster on one machine, go, come back, and answer for each other.
+//! Cluster membership with several daemons on one machine: join, removal, restart and request
+//! forwarding.
 
 use std::net::TcpListener;
 use std::path::Path;
@@ -8,26 +9,26 @@ use tempfile::TempDir;
 
 use crate::support::daemon::Daemon;
 
-/// A port that nobody listens on at the moment.
+/// A loopback address with a currently unused port.
 fn free_address() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
 }
 
-pub fn server(data: &Path, name: &str, more: &[&str]) -> Daemon {
+pub fn server(data: &Path, name: &str, extra_args: &[&str]) -> Daemon {
     let address = free_address();
     let args = ["--name", name, "--cluster-listen", &address];
-    Daemon::stopped(&data.join(name), &[&args, more].concat())
+    Daemon::stopped(&data.join(name), &[&args, extra_args].concat())
 }
 
-/// A token that `daemon`'s cluster gives out.
-pub fn token(daemon: &Daemon, more: &[&str]) -> String {
+/// Creates a join token for `daemon`'s cluster.
+pub fn token(daemon: &Daemon, extra_args: &[&str]) -> String {
     let args = ["cluster", "token", "create", "--loopback"];
-    daemon.run(&[&args, more].concat()).trim().to_owned()
+    daemon.run(&[&args, extra_args].concat()).trim().to_owned()
 }
 
-/// Nodes a, b and c, all of which vote.
-pub fn three() -> (TempDir, [Daemon; 3]) {
+/// Starts the voters `a`, `b` and `c`.
+pub fn three_voters() -> (TempDir, [Daemon; 3]) {
     let dir = tempfile::tempdir().unwrap();
     let mut a = server(dir.path(), "a", &[]);
     a.up();
@@ -48,8 +49,8 @@ fn names(list: &Value, key: &str) -> Vec<String> {
 }
 
 #[test]
-fn three_nodes_form_a_cluster_that_outlives_one_of_them() {
-    let (_dir, [mut a, b, c]) = three();
+fn three_nodes_form_a_cluster_that_tolerates_one_failure() {
+    let (_dir, [mut a, b, c]) = three_voters();
     b.run(&["project", "create", "team"]);
     for node in [&a, &b, &c] {
         let listed = node.json(&["project", "list"]);
@@ -67,8 +68,8 @@ fn three_nodes_form_a_cluster_that_outlives_one_of_them() {
     c.run(&["project", "create", "later"]);
     a.up();
     let listed = a.json(&["project", "list"]);
-    assert!(listed.to_string().contains("later"), "what happened meanwhile: {listed}");
-    a.until(&["cluster", "status"], "all there again", |status| {
+    assert!(listed.to_string().contains("later"), "the node did not catch up: {listed}");
+    a.until(&["cluster", "status"], "all members reachable", |status| {
         status["members"].as_array().unwrap().iter().all(|member| member["reachable"] == true)
     });
 }
@@ -87,29 +88,32 @@ fn only_an_empty_node_with_a_fresh_token_and_name_joins() {
         let args = ["--name", name, "--cluster-listen", &address, "--join", token];
         let mut daemon = Daemon::stopped(&dir.path().join(folder), &args);
         daemon.spawn();
-        daemon.ended()
+        daemon.wait_for_exit()
     };
-    assert!(refused("c", "c", &used).contains("used up"), "a token is for one node");
+    assert!(refused("c", "c", &used).contains("used up"), "a token is single-use");
     let fresh = token(&a, &[]);
-    assert!(refused("b", "d", &fresh).contains("is already a member"), "names are their own");
+    assert!(refused("b", "d", &fresh).contains("is already a member"), "names must be unique");
     let mistyped = format!("{}x", &fresh[..fresh.len() - 1]);
-    assert!(refused("c", "e", &mistyped).contains("token"), "a slip is told as such");
+    assert!(refused("c", "e", &mistyped).contains("token"), "a typo is reported");
 
-    let mut full = server(dir.path(), "f", &[]);
-    full.up();
-    full.run(&["volume", "create", "data", "--size", "1GiB"]);
-    full.stop();
-    let said = refused("f", "f", &fresh);
-    assert!(said.contains("node \"f\" holds 1 volume"), "{said}");
-    full.up();
-    assert!(full.json(&["volume", "list"]).to_string().contains("\"data\""), "nothing is lost");
+    let mut non_empty = server(dir.path(), "f", &[]);
+    non_empty.up();
+    non_empty.run(&["volume", "create", "data", "--size", "1GiB"]);
+    non_empty.stop();
+    let message = refused("f", "f", &fresh);
+    assert!(message.contains("node \"f\" holds 1 volume"), "{message}");
+    non_empty.up();
+    assert!(
+        non_empty.json(&["volume", "list"]).to_string().contains("\"data\""),
+        "nothing is lost"
+    );
 }
 
 #[test]
-fn a_node_that_was_removed_stops_and_its_number_is_not_given_again() {
-    let (dir, [a, _b, mut c]) = three();
+fn a_removed_node_stops_and_its_number_is_not_reused() {
+    let (dir, [a, _b, mut c]) = three_voters();
     a.run(&["cluster", "remove", "c", "--yes"]);
-    assert!(c.ended().contains("was removed"), "{}", c.log());
+    assert!(c.wait_for_exit().contains("was removed"), "{}", c.log());
     a.until(&["cluster", "status"], "two members", |status| {
         names(&status["members"], "name") == ["a", "b"]
     });
@@ -127,7 +131,7 @@ fn a_node_that_was_removed_stops_and_its_number_is_not_given_again() {
 }
 
 #[test]
-fn the_founder_may_be_removed_and_its_successor_goes_on() {
+fn the_cluster_survives_removal_of_its_first_node() {
     let dir = tempfile::tempdir().unwrap();
     let mut a = server(dir.path(), "a", &[]);
     a.up();
@@ -135,7 +139,7 @@ fn the_founder_may_be_removed_and_its_successor_goes_on() {
     let mut b = server(dir.path(), "b", &["--join", &token]);
     b.up();
     b.run(&["cluster", "remove", "a", "--yes"]);
-    assert!(a.ended().contains("was removed"), "{}", a.log());
+    assert!(a.wait_for_exit().contains("was removed"), "{}", a.log());
     let alone = b.until(&["cluster", "status"], "b alone", |status| status["leader"] == "b");
     assert_eq!(names(&alone["members"], "name"), ["b"]);
     b.run(&["project", "create", "later"]);
@@ -145,8 +149,8 @@ fn the_founder_may_be_removed_and_its_successor_goes_on() {
 }
 
 #[test]
-fn a_backup_of_any_member_begins_a_cluster_of_one() {
-    let (dir, [_a, b, _c]) = three();
+fn a_backup_of_any_member_restores_as_a_single_node_cluster() {
+    let (dir, [_a, b, _c]) = three_voters();
     b.run(&["project", "create", "kept"]);
     let file = dir.path().join("state.backup");
     b.run(&["state", "backup", file.to_str().unwrap()]);
@@ -160,48 +164,49 @@ fn a_backup_of_any_member_begins_a_cluster_of_one() {
     alone.up();
     assert!(alone.json(&["project", "list"]).to_string().contains("kept"));
     let status = alone.json(&["cluster", "status"]);
-    assert_eq!(names(&status["members"], "name"), ["b"], "the others are not its own");
+    assert_eq!(names(&status["members"], "name"), ["b"], "old members are dropped");
     let token = token(&alone, &[]);
     let mut d = server(dir.path(), "d", &["--join", &token]);
     d.up();
     let status = alone.json(&["cluster", "status"]);
     assert!(status["members"][1]["number"].as_u64().unwrap() > 1000, "numbers are not reused");
-    assert_eq!(b.json(&["cluster", "status"])["voters"], 3, "the old cluster goes on");
+    assert_eq!(b.json(&["cluster", "status"])["voters"], 3, "the old cluster is unaffected");
 }
 
 #[test]
-fn who_is_left_without_a_majority_says_so() {
-    let (_dir, [mut a, mut b, c]) = three();
+fn a_node_without_quorum_reports_it() {
+    let (_dir, [mut a, mut b, c]) = three_voters();
     a.kill();
     b.kill();
-    let status = c.until(&["cluster", "status"], "the loss", |status| {
+    let status = c.until(&["cluster", "status"], "quorum loss", |status| {
         status["members"].as_array().unwrap().iter().filter(|it| it["reachable"] == true).count()
             == 1
     });
     let summary = status["summary"].as_str().unwrap();
     assert!(summary.starts_with("only 1 of 3 voters can be reached"), "{summary}");
     assert_eq!(status["leader"], Value::Null);
-    let said = c.refused(6, &["project", "create", "late"]);
-    assert!(said.contains("has no leader") || said.contains("not known"), "{said}");
+    let message = c.fails_with(6, &["project", "create", "late"]);
+    assert!(message.contains("has no leader") || message.contains("not known"), "{message}");
     a.up();
     c.run(&["project", "create", "later"]);
 }
 
 #[test]
-fn a_node_that_is_killed_while_it_joins_joins_as_one_member() {
+fn a_node_killed_while_joining_becomes_exactly_one_member() {
     let dir = tempfile::tempdir().unwrap();
     let mut a = server(dir.path(), "a", &[]);
     a.up();
     let token = token(&a, &[]);
     let mut b = server(dir.path(), "b", &["--join", &token]);
-    // The first start takes some tens of milliseconds until it serves; each later one goes on.
+    // The first start takes tens of milliseconds to serve requests. Each later start resumes the
+    // join.
     for millis in (0..60).step_by(3) {
         b.spawn();
         std::thread::sleep(std::time::Duration::from_millis(millis));
         b.kill();
     }
     b.up();
-    let status = a.until(&["cluster", "status"], "both there", |status| {
+    let status = a.until(&["cluster", "status"], "both reachable", |status| {
         let members = status["members"].as_array().unwrap();
         members.len() == 2 && members.iter().all(|member| member["reachable"] == true)
     });
@@ -212,14 +217,14 @@ fn a_node_that_is_killed_while_it_joins_joins_as_one_member() {
 
 #[test]
 fn a_guest_is_reached_through_any_node() {
-    let (_dir, [a, b, c]) = three();
+    let (_dir, [a, b, c]) = three_voters();
     a.import_micro();
     a.run(&["launch", "micro", "web", "--memory", "128MiB"]);
     let node = a.vm("web")["status"]["placement"]["node"].as_str().unwrap().to_owned();
     assert!(["a", "b", "c"].contains(&node.as_str()), "{node}");
     for daemon in [&a, &b, &c] {
-        daemon.serial_says("web", "guest is up", 1);
+        daemon.wait_for_serial("web", "guest is up", 1);
     }
-    let told = |daemon: &Daemon, node: &str| daemon.run(&["node", "logs", node]);
-    assert!(told(&a, "c").contains("agent has started"), "the log of another node's daemon");
+    let node_logs = |daemon: &Daemon, node: &str| daemon.run(&["node", "logs", node]);
+    assert!(node_logs(&a, "c").contains("agent has started"), "the log of another node's daemon");
 }

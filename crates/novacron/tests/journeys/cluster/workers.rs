@@ -1,26 +1,26 @@
-//! A node without a copy of the state runs guests, passes on what it is asked, goes on with another voter when its
-//! own is lost, and holds no key of the cluster until it is to vote.
+//! A worker has no replica. It runs guests, proxies API requests, switches to another voter when
+//! its own fails, and holds no cluster key until it is promoted.
 
 use std::fs;
 use std::process::Output;
 
 use serde_json::Value;
 
-use crate::cluster::membership::{server, three, token};
+use crate::cluster::membership::{server, three_voters, token};
 use crate::support::cluster::{Watch, curl};
 use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, pid_of, state_of};
 
-/// The CLI on the worker's machine, as a user whom the cluster knows.
-fn signed(worker: &Daemon, token: &str, args: &[&str]) -> Output {
+/// Runs the CLI on the worker with a user's API token.
+fn cli_with_token(worker: &Daemon, token: &str, args: &[&str]) -> Output {
     worker.command().env("NOVACRON_TOKEN", token).args(args).output().unwrap()
 }
 
-fn until_vm(seen_by: &Daemon, state: &str) -> Value {
-    seen_by.vm_until("web", state, |vm| state_of(vm) == state)
+fn until_vm(observer: &Daemon, state: &str) -> Value {
+    observer.vm_until("web", state, |vm| state_of(vm) == state)
 }
 
-/// The voter that feeds the worker, as that has logged last.
-fn fed_by(worker: &Daemon) -> usize {
+/// The index of the voter that the worker last logged as its upstream.
+fn upstream_voter(worker: &Daemon) -> usize {
     let log = worker.log();
     let line = log.lines().rfind(|line| line.contains("following the state of this replica"));
     let (_, member) = line.and_then(|line| line.split_once("member ")).unwrap();
@@ -28,38 +28,39 @@ fn fed_by(worker: &Daemon) -> usize {
 }
 
 #[test]
-fn a_worker_runs_guests_without_a_copy_of_the_state_and_outlives_its_voter() {
-    let (dir, mut voters) = three();
-    let joining = token(&voters[0], &["--role", "worker"]);
-    let mut worker = server(dir.path(), "w", &["--join", &joining]);
+fn a_worker_runs_guests_without_a_replica_and_survives_its_voter() {
+    let (dir, mut voters) = three_voters();
+    let join_token = token(&voters[0], &["--role", "worker"]);
+    let mut worker = server(dir.path(), "w", &["--join", &join_token]);
     worker.up();
-    let status = voters[0].until(&["cluster", "status"], "the worker there", |status| {
+    let status = voters[0].until(&["cluster", "status"], "the worker reachable", |status| {
         status["members"][3]["reachable"] == true
     });
     assert_eq!((&status["voters"], &status["members"][3]["voter"]), (&3.into(), &false.into()));
     for key in ["data.key", "tls/ca.key", "store"] {
-        assert!(!worker.data().join(key).exists(), "{key} lies on a worker");
+        assert!(!worker.data().join(key).exists(), "{key} exists on a worker");
     }
 
     voters[0].run(&["node", "set", "w", "--zone", "far"]);
     let user = voters[0].run(&["token", "create", "ana"]).trim().to_owned();
     let denied = worker.cli(&["vm", "create", "web", "--memory", "64MiB"]);
-    let said = String::from_utf8_lossy(&denied.stderr).into_owned();
-    assert!(!denied.status.success() && said.contains("NOVACRON_TOKEN"), "{said}");
+    let message = String::from_utf8_lossy(&denied.stderr).into_owned();
+    assert!(!denied.status.success() && message.contains("NOVACRON_TOKEN"), "{message}");
     let create = ["vm", "create", "web", "--cpus", "1", "--memory", "64MiB", "--zone", "far"];
-    // A voter opens the password for the worker.
-    let created = signed(&worker, &user, &[&create[..], &["--password", "hunter2"]].concat());
+    // A voter decrypts the password for the worker.
+    let created =
+        cli_with_token(&worker, &user, &[&create[..], &["--password", "hunter2"]].concat());
     assert!(created.status.success(), "{}", String::from_utf8_lossy(&created.stderr));
-    assert!(!signed(&worker, "novacron_wrong", &["vm", "list"]).status.success());
+    assert!(!cli_with_token(&worker, "novacron_wrong", &["vm", "list"]).status.success());
     voters[0].run(&["start", "web"]);
     let web = until_vm(&voters[0], "running");
     assert_eq!(web["status"]["placement"]["node"], "w");
 
-    let fed = fed_by(&worker);
-    voters[fed].kill();
-    let other = &voters[(fed + 1) % 3];
-    eventually("another voter", || fed_by(&worker) != fed);
-    other.succeeds(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
+    let upstream = upstream_voter(&worker);
+    voters[upstream].kill();
+    let other = &voters[(upstream + 1) % 3];
+    eventually("another voter", || upstream_voter(&worker) != upstream);
+    other.retry_until_success(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
     until_vm(other, "stopped");
     assert!(!alive(pid_of(&web)));
     other.run(&["start", "web"]);
@@ -68,37 +69,38 @@ fn a_worker_runs_guests_without_a_copy_of_the_state_and_outlives_its_voter() {
     worker.up();
     let adopted = until_vm(other, "running");
     assert!(alive(pid_of(&again)) && pid_of(&adopted) == pid_of(&again), "{adopted:#}");
-    // As the machine does when it goes down: it needs no token for its own node.
+    // As at host shutdown: no token is needed for the local node.
     worker.run(&["node", "stop-guests", "--force", "--timeout", "1s", "--yes"]);
     assert!(!alive(pid_of(&again)));
     other.run(&["cluster", "remove", "w", "--force", "--yes"]);
-    assert!(worker.ended().contains("was removed"), "{}", worker.log());
+    assert!(worker.wait_for_exit().contains("was removed"), "{}", worker.log());
 }
 
 #[test]
-fn a_watch_through_a_worker_is_taken_up_where_it_ended_with_its_voter() {
-    let (dir, mut voters) = three();
-    let joining = token(&voters[0], &["--role", "worker"]);
+fn a_watch_through_a_worker_resumes_after_its_voter_fails() {
+    let (dir, mut voters) = three_voters();
+    let join_token = token(&voters[0], &["--role", "worker"]);
     let bearer =
         format!("authorization: Bearer {}", voters[0].run(&["token", "create", "ana"]).trim());
     voters[0].run(&["project", "create", "brief"]);
-    let mut worker = server(dir.path(), "w", &["--join", &joining]);
+    let mut worker = server(dir.path(), "w", &["--join", &join_token]);
     worker.up();
     let watch = |since: &str| {
         let headers = ["-H", &bearer, "-H", &format!("last-event-id:{since}")];
         Watch::of(dir.path(), curl(&worker, "/v1/projects?watch=true").args(headers))
     };
     let first = watch("");
-    eventually("the list", || first.heard().contains("synced"));
-    let fed = fed_by(&worker);
-    voters[fed].kill();
-    let heard = first.ended();
-    voters[(fed + 1) % 3].succeeds(TIMEOUT, &["project", "delete", "brief", "--yes"]);
+    eventually("the list", || first.output().contains("synced"));
+    let upstream = upstream_voter(&worker);
+    voters[upstream].kill();
+    let events = first.wait_for_exit();
+    voters[(upstream + 1) % 3]
+        .retry_until_success(TIMEOUT, &["project", "delete", "brief", "--yes"]);
 
-    let second = watch(heard.lines().rev().find_map(|line| line.strip_prefix("id:")).unwrap());
-    eventually("what has gone meanwhile", || second.heard().contains("event: gone"));
-    let heard = second.heard();
-    assert!(heard.contains("brief") && !heard.contains("event: reset"), "{heard}");
+    let second = watch(events.lines().rev().find_map(|line| line.strip_prefix("id:")).unwrap());
+    eventually("the missed deletion", || second.output().contains("event: gone"));
+    let events = second.output();
+    assert!(events.contains("brief") && !events.contains("event: reset"), "{events}");
 }
 
 fn votes(status: &Value, name: &str) -> bool {
@@ -107,8 +109,8 @@ fn votes(status: &Value, name: &str) -> bool {
 }
 
 #[test]
-fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_has_missed_that() {
-    let (dir, [mut a, mut b, mut c]) = three();
+fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_missed_the_promotion() {
+    let (dir, [mut a, mut b, mut c]) = three_voters();
     let mut worker = server(dir.path(), "w", &["--join", &token(&a, &["--role", "worker"])]);
     worker.up();
     a.run(&["node", "set", "w", "--zone", "far"]);
@@ -118,31 +120,32 @@ fn a_promoted_worker_keeps_its_guest_and_leads_a_voter_that_has_missed_that() {
     a.run(&["cluster", "promote", "c"]);
     c.stop();
 
-    a.succeeds(TIMEOUT, &["cluster", "promote", "w"]);
-    a.until(&["cluster", "status"], "its vote", |status| {
+    a.retry_until_success(TIMEOUT, &["cluster", "promote", "w"]);
+    a.until(&["cluster", "status"], "the promotion", |status| {
         votes(status, "w") && status["voters"] == 3
     });
-    worker.succeeds(TIMEOUT, &["project", "create", "own"]);
+    worker.retry_until_success(TIMEOUT, &["project", "create", "own"]);
     assert_eq!(pid_of(&until_vm(&worker, "running")), pid_of(&web));
 
-    // Of the two that are left, one knows the other as a worker, and lacks too much to lead.
+    // Of the two remaining nodes, c still sees w as a worker and is too far behind to lead.
     a.kill();
     b.kill();
     c.up();
     c.run(&["project", "show", "own"]);
-    worker.succeeds(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
+    worker.retry_until_success(TIMEOUT, &["stop", "web", "--force", "--timeout", "1s"]);
     assert!(!alive(pid_of(&web)));
-    // It opens the password by itself.
+    // It now decrypts the password itself.
     worker.run(&["start", "web"]);
 }
 
 #[test]
-fn a_promoted_worker_that_nobody_can_call_works_on() {
+fn an_unreachable_promoted_worker_keeps_working() {
     let dir = tempfile::tempdir().unwrap();
     let mut voter = server(dir.path(), "a", &[]);
     voter.up();
-    let joining = token(&voter, &["--role", "worker"]);
-    let mut worker = server(dir.path(), "w", &["--join", &joining, "--advertise", "127.0.0.1:1"]);
+    let join_token = token(&voter, &["--role", "worker"]);
+    let mut worker =
+        server(dir.path(), "w", &["--join", &join_token, "--advertise", "127.0.0.1:1"]);
     worker.up();
     voter.run(&["cluster", "promote", "w"]);
     eventually("the reason", || worker.log().contains("is unreachable"));
@@ -154,7 +157,7 @@ fn a_promoted_worker_that_nobody_can_call_works_on() {
 
 #[test]
 fn the_eighth_node_takes_the_place_of_a_removed_voter() {
-    let (dir, [a, mut b, _c]) = three();
+    let (dir, [a, mut b, _c]) = three_voters();
     let [_d, _e, _f, _g, mut eighth] = ["d", "e", "f", "g", "h"].map(|name| {
         let mut node = server(dir.path(), name, &["--join", &token(&a, &[])]);
         node.up();
@@ -163,13 +166,13 @@ fn the_eighth_node_takes_the_place_of_a_removed_voter() {
     a.until(&["cluster", "status"], "seven voters", |status| status["voters"] == 7);
     let key = eighth.data().join("data.key");
     assert!(!key.exists());
-    // Its membership cannot be written: it dies with the keys, and as a worker.
+    // Make writing the membership file fail, so that it dies with the keys but still as a worker.
     let [membership, aside] =
         ["member.json", "aside"].map(|it| eighth.data().join("cluster").join(it));
     fs::rename(&membership, &aside).unwrap();
     fs::create_dir(&membership).unwrap();
     b.kill();
-    a.succeeds(TIMEOUT, &["cluster", "remove", "b", "--yes"]);
+    a.retry_until_success(TIMEOUT, &["cluster", "remove", "b", "--yes"]);
     eventually("the keys", || key.exists());
     eighth.kill();
     fs::remove_dir(&membership).unwrap();

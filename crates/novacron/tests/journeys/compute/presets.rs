@@ -1,17 +1,17 @@
-//! What a preset makes of a machine, as the QEMU that runs it tells.
+//! The hardware of each OS preset, as reported by the running QEMU.
 
-use crate::compute::hardware::{SAYS, bootable_iso};
-use crate::support::daemon::{Daemon, host};
+use crate::compute::hardware::{BOOT_MESSAGE, bootable_iso};
+use crate::support::daemon::{Daemon, run_on_host};
 use crate::support::qmp::Qmp;
 
-/// East of Greenwich by this much.
+/// A time zone `ZONE_SECONDS` ahead of UTC.
 const ZONE: &str = "NCT-5:30";
 const ZONE_SECONDS: i64 = 19_800;
 
-/// By how many seconds the machine's clock is before the host's in UTC.
+/// Seconds by which the VM's RTC is ahead of the host's UTC time.
 fn clock_ahead(qmp: &mut Qmp) -> i64 {
-    let shows = qmp.property("/machine", "rtc-time");
-    let part = |name: &str| shows[name].as_i64().unwrap();
+    let rtc = qmp.property("/machine", "rtc-time");
+    let part = |name: &str| rtc[name].as_i64().unwrap();
     let text = format!(
         "{}-{:02}-{:02} {:02}:{:02}:{:02}",
         part("tm_year") + 1900,
@@ -21,12 +21,12 @@ fn clock_ahead(qmp: &mut Qmp) -> i64 {
         part("tm_min"),
         part("tm_sec")
     );
-    let seconds = |words: &[&str]| host("date", words).trim().parse::<i64>().unwrap();
+    let seconds = |args: &[&str]| run_on_host("date", args).trim().parse::<i64>().unwrap();
     seconds(&["-u", "-d", &text, "+%s"]) - seconds(&["-u", "+%s"])
 }
 
 #[test]
-fn a_windows_machine_has_what_windows_has_drivers_for_and_a_linux_machine_what_is_fast() {
+fn the_windows_preset_uses_emulated_devices_and_the_linux_preset_uses_virtio() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]).env("TZ", ZONE);
     daemon.up();
@@ -36,22 +36,22 @@ fn a_windows_machine_has_what_windows_has_drivers_for_and_a_linux_machine_what_i
         let cd = ["--memory", "256MiB", "--iso", iso.to_str().unwrap()];
         daemon.run(&[&create[..], &cd].concat());
         daemon.run(&["start", preset]);
-        daemon.serial_says(preset, SAYS, 1);
+        daemon.wait_for_serial(preset, BOOT_MESSAGE, 1);
     }
     let vms = ["windows", "linux"].map(|preset| daemon.vm(preset));
     daemon.kill();
     let [mut windows, mut linux] = vms.each_ref().map(|vm| Qmp::of(&daemon, vm));
 
-    let has = |qmp: &mut Qmp, here: &[&str], absent: &[&str]| {
+    let assert_devices = |qmp: &mut Qmp, present: &[&str], absent: &[&str]| {
         let tree = qmp.monitor("info qtree");
         let dev = |name: &&&str| tree.contains(&format!("dev: {name},"));
-        let missing: Vec<_> = here.iter().filter(|name| !dev(name)).collect();
-        let foreign: Vec<_> = absent.iter().filter(dev).collect();
-        assert!(missing.is_empty() && foreign.is_empty(), "{missing:?} {foreign:?}: {tree}");
+        let missing: Vec<_> = present.iter().filter(|name| !dev(name)).collect();
+        let unexpected: Vec<_> = absent.iter().filter(dev).collect();
+        assert!(missing.is_empty() && unexpected.is_empty(), "{missing:?} {unexpected:?}: {tree}");
     };
-    let (plain, fast) = (["ide-hd", "e1000e"], ["virtio-blk-pci", "virtio-net-pci"]);
-    has(&mut windows, &[&plain[..], &["ide-cd"]].concat(), &fast);
-    has(&mut linux, &[&fast[..], &["ide-cd"]].concat(), &plain);
+    let (emulated, virtio) = (["ide-hd", "e1000e"], ["virtio-blk-pci", "virtio-net-pci"]);
+    assert_devices(&mut windows, &[&emulated[..], &["ide-cd"]].concat(), &virtio);
+    assert_devices(&mut linux, &[&virtio[..], &["ide-cd"]].concat(), &emulated);
     for (qmp, zone) in [(&mut windows, ZONE_SECONDS), (&mut linux, 0)] {
         assert!(qmp.monitor("info usb").contains("QEMU USB Tablet"));
         let mice = qmp.call("query-mice", &serde_json::json!({}));

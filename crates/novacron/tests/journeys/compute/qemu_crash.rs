@@ -1,4 +1,4 @@
-//! A QEMU that is killed is seen, reported, and restarted by policy.
+//! A QEMU crash is detected and reported, and the restart policy is applied.
 
 use crate::support::daemon::{Daemon, pid_of, signal, state_of};
 
@@ -9,7 +9,7 @@ fn a_killed_guest_is_started_again() {
     daemon.run(&["launch", "micro", "hello", "--memory", "256MiB"]);
     let pid = pid_of(&daemon.vm("hello"));
     signal(pid, rustix::process::Signal::KILL);
-    let vm = daemon.vm_until("hello", "running anew", |vm| {
+    let vm = daemon.vm_until("hello", "restarted", |vm| {
         state_of(vm) == "running" && vm["status"]["runtime"]["pid"] != pid
     });
     assert_eq!(vm["status"]["runtime"]["restarts"], 1);
@@ -24,7 +24,7 @@ fn a_guest_that_shuts_itself_down_stays_down() {
     let daemon = Daemon::start();
     daemon.import_micro();
     daemon.run(&["launch", "micro", "hello", "--memory", "256MiB"]);
-    daemon.serial_says("hello", "guest is up", 1);
+    daemon.wait_for_serial("hello", "guest is up", 1);
     let mut console = daemon
         .command()
         .args(["console", "hello"])

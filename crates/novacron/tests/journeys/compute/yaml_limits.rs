@@ -19,7 +19,7 @@ fn oversized_yaml_is_refused_with_the_name_of_its_field() {
             ("--meta-data", "meta_data"),
             ("--cloud-init", "user_data"),
         ] {
-            let message = daemon.refused(2, &["vm", "create", "other", flag, path]);
+            let message = daemon.fails_with(2, &["vm", "create", "other", flag, path]);
             assert!(message.contains(field) && message.contains(limit), "{message}");
         }
         let mut edit = daemon.command();

@@ -1,26 +1,27 @@
-//! The history as an auditor and an operator meet it: in PostgreSQL, tampered with, between schemas.
+//! The history database: PostgreSQL export, tamper detection and schema migrations.
 
 use std::io::Write;
 use std::process::Stdio;
 
 use novacron_lab::Postgres;
 
-use crate::cluster::membership::three;
-use crate::support::daemon::{Daemon, TIMEOUT, eventually, host};
+use crate::cluster::membership::three_voters;
+use crate::support::daemon::{Daemon, TIMEOUT, eventually, run_on_host};
 
 #[test]
-fn postgres_gets_everything_although_it_and_the_leader_are_lost() {
-    let (postgres, (dir, mut nodes)) = (Postgres::start().unwrap(), three());
+fn postgres_receives_every_entry_despite_database_and_leader_failures() {
+    let (postgres, (dir, mut nodes)) = (Postgres::start().unwrap(), three_voters());
     let (settings, url) = (dir.path().join("settings.toml"), postgres.url());
     std::fs::write(&settings, format!("[history]\nurl = {url:?}")).unwrap();
     for node in &mut nodes {
         node.stop();
-        node.say(&["--config", settings.to_str().unwrap()]);
+        node.add_args(&["--config", settings.to_str().unwrap()]);
         node.up();
     }
-    let made = "SELECT name FROM history WHERE action = 'project.create' ORDER BY sequence";
-    nodes[0].succeeds(TIMEOUT, &["project", "create", "one"]);
-    eventually("the first", || postgres.sql(made).is_ok_and(|names| names == "one"));
+    let created_names =
+        "SELECT name FROM history WHERE action = 'project.create' ORDER BY sequence";
+    nodes[0].retry_until_success(TIMEOUT, &["project", "create", "one"]);
+    eventually("the first", || postgres.sql(created_names).is_ok_and(|names| names == "one"));
 
     postgres.kill().unwrap();
     nodes[0].run(&["project", "create", "two"]);
@@ -30,32 +31,32 @@ fn postgres_gets_everything_although_it_and_the_leader_are_lost() {
     let leader = ["a", "b", "c"].iter().position(|name| status["leader"] == *name).unwrap();
     nodes[leader].kill();
     postgres.run().unwrap();
-    eventually("both", || postgres.sql(made).is_ok_and(|names| names == "one\ntwo"));
+    eventually("both", || postgres.sql(created_names).is_ok_and(|names| names == "one\ntwo"));
 
     let other = &nodes[(leader + 1) % 3];
     let proof = other.run(&["audit", "verify"]);
     let verify = ["db", "verify", "--url", &url, "--head", proof.lines().last().unwrap()];
-    other.succeeds(TIMEOUT, &verify);
+    other.retry_until_success(TIMEOUT, &verify);
     postgres
         .sql("UPDATE entries SET entry = replace(entry, 'root', 'eve') WHERE name = 'one'")
         .unwrap();
-    assert!(other.refused(1, &verify).contains("history verification failed"));
+    assert!(other.fails_with(1, &verify).contains("history verification failed"));
 }
 
 #[test]
-fn a_migration_that_is_killed_in_its_midst_has_not_happened() {
+fn a_killed_schema_migration_is_rolled_back() {
     let (postgres, dir) = (Postgres::start().unwrap(), tempfile::tempdir().unwrap());
-    let (cli, url) = (Daemon::visit(dir.path()), postgres.url());
-    let somebody = |state: &str| {
-        let asked = format!("SELECT count(*) FROM pg_stat_activity WHERE {state}");
-        eventually(state, || postgres.sql(&asked).unwrap() == "1");
+    let (cli, url) = (Daemon::attach(dir.path()), postgres.url());
+    let wait_for_session = |state: &str| {
+        let query = format!("SELECT count(*) FROM pg_stat_activity WHERE {state}");
+        eventually(state, || postgres.sql(&query).unwrap() == "1");
     };
-    // The second step wants this name, and waits for who holds it.
+    // The second migration step creates this table, so it blocks on this open transaction.
     let mut holder = postgres.command("psql").arg("-Xq").stdin(Stdio::piped()).spawn().unwrap();
     writeln!(holder.stdin.as_ref().unwrap(), "BEGIN; CREATE TABLE history ();").unwrap();
-    somebody("state = 'idle in transaction' AND query LIKE 'CREATE%'");
+    wait_for_session("state = 'idle in transaction' AND query LIKE 'CREATE%'");
     let mut migration = cli.command().args(["db", "migrate", "--url", &url]).spawn().unwrap();
-    somebody("wait_event_type = 'Lock'");
+    wait_for_session("wait_event_type = 'Lock'");
     migration.kill().unwrap();
     migration.wait().unwrap();
     holder.wait().unwrap();
@@ -64,7 +65,7 @@ fn a_migration_that_is_killed_in_its_midst_has_not_happened() {
 }
 
 #[test]
-fn the_database_is_looked_after_while_the_server_refuses_to_start() {
+fn db_commands_work_while_the_server_refuses_to_start() {
     let mut daemon = Daemon::start();
     daemon.run(&["project", "create", "team"]);
     let export = daemon.data().join("audit.jsonl");
@@ -77,8 +78,8 @@ fn the_database_is_looked_after_while_the_server_refuses_to_start() {
     let file = daemon.data().join("history/history.sqlite");
     let run = "import sqlite3, sys; sqlite3.connect(sys.argv[1]).executescript(sys.argv[2])";
     let newer = "INSERT INTO _sqlx_migrations VALUES (99, 'later', '2030-01-01', TRUE, x'00', 1)";
-    host("python3", &["-c", run, file.to_str().unwrap(), newer]);
+    run_on_host("python3", &["-c", run, file.to_str().unwrap(), newer]);
     daemon.spawn();
-    assert!(daemon.ended().contains("db revert --to 2"));
+    assert!(daemon.wait_for_exit().contains("db revert --to 2"));
     assert!(daemon.run(&["db", "verify"]).contains("schema 99 of 2"));
 }

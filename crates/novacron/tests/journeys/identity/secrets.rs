@@ -1,4 +1,4 @@
-//! Secrets go in and are found nowhere; their key changes and they still open.
+//! Secrets never leak, and they remain readable after a key rotation.
 
 use std::fs;
 use std::path::Path;
@@ -7,24 +7,24 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-use crate::cluster::membership::{server, three, token};
-use crate::identity::tenants::{accept, call, fed, words};
+use crate::cluster::membership::{server, three_voters, token};
+use crate::identity::tenants::{accept, call, run_with_stdin, split_args};
 use crate::support::daemon::{Daemon, TIMEOUT};
 
 /// Part of every secret that the test chooses.
 const MARK: &str = "xq7marked";
-/// No secret, and so to be found wherever the search really looks.
+/// Not a secret. Finding it proves that a location was searched.
 const CANARY: &str = "canary";
 
-/// Gives the secrets that the server has made, a token first.
-fn hand_in(daemon: &Daemon) -> Vec<String> {
-    let run = |line: &str| daemon.run(&words(line)).trim().to_owned();
+/// Submits secrets of every kind, and returns those that the server generated, an API token first.
+fn create_secrets(daemon: &Daemon) -> Vec<String> {
+    let run = |line: &str| daemon.run(&split_args(line)).trim().to_owned();
     run(&format!("vm create {CANARY} --memory 64MiB --password guest-{MARK}"));
     run(&format!("start {CANARY}"));
     run(&format!("stop {CANARY} --force --timeout 1s"));
     let provider = "provider create sso --issuer http://127.0.0.1:1 --client-id c --client-secret";
-    fed(daemon.command().args(words(provider)), MARK);
-    let mut made = vec![run("token create ci"), token(daemon, &[])];
+    run_with_stdin(daemon.command().args(split_args(provider)), MARK);
+    let mut generated = vec![run("token create ci"), token(daemon, &[])];
     let password = format!("horse battery {MARK}");
     let [code, access, refresh] = accept(daemon, &run("user create ana"), &password);
     let offer = call(daemon, &access, "GET /v1/session/second-factor", &json!({}));
@@ -35,21 +35,22 @@ fn hand_in(daemon: &Daemon) -> Vec<String> {
     let shown = totp.build().unwrap().generate(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs());
     let choice = json!({"password": password, "secret": seed, "code": shown.to_string()});
     let codes = call(daemon, &access, "PUT /v1/session/second-factor", &choice);
-    made.push(
+    generated.push(
         serde_json::from_str::<Value>(&codes).unwrap()["codes"][0].as_str().unwrap().to_owned(),
     );
-    // Typed into the wrong field, and shown in the wrong place.
+    // Secrets entered in the wrong field or header.
     call(daemon, "", "POST /v1/session", &json!({"user": MARK, "password": MARK}));
     call(daemon, MARK, "GET /v1/projects", &json!({}));
-    assert_eq!(daemon.json(&words("cluster key rotate --yes"))["secrets"], 3);
+    assert_eq!(daemon.json(&split_args("cluster key rotate --yes"))["secrets"], 3);
     let keys = fs::read(daemon.data().join("data.key")).unwrap();
-    made.extend(keys.chunks(32).map(|key| STANDARD.encode(key)));
-    made.extend([code, access, refresh, seed]);
-    made
+    generated.extend(keys.chunks(32).map(|key| STANDARD.encode(key)));
+    generated.extend([code, access, refresh, seed]);
+    generated
 }
 
-/// All that the API answers to a GET, of every kind and of the VM; but for the backup, which is the store with its key.
-fn answers(daemon: &Daemon, token: &str) -> String {
+/// The responses to every GET route and to a GraphQL query. Omits the backup, which contains the
+/// store and its key.
+fn api_responses(daemon: &Daemon, token: &str) -> String {
     let document: Value = serde_json::from_str(&novacron_api::openapi()).unwrap();
     let paths = document["paths"].as_object().unwrap().keys();
     let paths = paths.filter(|path| !["/v1/watch", "/v1/system/backup"].contains(&path.as_str()));
@@ -70,7 +71,7 @@ fn files(folder: &Path) -> String {
 }
 
 #[test]
-fn no_secret_is_in_store_log_history_or_answers() {
+fn no_secret_appears_in_the_store_log_history_or_api_responses() {
     let dir = tempfile::tempdir().unwrap();
     let settings = dir.path().join("settings.toml");
     let url = format!("postgres://novacron:{MARK}@127.0.0.1:1/novacron");
@@ -79,41 +80,44 @@ fn no_secret_is_in_store_log_history_or_answers() {
     let settings = settings.to_str().unwrap();
     let mut daemon = server(dir.path(), CANARY, &["--config", settings]);
     daemon.up();
-    let made = hand_in(&daemon);
-    let answers =
-        answers(&daemon, &made[0]) + &daemon.run(&["config", "show", "--config", settings]);
-    assert!(!answers.contains("$argon2") && !answers.contains(r#""sealed":"#));
+    let generated = create_secrets(&daemon);
+    let api_responses = api_responses(&daemon, &generated[0])
+        + &daemon.run(&["config", "show", "--config", settings]);
+    assert!(!api_responses.contains("$argon2") && !api_responses.contains(r#""sealed":"#));
     daemon.stop();
     let [store, history] = ["store", "history"].map(|folder| files(&daemon.data().join(folder)));
-    for (place, text) in
-        [("store", store), ("history", history), ("log", daemon.log()), ("answers", answers)]
-    {
-        assert!(text.contains(CANARY), "{place} was not read");
-        for secret in made.iter().map(String::as_str).chain([MARK]) {
-            assert!(!text.contains(secret), "{secret} is in {place}");
+    for (location, text) in [
+        ("store", store),
+        ("history", history),
+        ("log", daemon.log()),
+        ("responses", api_responses),
+    ] {
+        assert!(text.contains(CANARY), "{location} was not read");
+        for secret in generated.iter().map(String::as_str).chain([MARK]) {
+            assert!(!text.contains(secret), "{secret} is in {location}");
         }
     }
 }
 
 #[test]
 fn the_data_key_changes_on_all_nodes_or_on_none() {
-    let (dir, [mut a, mut b, mut c]) = three();
-    a.run(&words("vm create web --memory 64MiB --password hunter2"));
+    let (dir, [mut a, mut b, mut c]) = three_voters();
+    a.run(&split_args("vm create web --memory 64MiB --password hunter2"));
     let [_, session, _] =
-        accept(&a, &a.run(&words("user create ana")), "correct horse battery staple");
-    let (show, rotate) = (words("cluster key show"), words("cluster key rotate --yes"));
+        accept(&a, &a.run(&split_args("user create ana")), "correct horse battery staple");
+    let (show, rotate) = (split_args("cluster key show"), split_args("cluster key rotate --yes"));
     let old = a.json(&show);
     c.kill();
-    assert!(a.refused(4, &rotate).contains(r#"node "c" did not accept"#));
+    assert!(a.fails_with(4, &rotate).contains(r#"node "c" did not accept"#));
     assert_eq!(a.json(&show), old);
     c.up();
-    b.succeeds(TIMEOUT, &rotate);
+    b.retry_until_success(TIMEOUT, &rotate);
     let new = b.json(&show);
     assert_ne!(new["id"], old["id"]);
     assert_eq!((&new["secrets"], &new["stale"]), (&json!(1), &json!(0)));
     assert!(call(&b, &session, "GET /v1/session", &json!({})).contains("unauthenticated"));
 
-    // The newest key is on every disk, and is all that is needed.
+    // Every node has the newest key on disk and needs no older one.
     for node in [&mut a, &mut b, &mut c] {
         node.kill();
         let file = node.data().join("data.key");
@@ -121,16 +125,16 @@ fn the_data_key_changes_on_all_nodes_or_on_none() {
         node.up();
         assert_eq!(node.json(&show), new);
     }
-    a.succeeds(TIMEOUT, &["start", "web"]);
-    a.succeeds(TIMEOUT, &rotate);
+    a.retry_until_success(TIMEOUT, &["start", "web"]);
+    a.retry_until_success(TIMEOUT, &rotate);
     let mut d = server(dir.path(), "d", &["--join", &token(&a, &[])]);
     d.up();
     assert_eq!(d.json(&show), a.json(&show));
 
-    let (backup, mut anew) =
+    let (backup, mut restored) =
         (dir.path().join("backup"), server(&dir.path().join("anew"), "d", &[]));
     d.run(&["state", "backup", backup.to_str().unwrap()]);
-    anew.run(&["state", "restore", backup.to_str().unwrap()]);
-    anew.up();
-    assert_eq!(anew.json(&show), a.json(&show));
+    restored.run(&["state", "restore", backup.to_str().unwrap()]);
+    restored.up();
+    assert_eq!(restored.json(&show), a.json(&show));
 }

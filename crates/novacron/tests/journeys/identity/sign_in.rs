@@ -1,9 +1,9 @@
-//! Over TCP nothing is open without a session or a token.
+//! Requests over TCP need a session or a token.
 
 use crate::support::daemon::Daemon;
 
 #[test]
-fn a_token_opens_the_api_and_its_revocation_closes_it() {
+fn a_token_grants_access_until_it_is_revoked() {
     let daemon = Daemon::start();
     let created = daemon.json(&["token", "create", "ci"]);
     let secret = created["secret"].as_str().unwrap();
@@ -23,11 +23,11 @@ fn a_sign_in_link_works_once() {
     let code = link.trim().rsplit_once("#code=").unwrap().1.to_owned();
     let url = format!("{}/v1/session", daemon.base_url());
     let body = format!("{{\"code\":\"{code}\"}}");
-    let trade =
+    let redeem =
         || curl(&["-X", "POST", "-H", "Content-Type: application/json", "-d", &body, "-i", &url]);
-    let first = trade();
+    let first = redeem();
     assert!(first.contains("HttpOnly") && first.contains("SameSite=Strict"), "{first}");
-    assert!(trade().starts_with("HTTP/1.1 401"), "a code is good for one use");
+    assert!(redeem().starts_with("HTTP/1.1 401"), "a code is single-use");
     assert!(!daemon.log().contains(&code), "the code is in the log");
 }
 

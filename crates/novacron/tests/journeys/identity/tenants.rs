@@ -1,29 +1,29 @@
-//! A team is handed its project by the lines of `docs/tenants.md`, and works there.
+//! Sets up a tenant with the commands of `docs/tenants.md`, and works as its user.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use serde_json::{Value, json};
 
-use crate::support::daemon::{Daemon, host, novacron};
+use crate::support::daemon::{Daemon, novacron, run_on_host};
 
-pub fn words(line: &str) -> Vec<&str> {
+pub fn split_args(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// Runs a command that must succeed, with something on its stdin.
-pub fn fed(command: &mut Command, input: &str) {
+/// Runs a command with `input` on its stdin and asserts that it succeeds.
+pub fn run_with_stdin(command: &mut Command, input: &str) {
     let mut child = command.stdin(Stdio::piped()).spawn().unwrap();
     writeln!(child.stdin.as_ref().unwrap(), "{input}").unwrap();
     assert!(child.wait().unwrap().success());
 }
 
-/// `request`: `METHOD PATH`. Gives the body, whatever the status.
+/// Sends `request`, given as `METHOD PATH`, and returns the body regardless of the status.
 pub fn call(daemon: &Daemon, token: &str, request: &str, body: &Value) -> String {
     let (method, path) = request.split_once(' ').unwrap();
     let (url, body) = (daemon.base_url() + path, body.to_string());
     let bearer = format!("Authorization: Bearer {token}");
-    host(
+    run_on_host(
         "curl",
         &[
             "-sS",
@@ -40,7 +40,8 @@ pub fn call(daemon: &Daemon, token: &str, request: &str, body: &Value) -> String
     )
 }
 
-/// Chooses a password by what `user create` has printed; gives the invitation's code and the session's tokens.
+/// Accepts the invitation that `user create` printed. Returns the invitation code and the session's
+/// access and refresh tokens.
 pub fn accept(daemon: &Daemon, printed: &str, password: &str) -> [String; 3] {
     let code = printed.split(['=', '&']).nth(1).unwrap();
     let chosen = json!({"code": code, "password": password, "tokens": true});
@@ -51,9 +52,9 @@ pub fn accept(daemon: &Daemon, printed: &str, password: &str) -> [String; 3] {
 }
 
 #[test]
-fn a_team_gets_its_sign_in_its_quota_and_its_bill() {
+fn a_tenant_signs_in_and_has_its_own_quota_and_usage() {
     let (daemon, home) = (Daemon::start(), tempfile::tempdir().unwrap());
-    let root = |line| daemon.run(&words(line));
+    let root = |line| daemon.run(&split_args(line));
     root("organization create rival");
     root("project create rival:plans");
     root("--project rival:plans volume create data --size 1GiB");
@@ -66,16 +67,16 @@ fn a_team_gets_its_sign_in_its_quota_and_its_bill() {
 
     let command = |line: &str| {
         let mut command = novacron();
-        command.env("XDG_CONFIG_HOME", home.path()).args(words(line));
+        command.env("XDG_CONFIG_HOME", home.path()).args(split_args(line));
         command
     };
     let ana = |line: &str, exit: i32| {
         let done = command(line).output().unwrap();
-        let said = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
-        assert_eq!(done.status.code(), Some(exit), "{line}: {said}");
-        said
+        let message = String::from_utf8([done.stdout, done.stderr].concat()).unwrap();
+        assert_eq!(done.status.code(), Some(exit), "{line}: {message}");
+        message
     };
-    fed(
+    run_with_stdin(
         &mut command(&format!("--project acme:shop login {} --user ana", daemon.base_url())),
         password,
     );
@@ -83,7 +84,7 @@ fn a_team_gets_its_sign_in_its_quota_and_its_bill() {
     ana("start web", 0);
     assert!(ana("vm create more --memory 64MiB", 4).contains("no more than 1 VM"));
     assert!(ana("quota show", 0).contains("vms"));
-    daemon.until(&words("usage --all --since 1d"), "hours", |it| {
+    daemon.until(&split_args("usage --all --since 1d"), "hours", |it| {
         it["total"]["vcpu_hours"].as_f64() > Some(0.0)
     });
     assert!(root("usage --all --since 1d").contains("rival:plans"));

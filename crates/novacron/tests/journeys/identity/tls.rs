@@ -1,18 +1,18 @@
-//! Beyond loopback the API is served with TLS, by an authority that clients pin.
+//! On non-loopback addresses the API uses TLS, with a CA that clients pin.
 
 use std::path::Path;
 use std::process::{Command, Output};
 
 use crate::cluster::membership::{server, token};
-use crate::support::daemon::{Daemon, eventually, host, novacron};
+use crate::support::daemon::{Daemon, eventually, novacron, run_on_host};
 
 #[test]
 fn a_remote_context_trusts_by_fingerprint() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]).listen("0.0.0.0:0");
     daemon.up();
-    let port = said_after(&daemon, "url=https://").rsplit_once(':').unwrap().1.to_owned();
-    let fingerprint = said_after(&daemon, "CA fingerprint (SHA-256): ");
+    let port = logged_after(&daemon, "url=https://").rsplit_once(':').unwrap().1.to_owned();
+    let fingerprint = logged_after(&daemon, "CA fingerprint (SHA-256): ");
     let (url, home) = (format!("https://127.0.0.1:{port}"), dir.path().join("home"));
     std::fs::create_dir(&home).unwrap();
     let token = daemon.json(&["token", "create", "laptop"])["secret"].as_str().unwrap().to_owned();
@@ -26,7 +26,11 @@ fn a_remote_context_trusts_by_fingerprint() {
     let refused = client(&["context", "add", "lab", &url, "--fingerprint", &wrong]);
     assert_eq!(refused.status.code(), Some(5), "{refused:?}");
     assert!(String::from_utf8_lossy(&refused.stderr).contains("fingerprint mismatch"));
-    assert_eq!(client(&["--context", "lab", "list"]).status.code(), Some(2), "nothing was kept");
+    assert_eq!(
+        client(&["--context", "lab", "list"]).status.code(),
+        Some(2),
+        "the context was saved"
+    );
 
     let added = client(&["context", "add", "lab", &url, "--fingerprint", &fingerprint]);
     assert!(added.status.success(), "{added:?}");
@@ -34,12 +38,12 @@ fn a_remote_context_trusts_by_fingerprint() {
     assert!(listed.status.success(), "{listed:?}");
     assert!(String::from_utf8_lossy(&listed.stdout).contains("\"default\""));
 
-    let authority = dir.path().join("ca.pem");
-    std::fs::write(&authority, host("curl", &["-sk", &format!("{url}/ca.pem")])).unwrap();
-    let pinned = ["-sf", "--cacert", authority.to_str().unwrap(), &format!("{url}/healthz")];
-    host("curl", &pinned);
-    let stranger = Command::new("curl").args(["-s", &format!("{url}/healthz")]).output().unwrap();
-    assert!(!stranger.status.success(), "the system does not know this authority");
+    let ca_file = dir.path().join("ca.pem");
+    std::fs::write(&ca_file, run_on_host("curl", &["-sk", &format!("{url}/ca.pem")])).unwrap();
+    let pinned = ["-sf", "--cacert", ca_file.to_str().unwrap(), &format!("{url}/healthz")];
+    run_on_host("curl", &pinned);
+    let unpinned = Command::new("curl").args(["-s", &format!("{url}/healthz")]).output().unwrap();
+    assert!(!unpinned.status.success(), "the system must not trust this CA");
     let plain = format!("http://127.0.0.1:{port}/healthz");
     let plain = Command::new("curl").args(["-sf", &plain]).output().unwrap();
     assert!(!plain.status.success() && plain.stdout.is_empty(), "plain HTTP is not served");
@@ -47,7 +51,7 @@ fn a_remote_context_trusts_by_fingerprint() {
     daemon.run(&["token", "revoke", "laptop"]);
     assert_eq!(client(&["--context", "lab", "list"]).status.code(), Some(5));
 
-    // The authority stays over restarts, so the pin holds.
+    // The CA survives restarts, so the pin stays valid.
     daemon.stop();
     let mut daemon = daemon.listen(&format!("0.0.0.0:{port}"));
     daemon.up();
@@ -55,7 +59,7 @@ fn a_remote_context_trusts_by_fingerprint() {
 }
 
 #[test]
-fn a_certificate_of_the_users_own_is_served() {
+fn a_user_supplied_certificate_is_served() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
@@ -68,45 +72,45 @@ fn a_certificate_of_the_users_own_is_served() {
     let args = ["--config", &path("good.toml")];
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &args).listen("0.0.0.0:0");
     daemon.up();
-    let port = said_after(&daemon, "url=https://").rsplit_once(':').unwrap().1.to_owned();
+    let port = logged_after(&daemon, "url=https://").rsplit_once(':').unwrap().1.to_owned();
     let url = format!("https://localhost:{port}/healthz");
-    assert_eq!(host("curl", &["-sf", "--cacert", &path("cert.pem"), &url]), "ok\n");
+    assert_eq!(run_on_host("curl", &["-sf", "--cacert", &path("cert.pem"), &url]), "ok\n");
 
     let server = ["server", "--listen", "0.0.0.0:0", "--config", &path("bad.toml")];
     let refused = novacron().args(server).args(["--data-dir", &path("other")]).output().unwrap();
     assert!(!refused.status.success());
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert!(said.contains("absent.pem"), "{said}");
+    let message = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert!(message.contains("absent.pem"), "{message}");
 }
 
 #[test]
-fn a_worker_serves_other_machines_and_does_not_pass_for_a_voter() {
+fn a_worker_serves_remote_clients_with_its_own_ca() {
     let dir = tempfile::tempdir().unwrap();
     let mut voter = server(dir.path(), "a", &[]);
     voter.up();
-    let joining = token(&voter, &["--role", "worker"]);
-    let mut worker = server(dir.path(), "w", &["--join", &joining]).listen("0.0.0.0:0");
+    let join_token = token(&voter, &["--role", "worker"]);
+    let mut worker = server(dir.path(), "w", &["--join", &join_token]).listen("0.0.0.0:0");
     worker.up();
-    let port = said_after(&worker, "url=https://").rsplit_once(':').unwrap().1.to_owned();
+    let port = logged_after(&worker, "url=https://").rsplit_once(':').unwrap().1.to_owned();
     let url = format!("https://127.0.0.1:{port}");
     let bearer = format!("authorization: Bearer {}", voter.run(&["token", "create", "ana"]).trim());
-    let get = |authority: &Path, path: &str| {
+    let get = |ca_file: &Path, path: &str| {
         let mut curl = Command::new("curl");
-        curl.args(["-sf", "-H", &bearer, &format!("{url}{path}"), "--cacert"]).arg(authority);
+        curl.args(["-sf", "-H", &bearer, &format!("{url}{path}"), "--cacert"]).arg(ca_file);
         curl.output().unwrap()
     };
     let own = dir.path().join("ca.pem");
-    std::fs::write(&own, host("curl", &["-sk", &format!("{url}/ca.pem")])).unwrap();
+    std::fs::write(&own, run_on_host("curl", &["-sk", &format!("{url}/ca.pem")])).unwrap();
     for (path, text) in [("/v1/projects", "\"default\""), ("/", "<html")] {
-        let answer = get(&own, path);
-        assert!(String::from_utf8_lossy(&answer.stdout).contains(text), "{answer:?}");
+        let response = get(&own, path);
+        assert!(String::from_utf8_lossy(&response.stdout).contains(text), "{response:?}");
     }
     let untrusted = Some(60);
     assert_eq!(get(&voter.data().join("tls/ca.pem"), "/").status.code(), untrusted);
 }
 
-/// The rest of the word, or of the line, that follows in the daemon's output.
-fn said_after(daemon: &Daemon, mark: &str) -> String {
+/// Waits for `mark` in the daemon's log and returns the word that follows it.
+fn logged_after(daemon: &Daemon, mark: &str) -> String {
     eventually(mark, || daemon.log().contains(mark));
     let log = daemon.log();
     let (_, rest) = log.split_once(mark).unwrap();

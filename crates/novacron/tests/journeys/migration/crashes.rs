@@ -1,16 +1,17 @@
-//! Daemons and QEMUs die and lines break at the steps of a migration, between nodes in networks of their own.
+//! Daemon crashes, QEMU crashes and partitions at each migration step, between nodes in separate
+//! network namespaces.
 
 use rustix::process::Signal;
 use serde_json::Value;
 
 use crate::cluster::partitions::leader;
-use crate::migration::live::{count, counts_beyond, node_of, processes, ticks};
-use crate::support::cluster::Ground;
+use crate::migration::live::{assert_counts_beyond, count, node_of, processes, ticks};
+use crate::support::cluster::TestCluster;
 use crate::support::daemon::{self, Daemon, eventually, pid_of, signal, state_of};
 
-/// In their order.
+/// The migration steps, in order.
 const STEPS: [&str; 4] = ["prepare", "copy", "post_copy", "resume"];
-const MOMENTS: [(&str, &str); 6] = [
+const CRASH_POINTS: [(&str, &str); 6] = [
     ("pre-copy", "prepare"),
     ("post-copy", "resume"),
     ("pre-copy", "copy"),
@@ -18,159 +19,163 @@ const MOMENTS: [(&str, &str); 6] = [
     ("pre-copy", "resume"),
     ("post-copy", "copy"),
 ];
-const PARTS: [&str; 3] = ["source", "target", "leader"];
+const ROLES: [&str; 3] = ["source", "target", "leader"];
 
-/// A migration between the two nodes that do not lead.
-struct Move {
-    /// By [`PARTS`].
+/// A migration between the two followers.
+struct Migration {
+    /// Indexed like [`ROLES`].
     nodes: [&'static str; 3],
     leader: Daemon,
     task: String,
-    /// The VM before it, and how far its guest had counted.
+    /// The VM before the migration, and the last tick of its guest.
     before: Value,
     reached: u64,
 }
 
-impl Move {
-    /// Zeros take a little of the line, too: the more memory the guest has, the longer it lasts.
-    fn begin(ground: &Ground, mode: &str) -> Self {
-        let a = ground.node("a");
-        a.until(&["node", "list"], "all there", |nodes| {
+impl Migration {
+    /// Zero pages also use some bandwidth, so a guest with more memory takes longer.
+    fn start(cluster: &TestCluster, mode: &str) -> Self {
+        let a = cluster.node("a");
+        a.until(&["node", "list"], "all nodes ready", |nodes| {
             nodes.as_array().unwrap().iter().all(|node| node["status"]["state"] == "ready")
         });
-        let status = a.until(&["cluster", "status"], "led", |status| status["leader"].is_string());
-        let (mut nodes, home) = (["a", "b", "c"], node_of(&a));
-        nodes.sort_by_key(|node| (*node == leader(&status), *node != home));
-        let leader = ground.node(nodes[2]);
-        if home != nodes[0] {
+        let status =
+            a.until(&["cluster", "status"], "a leader", |status| status["leader"].is_string());
+        let (mut nodes, current) = (["a", "b", "c"], node_of(&a));
+        nodes.sort_by_key(|node| (*node == leader(&status), *node != current));
+        let leader = cluster.node(nodes[2]);
+        if current != nodes[0] {
             leader.run(&["migrate", "web", "--to", nodes[0]]);
         }
-        let before = rests(&leader);
+        let before = wait_until_idle(&leader);
         let reached = ticks(&leader).last().copied().unwrap_or_default();
-        let slowly = ["--mode", mode, "--bandwidth", "96KiB", "--deadline", "24h", "--no-wait"];
-        let task = leader.run(&[&["migrate", "web", "--to", nodes[1]], &slowly[..]].concat());
+        let throttled = ["--mode", mode, "--bandwidth", "96KiB", "--deadline", "24h", "--no-wait"];
+        let task = leader.run(&[&["migrate", "web", "--to", nodes[1]], &throttled[..]].concat());
         Self { nodes, leader, task: task.trim().to_owned(), before, reached }
     }
 
-    /// Returns at this step, or right after one that is too short to be seen.
-    fn reach(&self, step: &str) {
-        let earlier: Vec<_> = STEPS.into_iter().take_while(|each| *each != step).collect();
+    /// Waits for `step`, or for a later one if it is too short to be observed.
+    fn wait_for_step(&self, step: &str) {
+        let earlier: Vec<_> = STEPS.into_iter().take_while(|item| *item != step).collect();
         self.leader.vm_until("web", step, |vm| {
-            earlier.iter().all(|each| vm["status"]["migration"]["step"] != *each)
+            earlier.iter().all(|item| vm["status"]["migration"]["step"] != *item)
         });
     }
 
-    /// Returns once a third node tells of memory that has gone.
-    fn sends(&self) {
+    /// Waits until the third node reports transferred memory.
+    fn wait_for_transfer(&self) {
         self.leader.until(&["task", "show", &self.task], "progress", |task| {
             task["status"]["live"]["done"].as_u64() > Some(0)
         });
     }
 
-    /// Returns once the guest counts on the target, without all of its memory.
-    fn fetches(&self) {
-        self.reach("resume");
-        eventually("what it has said before", || ticks(&self.leader).last() >= Some(&self.reached));
-        counts_beyond(&self.leader, self.reached, "on the target");
+    /// Waits until the guest runs on the target while its memory is still being fetched.
+    fn wait_for_post_copy(&self) {
+        self.wait_for_step("resume");
+        eventually("its earlier ticks", || ticks(&self.leader).last() >= Some(&self.reached));
+        assert_counts_beyond(&self.leader, self.reached, "on the target");
         assert_eq!(self.leader.vm("web")["status"]["migration"]["step"], "resume");
     }
 
-    /// Whether the guest was started anew, as the task says. Either way one process counts.
-    fn end(&self, what: &str) -> bool {
-        let over = |task: &Value| task["status"]["state"] != "running";
-        let task = self.leader.until(&["task", "show", &self.task], "over", over);
-        let torn = task["status"]["outcome"].to_string().contains("restarts from its disks");
+    /// Waits for the task and returns whether the guest was restarted. Exactly one process must be
+    /// running either way.
+    fn finish(&self, what: &str) -> bool {
+        let is_finished = |task: &Value| task["status"]["state"] != "running";
+        let task = self.leader.until(&["task", "show", &self.task], "finished", is_finished);
+        let restarted = task["status"]["outcome"].to_string().contains("restarts from its disks");
         println!("{what}: {}", task["status"]["outcome"]);
-        let vm = rests(&self.leader);
+        let vm = wait_until_idle(&self.leader);
         assert_eq!(processes(&vm), 1, "{what}");
         assert!(vm["status"]["runtime"]["exit"].is_null(), "{what}: {vm:#}");
         let so_far = ticks(&self.leader).len();
         eventually(what, || ticks(&self.leader).len() > so_far + 3);
-        if !torn {
-            counts_beyond(&self.leader, self.reached, what);
+        if !restarted {
+            assert_counts_beyond(&self.leader, self.reached, what);
         }
-        torn
+        restarted
     }
 }
 
-fn counting(memory: &str) -> Ground {
-    let ground = Ground::three();
-    count(&ground.node("a"), ground.dir.path(), memory);
-    ground
+fn cluster_with_ticker(memory: &str) -> TestCluster {
+    let cluster = TestCluster::three_voters();
+    count(&cluster.node("a"), cluster.dir.path(), memory);
+    cluster
 }
 
-fn rests(node: &Daemon) -> Value {
-    node.vm_until("web", "at rest", |vm| {
+fn wait_until_idle(node: &Daemon) -> Value {
+    node.vm_until("web", "migration finished", |vm| {
         let status = &vm["status"];
         status["migration"].is_null() && status["left"][0].is_null() && state_of(vm) == "running"
     })
 }
 
 #[test]
-fn a_guest_counts_in_one_place_whichever_daemon_is_killed_at_which_step() {
-    let mut ground = counting("640MiB");
-    for (round, part) in (0..MOMENTS.len()).flat_map(|it| [0, 1, 2].map(|part| (it, part))) {
-        let (mode, step) = MOMENTS[(round + part) % MOMENTS.len()];
-        let what = format!("{mode}, the {} killed at {step}", PARTS[part]);
-        let going = Move::begin(&ground, mode);
-        let fetches = (mode, step) == ("post-copy", "resume");
-        if fetches {
-            going.fetches();
+fn a_guest_runs_exactly_once_whichever_daemon_is_killed_at_any_step() {
+    let mut cluster = cluster_with_ticker("640MiB");
+    for (round, role) in (0..CRASH_POINTS.len()).flat_map(|it| [0, 1, 2].map(|role| (it, role))) {
+        let (mode, step) = CRASH_POINTS[(round + role) % CRASH_POINTS.len()];
+        let what = format!("{mode}, the {} killed at {step}", ROLES[role]);
+        let migration = Migration::start(&cluster, mode);
+        let in_post_copy = (mode, step) == ("post-copy", "resume");
+        if in_post_copy {
+            migration.wait_for_post_copy();
         } else {
-            going.reach(step);
+            migration.wait_for_step(step);
         }
-        ground.lab().kill(going.nodes[part]).unwrap();
-        ground.lab().start(going.nodes[part]).unwrap();
-        ground.lab().ready(going.nodes[part]).unwrap();
-        if going.end(&what) {
-            // Only while its devices are on their way.
-            assert!(mode == "post-copy" && !fetches && PARTS[part] != "leader", "{what}");
-            ground = counting("640MiB");
+        cluster.lab().kill(migration.nodes[role]).unwrap();
+        cluster.lab().start(migration.nodes[role]).unwrap();
+        cluster.lab().ready(migration.nodes[role]).unwrap();
+        if migration.finish(&what) {
+            // A restart is allowed only during the transfer of the device state.
+            assert!(mode == "post-copy" && !in_post_copy && ROLES[role] != "leader", "{what}");
+            cluster = cluster_with_ticker("640MiB");
         }
     }
 }
 
 #[test]
 fn a_pre_copy_is_undone_when_either_qemu_is_killed() {
-    let ground = counting("640MiB");
-    let going = Move::begin(&ground, "pre-copy");
-    going.sends();
-    let uid = going.before["meta"]["uid"].as_str().unwrap();
+    let cluster = cluster_with_ticker("640MiB");
+    let migration = Migration::start(&cluster, "pre-copy");
+    migration.wait_for_transfer();
+    let uid = migration.before["meta"]["uid"].as_str().unwrap();
     let mut both = daemon::processes(&["qemu-system", uid]).into_iter();
-    signal(both.find(|pid| *pid != pid_of(&going.before)).unwrap(), Signal::KILL);
-    assert!(!going.end("without its target"));
-    assert_eq!(pid_of(&going.leader.vm("web")), pid_of(&going.before));
+    signal(both.find(|pid| *pid != pid_of(&migration.before)).unwrap(), Signal::KILL);
+    assert!(!migration.finish("without its target"));
+    assert_eq!(pid_of(&migration.leader.vm("web")), pid_of(&migration.before));
 
-    let going = Move::begin(&ground, "pre-copy");
-    going.sends();
-    signal(pid_of(&going.before), Signal::KILL);
+    let migration = Migration::start(&cluster, "pre-copy");
+    migration.wait_for_transfer();
+    signal(pid_of(&migration.before), Signal::KILL);
     let failed = |task: &Value| task["status"]["state"] == "failed";
-    going.leader.until(&["task", "show", &going.task], "failed", failed);
-    eventually("a new beginning", || ticks(&going.leader).windows(2).any(|pair| pair[1] == 0));
-    let vm = rests(&going.leader);
-    assert_eq!((node_of(&going.leader).as_str(), processes(&vm)), (going.nodes[0], 1));
+    migration.leader.until(&["task", "show", &migration.task], "failed", failed);
+    eventually("a restarted counter", || {
+        ticks(&migration.leader).windows(2).any(|pair| pair[1] == 0)
+    });
+    let vm = wait_until_idle(&migration.leader);
+    assert_eq!((node_of(&migration.leader).as_str(), processes(&vm)), (migration.nodes[0], 1));
 }
 
 #[test]
-fn a_post_copy_outlives_its_line_and_not_its_source() {
-    let mut ground = counting("2GiB");
-    let going = Move::begin(&ground, "post-copy");
-    let source = going.nodes[0];
-    going.fetches();
-    going.sends();
-    ground.lab().cut(&[source]).unwrap();
-    let log = ground.lab().log(source);
-    eventually("a broken line", || {
+fn a_post_copy_survives_a_broken_connection_but_not_the_loss_of_its_source() {
+    let mut cluster = cluster_with_ticker("2GiB");
+    let migration = Migration::start(&cluster, "post-copy");
+    let source = migration.nodes[0];
+    migration.wait_for_post_copy();
+    migration.wait_for_transfer();
+    cluster.lab().cut(&[source]).unwrap();
+    let log = cluster.lab().log(source);
+    eventually("a broken connection", || {
         std::fs::read_to_string(&log).unwrap().contains("the connection broke")
     });
-    ground.lab().heal().unwrap();
-    assert!(!going.end("cut"));
-    assert_eq!(node_of(&going.leader), going.nodes[1]);
+    cluster.lab().heal().unwrap();
+    assert!(!migration.finish("cut"));
+    assert_eq!(node_of(&migration.leader), migration.nodes[1]);
 
-    let going = Move::begin(&ground, "post-copy");
-    going.fetches();
-    signal(pid_of(&going.before), Signal::KILL);
-    assert!(going.end("without its source"));
+    let migration = Migration::start(&cluster, "post-copy");
+    migration.wait_for_post_copy();
+    signal(pid_of(&migration.before), Signal::KILL);
+    assert!(migration.finish("without its source"));
     let epoch = |vm: &Value| vm["status"]["placement"]["epoch"].as_u64().unwrap();
-    assert_eq!(epoch(&going.leader.vm("web")), epoch(&going.before) + 2);
+    assert_eq!(epoch(&migration.leader.vm("web")), epoch(&migration.before) + 2);
 }

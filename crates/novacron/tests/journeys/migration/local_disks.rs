@@ -1,4 +1,4 @@
-//! A guest writes to a disk of its node's own while it goes from node to node, whoever dies meanwhile.
+//! Storage migration of a guest that writes to a local disk, including daemon crashes.
 
 use std::fs;
 use std::path::Path;
@@ -8,18 +8,20 @@ use std::time::Duration;
 
 use tempfile::TempDir;
 
-use crate::cluster::membership::three;
-use crate::migration::live::{counts_beyond, counts_on, node_of, processes, ticks};
-use crate::support::daemon::{Daemon, eventually, host, listed, state_of};
+use crate::cluster::membership::three_voters;
+use crate::migration::live::{
+    assert_counts_beyond, assert_still_counting, node_of, processes, ticks,
+};
+use crate::support::daemon::{Daemon, eventually, list_dir, run_on_host, state_of};
 
-/// A disk whose guest counts on its serial line, and writes each number to the disk before.
+/// A boot sector that writes each tick to its disk and then prints it on the serial console.
 const TALLY: &[u8] = include_bytes!("tally/tally.bin");
-/// Numbers that the disk holds.
-const HELD: u64 = 2048;
+/// How many of the latest ticks the disk holds.
+const SLOTS: u64 = 2048;
 
-/// Three nodes, and a VM on the first of them whose disk lies over an image.
-fn writing() -> (TempDir, [Daemon; 3]) {
-    let (dir, nodes) = three();
+/// Three nodes, and a VM on the first whose disk is backed by an image.
+fn cluster_with_writer() -> (TempDir, [Daemon; 3]) {
+    let (dir, nodes) = three_voters();
     let image = dir.path().join("tally.img");
     let mut content = TALLY.to_vec();
     content.resize(2 << 20, 0);
@@ -30,81 +32,86 @@ fn writing() -> (TempDir, [Daemon; 3]) {
     if node_of(node) != "a" {
         node.run(&["migrate", "web", "--to", "a"]);
     }
-    eventually("the first numbers", || ticks(node).len() > 2);
+    eventually("the first ticks", || ticks(node).len() > 2);
     (dir, nodes)
 }
 
-/// Files of volumes in a pool of a node.
-fn files(node: &Daemon, pool: &str) -> usize {
+/// The number of volume files in a node's pool.
+fn volume_file_count(node: &Daemon, pool: &str) -> usize {
     let dir = node.data().join("pools").join(pool).join("volumes");
-    if dir.exists() { listed(&dir).len() } else { 0 }
+    if dir.exists() { list_dir(&dir).len() } else { 0 }
 }
 
-/// Only the node that has the VM has files of its disk.
-fn lies_on(nodes: &[Daemon; 3], at: usize, what: &str) {
+/// Waits until only the node at `position` has a file for the disk.
+fn assert_disk_only_on(nodes: &[Daemon; 3], position: usize, what: &str) {
     for (number, node) in nodes.iter().enumerate() {
-        let wanted = usize::from(number == at);
-        let holds = || files(node, "default") + files(node, "fast") == wanted;
-        eventually(&format!("{what}: {wanted} file on node {number}"), holds);
+        let expected = usize::from(number == position);
+        let condition =
+            || volume_file_count(node, "default") + volume_file_count(node, "fast") == expected;
+        eventually(&format!("{what}: {expected} file on node {number}"), condition);
     }
 }
 
-/// Stops the VM; the last number that its guest has said.
-fn halt(through: &Daemon) -> u64 {
-    through.run(&["stop", "web", "--force", "--timeout", "1s", "--yes"]);
-    *ticks(through).last().unwrap()
+/// Stops the VM and returns its last tick.
+fn stop_vm(client: &Daemon) -> u64 {
+    client.run(&["stop", "web", "--force", "--timeout", "1s", "--yes"]);
+    *ticks(client).last().unwrap()
 }
 
-/// The disk of the stopped VM has all that the guest has said it has written.
-fn has_written(dir: &Path, through: &Daemon, last: u64, what: &str) {
+/// Asserts that the stopped VM's disk holds every tick that the guest printed.
+fn assert_disk_has_ticks(dir: &Path, client: &Daemon, last: u64, what: &str) {
     let [file, head] = ["disk.qcow2", "head.raw"].map(|name| dir.join(name).display().to_string());
-    through.run(&["volume", "export", "web-root", &file]);
+    client.run(&["volume", "export", "web-root", &file]);
     let (from, to) = (format!("if={file}"), format!("of={head}"));
-    host("qemu-img", &["dd", "-f", "qcow2", "-O", "raw", "bs=1M", "count=2", &from, &to]);
+    run_on_host("qemu-img", &["dd", "-f", "qcow2", "-O", "raw", "bs=1M", "count=2", &from, &to]);
     let disk = fs::read(&head).unwrap();
     fs::remove_file(&file).unwrap();
-    for number in last.saturating_sub(HELD - 2)..=last {
-        let at = usize::try_from(1 + number % HELD).unwrap() * 512;
-        let found = u32::from_le_bytes(disk[at..at + 4].try_into().unwrap());
+    for number in last.saturating_sub(SLOTS - 2)..=last {
+        let position = usize::try_from(1 + number % SLOTS).unwrap() * 512;
+        let found = u32::from_le_bytes(disk[position..position + 4].try_into().unwrap());
         assert_eq!(u64::from(found), number, "{what}, the last being {last}");
     }
 }
 
 #[test]
-fn a_guest_takes_its_disk_along_and_finds_on_it_what_it_wrote() {
-    let (dir, nodes) = writing();
+fn a_local_disk_migrates_with_its_guest_and_keeps_all_writes() {
+    let (dir, nodes) = cluster_with_writer();
     let [a, b, _] = &nodes;
-    let said = a.run(&["migrate", "web", "--to", "b"]);
-    assert!(said.contains("VM \"web\" is on node \"b\"; ") && said.contains("downtime"), "{said}");
-    counts_on(b, "with its disk");
-    lies_on(&nodes, 1, "after the first move");
-    a.refused(2, &["migrate", "web", "--to", "a", "--pool", "fast"]);
+    let message = a.run(&["migrate", "web", "--to", "b"]);
+    assert!(
+        message.contains("VM \"web\" is on node \"b\"; ") && message.contains("downtime"),
+        "{message}"
+    );
+    assert_still_counting(b, "with its disk");
+    assert_disk_only_on(&nodes, 1, "after the first move");
+    a.fails_with(2, &["migrate", "web", "--to", "a", "--pool", "fast"]);
     a.run(&["pool", "create", "fast"]);
     a.until(&["pool", "show", "fast"], "on all nodes", |pool| {
         pool["status"]["nodes"].as_array().is_some_and(|nodes| nodes.len() == 3)
     });
     a.run(&["migrate", "web", "--to", "a", "--pool", "fast"]);
-    counts_on(a, "in another pool");
-    lies_on(&nodes, 0, "after the second move");
-    assert_eq!(files(a, "fast"), 1);
+    assert_still_counting(a, "in another pool");
+    assert_disk_only_on(&nodes, 0, "after the second move");
+    assert_eq!(volume_file_count(a, "fast"), 1);
 
-    // Snapshots lie in the disk: they go ahead of a guest, and with the file of a stopped VM.
+    // Snapshots are stored in the disk file. They are sent before a live migration, and with the
+    // file of a stopped VM.
     let taken = *ticks(a).last().unwrap();
     a.run(&["snapshot", "create", "web", "here"]);
     a.run(&["migrate", "web", "--to", "b"]);
-    lies_on(&nodes, 1, "with a snapshot");
-    let slowly = ["--mode", "post-copy", "--bandwidth", "256KiB"];
-    let said = a.run(&[&["migrate", "web", "--to", "a"], &slowly[..]].concat());
-    assert!(said.contains("by post-copy"), "{said}");
-    counts_on(a, "by post-copy");
-    lies_on(&nodes, 0, "by post-copy");
-    let last = halt(a);
-    has_written(dir.path(), a, last, "before it is copied");
+    assert_disk_only_on(&nodes, 1, "with a snapshot");
+    let throttled = ["--mode", "post-copy", "--bandwidth", "256KiB"];
+    let message = a.run(&[&["migrate", "web", "--to", "a"], &throttled[..]].concat());
+    assert!(message.contains("by post-copy"), "{message}");
+    assert_still_counting(a, "by post-copy");
+    assert_disk_only_on(&nodes, 0, "by post-copy");
+    let last = stop_vm(a);
+    assert_disk_has_ticks(dir.path(), a, last, "before it is copied");
     a.run(&["migrate", "web", "--to", "b"]);
-    lies_on(&nodes, 1, "stopped");
-    has_written(dir.path(), b, last, "after it was copied");
+    assert_disk_only_on(&nodes, 1, "stopped");
+    assert_disk_has_ticks(dir.path(), b, last, "after it was copied");
     b.run(&["snapshot", "restore", "web", "here", "--yes"]);
-    has_written(dir.path(), b, taken, "in the snapshot");
+    assert_disk_has_ticks(dir.path(), b, taken, "in the snapshot");
     b.run(&["start", "web"]);
     eventually("a start from the snapshot", || ticks(b).len() > 2);
     b.run(&["node", "drain", "b"]);
@@ -112,50 +119,51 @@ fn a_guest_takes_its_disk_along_and_finds_on_it_what_it_wrote() {
 }
 
 #[test]
-fn a_dirty_bitmap_comes_along_with_its_disk() {
-    let (_dir, [a, b, _c]) = writing();
+fn a_dirty_bitmap_migrates_with_its_disk() {
+    let (_dir, [a, b, _c]) = cluster_with_writer();
     let disk = |node: &Daemon| {
         let dir = node.data().join("pools/default/volumes");
-        dir.join(&listed(&dir)[0]).display().to_string()
+        dir.join(&list_dir(&dir)[0]).display().to_string()
     };
-    halt(&a);
-    host("qemu-img", &["bitmap", "--add", "-f", "qcow2", &disk(&a), "since"]);
+    stop_vm(&a);
+    run_on_host("qemu-img", &["bitmap", "--add", "-f", "qcow2", &disk(&a), "since"]);
     a.run(&["start", "web"]);
     a.run(&["snapshot", "create", "web", "here"]);
     a.run(&["migrate", "web", "--to", "b"]);
-    halt(&b);
-    let told = host("qemu-img", &["info", "-f", "qcow2", &disk(&b)]);
-    assert!(told.contains("name: since") && !told.contains("in-use"), "{told}");
-    host("qemu-img", &["check", "-f", "qcow2", &disk(&b)]);
+    stop_vm(&b);
+    let info = run_on_host("qemu-img", &["info", "-f", "qcow2", &disk(&b)]);
+    assert!(info.contains("name: since") && !info.contains("in-use"), "{info}");
+    run_on_host("qemu-img", &["check", "-f", "qcow2", &disk(&b)]);
 }
 
-/// Who is killed, and how long after the wish: each falls into another step.
-const MOMENTS: [(usize, u64); 8] =
+/// The daemon to kill (0: source, 1: target) and the delay in milliseconds after the request. The
+/// delays hit different steps.
+const CRASH_POINTS: [(usize, u64); 8] =
     [(0, 150), (1, 250), (0, 350), (1, 100), (0, 250), (1, 350), (0, 50), (1, 175)];
 
 #[test]
-fn a_disk_lies_in_one_place_whichever_daemon_dies_on_its_way() {
-    let (dir, mut nodes) = writing();
-    for (who, after) in &MOMENTS {
+fn a_disk_ends_up_on_one_node_whichever_daemon_dies_during_migration() {
+    let (dir, mut nodes) = cluster_with_writer();
+    for (role, after) in &CRASH_POINTS {
         let from = node_of(&nodes[2]);
         let (source, to) = if from == "a" { (0, "b") } else { (1, "a") };
-        let dies = (source + who) % 2;
-        let what = format!("{} killed {after} ms after", ["the source", "the target"][*who]);
+        let victim = (source + role) % 2;
+        let what = format!("{} killed {after} ms after", ["the source", "the target"][*role]);
         println!("{what}");
         let reached = ticks(&nodes[2]).last().copied().unwrap_or_default();
-        let mut wish = nodes[2].command();
-        let wish = wish.args(["migrate", "web", "--to", to]).stderr(Stdio::null()).spawn();
+        let mut migrate = nodes[2].command();
+        let migrate = migrate.args(["migrate", "web", "--to", to]).stderr(Stdio::null()).spawn();
         sleep(Duration::from_millis(*after));
-        nodes[dies].kill();
-        nodes[dies].up();
-        wish.unwrap().wait().unwrap();
-        nodes[2].until(&["vm", "show", "web"], "settled", |vm| {
+        nodes[victim].kill();
+        nodes[victim].up();
+        migrate.unwrap().wait().unwrap();
+        nodes[2].until(&["vm", "show", "web"], "migration finished", |vm| {
             vm["status"]["migration"].is_null() && state_of(vm) == "running"
         });
         eventually("one process", || processes(&nodes[2].vm("web")) == 1);
-        counts_beyond(&nodes[2], reached, &what);
-        let at = usize::from(node_of(&nodes[2]) == "b");
-        lies_on(&nodes, at, &what);
+        assert_counts_beyond(&nodes[2], reached, &what);
+        let position = usize::from(node_of(&nodes[2]) == "b");
+        assert_disk_only_on(&nodes, position, &what);
     }
-    has_written(dir.path(), &nodes[2], halt(&nodes[2]), "in the end");
+    assert_disk_has_ticks(dir.path(), &nodes[2], stop_vm(&nodes[2]), "in the end");
 }

@@ -1,9 +1,9 @@
-//! Ports of the host that lead into a guest.
+//! Port forwarding from the host to a guest.
 
 use std::net::TcpListener;
 use std::time::Duration;
 
-use crate::support::cluster::Ground;
+use crate::support::cluster::TestCluster;
 use crate::support::daemon::{Daemon, TIMEOUT, eventually, free_port, pid_of, state_of};
 
 #[test]
@@ -15,7 +15,7 @@ fn a_forwarded_port_reaches_the_guests_server() {
     daemon.run(&["launch", "micro", "web", "--memory", "256MiB", "--port", &forward]);
     let url = format!("http://127.0.0.1:{port}/");
     eventually("a page from the guest", || page(&url).contains("micro guest"));
-    // It leads elsewhere while the guest runs.
+    // Change the forwarded port while the guest runs.
     let (other, pid) = (free_port(), pid_of(&daemon.vm("web")));
     daemon.run(&["set", "web", "--port", &format!("{other}:80")]);
     let url = format!("http://127.0.0.1:{other}/");
@@ -27,30 +27,30 @@ fn a_forwarded_port_reaches_the_guests_server() {
 }
 
 #[test]
-fn a_port_that_another_program_uses_is_named() {
+fn a_port_in_use_by_another_program_is_reported() {
     let daemon = Daemon::start();
     daemon.import_micro();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = taken.local_addr().unwrap().port();
     let forward = format!("{port}:80");
     let launch = ["launch", "micro", "web", "--memory", "256MiB", "--port", &forward];
-    let said = daemon.refused(4, &launch);
+    let message = daemon.fails_with(4, &launch);
     let why = format!("port {port} on 127.0.0.1 is in use");
-    assert!(said.contains(&why), "{said}");
-    assert!(said.contains("that uses it, or forward another port"), "{said}");
+    assert!(message.contains(&why), "{message}");
+    assert!(message.contains("that uses it, or forward another port"), "{message}");
     let vm = daemon.vm("web");
     assert!(vm["status"]["runtime"]["reason"].as_str().unwrap().contains(&why), "{vm:#}");
 
-    // The other program ends: the policy, or the user, tries again.
+    // Once the port is free, the restart policy or the user retries.
     drop(taken);
-    daemon.succeeds(TIMEOUT, &["start", "web"]);
+    daemon.retry_until_success(TIMEOUT, &["start", "web"]);
     assert_eq!(state_of(&daemon.vm("web")), "running");
 }
 
 #[test]
-fn a_port_that_takes_root_follows_its_guest_and_comes_with_a_start_alone() {
-    let ground = Ground::three();
-    let a = ground.node("a");
+fn a_privileged_port_survives_migration_and_is_added_only_at_start() {
+    let cluster = TestCluster::three_voters();
+    let a = cluster.node("a");
     a.run(&["vm", "create", "web", "--memory", "32MiB", "--port", "80:80", "--port", "8080:80"]);
     a.run(&["start", "web"]);
     let listens = |port: u16| {
@@ -59,22 +59,22 @@ fn a_port_that_takes_root_follows_its_guest_and_comes_with_a_start_alone() {
     };
     a.run(&["migrate", "web", "--max-downtime", "5s"]);
     eventually("both ports on the new node", || listens(80) && listens(8080));
-    let wish = ["set", "web", "--port", "443:443"];
+    let forward_https = ["set", "web", "--port", "443:443"];
     let is_refused = || a.vm("web").to_string().contains("port 443 is privileged");
-    a.run(&wish);
+    a.run(&forward_https);
     eventually("the reason", is_refused);
     a.run(&["set", "web", "--port", "80:80"]);
     eventually("the first port alone", || !is_refused() && listens(80) && !listens(8080));
-    a.run(&wish);
+    a.run(&forward_https);
     a.run(&["stop", "web", "--force", "--timeout", "1s", "--yes"]);
     a.run(&["start", "web"]);
     assert!(listens(443));
 }
 
 fn page(url: &str) -> String {
-    let patience = Duration::from_secs(5).as_secs().to_string();
+    let timeout = Duration::from_secs(5).as_secs().to_string();
     let output = std::process::Command::new("curl")
-        .args(["-s", "--max-time", &patience, url])
+        .args(["-s", "--max-time", &timeout, url])
         .output()
         .unwrap();
     String::from_utf8_lossy(&output.stdout).into_owned()

@@ -1,4 +1,4 @@
-//! The host's clock jumps by a year, forth and back, while a guest runs: nothing else happens.
+//! The host's clock jumps forward and back by a year without affecting running guests.
 
 use std::path::{Path, PathBuf};
 
@@ -7,7 +7,7 @@ use crate::support::daemon::{Daemon, pid_of, signal, state_of};
 const LIBRARY: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketimeMT.so.1";
 
 #[test]
-fn a_clock_that_jumps_disturbs_nobody() {
+fn a_clock_jump_does_not_affect_guests() {
     assert!(Path::new(LIBRARY).exists(), "install the Debian package faketime (make setup)");
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock(dir.path().join("clock"));
@@ -33,7 +33,7 @@ fn a_clock_that_jumps_disturbs_nobody() {
         daemon.run(&["pause", "web"]);
         daemon.run(&["resume", "web"]);
         let up = uptime(&daemon);
-        assert!((before..before + 3600.0).contains(&up), "the guest's time goes on as it went");
+        assert!((before..before + 3600.0).contains(&up), "the guest's uptime jumped");
         let vm = daemon.vm("web");
         assert_eq!((pid_of(&vm), state_of(&vm)), (pid, "running"));
         daemon.kill();
@@ -44,7 +44,7 @@ fn a_clock_that_jumps_disturbs_nobody() {
 }
 
 #[test]
-fn a_restart_that_is_due_comes_although_the_clock_was_set_back() {
+fn a_pending_restart_happens_after_the_clock_is_set_back() {
     assert!(Path::new(LIBRARY).exists(), "install the Debian package faketime (make setup)");
     let dir = tempfile::tempdir().unwrap();
     let clock = Clock(dir.path().join("clock"));
@@ -60,19 +60,19 @@ fn a_restart_that_is_due_comes_although_the_clock_was_set_back() {
     for _ in 0..3 {
         let pid = pid_of(&daemon.vm_until("web", "running", |vm| state_of(vm) == "running"));
         signal(pid, rustix::process::Signal::KILL);
-        daemon.vm_until("web", "seen to be dead", |vm| vm["status"]["runtime"]["pid"] != pid);
+        daemon.vm_until("web", "the crash detected", |vm| vm["status"]["runtime"]["pid"] != pid);
     }
-    // Its next start is due in a few seconds of a year that is now far ahead.
+    // The restart is due in a few seconds, which after the jump is a year away.
     clock.jump("-365d");
     let vm = daemon.vm_until("web", "running again", |vm| state_of(vm) == "running");
     assert_eq!(vm["status"]["runtime"]["restarts"], 3);
 }
 
-/// What libfaketime shows to the daemon.
+/// The time offset file that libfaketime reads.
 struct Clock(PathBuf);
 
 impl Clock {
-    /// Replaces the file, so that nobody reads half of it.
+    /// Replaces the file atomically, so that no reader sees a partial write.
     fn jump(&self, by: &str) {
         let fresh = self.0.with_extension("new");
         std::fs::write(&fresh, format!("{by}\n")).unwrap();
@@ -86,5 +86,5 @@ fn uptime(daemon: &Daemon) -> f64 {
 }
 
 fn this_year() -> i32 {
-    crate::support::daemon::host("date", &["-u", "+%Y"]).trim().parse().unwrap()
+    crate::support::daemon::run_on_host("date", &["-u", "+%Y"]).trim().parse().unwrap()
 }

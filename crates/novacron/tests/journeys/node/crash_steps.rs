@@ -1,4 +1,4 @@
-//! The daemon is killed at whatever moment: the next one brings everything to its end, and no
+//! The daemon is killed at arbitrary moments. After its restart every operation completes, and no
 //! guest ever has two processes.
 
 use std::path::Path;
@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use serde_json::Value;
 
-use crate::node::disk_full::tags;
-use crate::support::daemon::{Daemon, eventually, guest, host, listed, state_of};
+use crate::node::disk_full::snapshot_tags;
+use crate::support::daemon::{Daemon, eventually, guest, list_dir, run_on_host, state_of};
 
 #[test]
-fn whatever_the_daemon_did_when_it_was_killed_comes_to_its_end() {
+fn operations_complete_after_the_daemon_is_killed() {
     let rounds = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { 60 } else { 6 };
     let mut daemon = Daemon::start();
     daemon.import_micro();
@@ -23,19 +23,19 @@ fn whatever_the_daemon_did_when_it_was_killed_comes_to_its_end() {
         killed_during(&mut daemon, round, 3, &launch);
         if daemon.cli(&["vm", "show", &name]).status.success() {
             daemon.vm_until(&name, "running", |vm| state_of(vm) == "running");
-            one_process(&daemon, &name);
+            assert_at_most_one_process(&daemon, &name);
             killed_during(&mut daemon, round, 5, &["stop", &name, "--force", "--timeout", "1s"]);
-            settled(&daemon);
-            one_process(&daemon, &name);
+            wait_for_tasks(&daemon);
+            assert_at_most_one_process(&daemon, &name);
             killed_during(&mut daemon, round, 13, &["clone", &name, "copy"]);
-            settled(&daemon);
+            wait_for_tasks(&daemon);
             if daemon.cli(&["vm", "show", "copy"]).status.success() {
-                daemon.vm_until("copy", "whole", |vm| state_of(vm) == "stopped");
+                daemon.vm_until("copy", "the clone complete", |vm| state_of(vm) == "stopped");
                 daemon.run(&["delete", "copy", "--yes"]);
             }
             killed_during(&mut daemon, round, 7, &["delete", &name, "--yes", "--force"]);
-            settled(&daemon);
-            // The kill may have come before the request: then the VM is whole, and is deleted now.
+            wait_for_tasks(&daemon);
+            // If the kill came before the request, the VM is intact and is deleted now.
             if daemon.cli(&["vm", "show", &name]).status.success() {
                 daemon.run(&["delete", &name, "--yes", "--force"]);
             }
@@ -44,29 +44,29 @@ fn whatever_the_daemon_did_when_it_was_killed_comes_to_its_end() {
         if daemon.cli(&["image", "show", "again"]).status.success() {
             daemon.run(&["image", "delete", "again", "--yes", "--force"]);
         }
-        nothing_is_left(&daemon);
+        assert_no_leftovers(&daemon);
     }
 }
 
 #[test]
-fn a_snapshot_whose_daemon_was_killed_is_whole_or_gone() {
+fn an_interrupted_snapshot_is_complete_or_removed() {
     let rounds = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { 40 } else { 8 };
     let mut daemon = Daemon::start();
     daemon.import_micro();
     let launch = ["launch", "micro", "web", "--memory", "256MiB", "--cpus", "1", "--disk", "8MiB"];
     daemon.run(&launch);
     for round in 0..rounds {
-        // By QEMU while the guest runs, by qemu-img while it does not.
+        // QEMU takes the snapshot while the guest runs, and qemu-img otherwise.
         let running = round % 4 < 2;
         let verb = if running { &["start", "web"][..] } else { &["stop", "web", "--force"] };
         daemon.cli(verb);
         let name = format!("s{round}");
         killed_during(&mut daemon, round, 3, &["snapshot", "create", "web", &name]);
-        disks_hold_what_is_listed(&daemon, round);
+        assert_snapshots_match_disk(&daemon, round);
         if daemon.cli(&["snapshot", "show", "web", &name]).status.success() {
             daemon.run(&["snapshot", "restore", "web", &name, "--yes", "--stop"]);
             killed_during(&mut daemon, round, 5, &["snapshot", "delete", "web", &name, "--yes"]);
-            disks_hold_what_is_listed(&daemon, round);
+            assert_snapshots_match_disk(&daemon, round);
         }
     }
     daemon.vm_until("web", "settled", |vm| ["running", "stopped"].contains(&state_of(vm)));
@@ -74,7 +74,7 @@ fn a_snapshot_whose_daemon_was_killed_is_whole_or_gone() {
 }
 
 #[test]
-fn a_disk_that_grows_while_the_daemon_is_killed_has_one_size_for_all() {
+fn an_interrupted_resize_leaves_a_consistent_size() {
     let rounds = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { 40 } else { 6 };
     let mut daemon = Daemon::start();
     daemon.import_micro();
@@ -95,13 +95,13 @@ fn a_disk_that_grows_while_the_daemon_is_killed_has_one_size_for_all() {
     assert_eq!(daemon.sh("web", "head -n 1 /dev/vda"), "kept\n");
     daemon.run(&["stop", "web", "--force"]);
     let volumes = daemon.data().join("pools/default/volumes");
-    let disk = volumes.join(&listed(&volumes)[0]);
-    host("qemu-img", &["check", "-q", "-f", "qcow2", disk.to_str().unwrap()]);
+    let disk = volumes.join(&list_dir(&volumes)[0]);
+    run_on_host("qemu-img", &["check", "-q", "-f", "qcow2", disk.to_str().unwrap()]);
 }
 
-/// Once everything has come to rest, each snapshot is ready, and the disk has it and no other one.
-fn disks_hold_what_is_listed(daemon: &Daemon, round: u64) {
-    settled(daemon);
+/// After all tasks finish, every listed snapshot is ready and the disk has exactly those snapshots.
+fn assert_snapshots_match_disk(daemon: &Daemon, round: u64) {
+    wait_for_tasks(daemon);
     let ready = |snapshots: &Value| {
         let state = |snapshot: &Value| snapshot["status"]["state"] == "ready";
         snapshots.as_array().unwrap().iter().all(state)
@@ -111,38 +111,37 @@ fn disks_hold_what_is_listed(daemon: &Daemon, round: u64) {
     let mut uids: Vec<_> = uids.map(|it| it["meta"]["uid"].as_str().unwrap().to_owned()).collect();
     uids.sort();
     let pool = daemon.data().join("pools/default");
-    assert_eq!(tags(&pool), uids, "round {round}");
+    assert_eq!(snapshot_tags(&pool), uids, "round {round}");
 }
 
-/// Starts the command, kills the daemon a little later (another moment in each round), and starts
-/// it again.
+/// Starts the command, kills the daemon after a delay that differs in each round, and restarts it.
 fn killed_during(daemon: &mut Daemon, round: u64, salt: u64, args: &[&str]) {
     let mut command = daemon.command();
     command.args(args).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     let mut command = command.spawn().unwrap();
-    // No wait for a condition: any moment is meant.
+    // A fixed delay on purpose: the kill may come at any moment.
     let moment = Instant::now() + Duration::from_millis((round * 37 + salt * 53) % 250);
     while Instant::now() < moment {
         std::thread::yield_now();
     }
     daemon.kill();
     daemon.up();
-    // It follows its task over the restart, or found the connection broken.
+    // The client either follows its task across the restart or fails on the broken connection.
     let _either = command.wait().unwrap();
 }
 
-fn settled(daemon: &Daemon) {
+fn wait_for_tasks(daemon: &Daemon) {
     let running = |tasks: &Value| {
         tasks.as_array().unwrap().iter().any(|task| task["status"]["state"] == "running")
     };
-    daemon.until(&["task", "list"], "at rest", |tasks| !running(tasks));
+    daemon.until(&["task", "list"], "no running tasks", |tasks| !running(tasks));
 }
 
-fn one_process(daemon: &Daemon, name: &str) {
+fn assert_at_most_one_process(daemon: &Daemon, name: &str) {
     let vm = daemon.vm(name);
     let uid = vm["meta"]["uid"].as_str().unwrap();
-    let wanted = usize::from(state_of(&vm) == "running");
-    assert_eq!(processes_of(uid), wanted, "{vm:#}");
+    let expected = usize::from(state_of(&vm) == "running");
+    assert_eq!(processes_of(uid), expected, "{vm:#}");
 }
 
 /// QEMU processes that run this guest.
@@ -150,19 +149,20 @@ fn processes_of(uid: &str) -> usize {
     let entries = std::fs::read_dir("/proc").unwrap().flatten();
     let command_line = |dir: &Path| std::fs::read(dir.join("cmdline")).unwrap_or_default();
     let names_guest = |line: &[u8]| {
-        let words: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
-        words[0].starts_with(b"qemu-system") && words.contains(&uid.as_bytes())
+        let args: Vec<&[u8]> = line.split(|byte| *byte == 0).collect();
+        args[0].starts_with(b"qemu-system") && args.contains(&uid.as_bytes())
     };
     entries.filter(|entry| names_guest(&command_line(&entry.path()))).count()
 }
 
-fn nothing_is_left(daemon: &Daemon) {
-    settled(daemon);
+fn assert_no_leftovers(daemon: &Daemon) {
+    wait_for_tasks(daemon);
     let data = daemon.data();
-    let left = || [listed(&data.join("run")), listed(&data.join("pools/default/volumes"))].concat();
+    let left =
+        || [list_dir(&data.join("run")), list_dir(&data.join("pools/default/volumes"))].concat();
     eventually("nothing left", || left().is_empty());
     eventually("one image left", || {
-        listed(&data.join("pools/default/images")).len() == 1
-            && listed(&data.join("pools/default/incoming")).is_empty()
+        list_dir(&data.join("pools/default/images")).len() == 1
+            && list_dir(&data.join("pools/default/incoming")).is_empty()
     });
 }

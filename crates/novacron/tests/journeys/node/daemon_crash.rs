@@ -1,4 +1,4 @@
-//! The daemon may die at any moment: guests go on, nothing acknowledged is lost.
+//! Guests and acknowledged writes survive a daemon crash.
 
 use crate::support::daemon::{Daemon, alive, pid_of, state_of};
 
@@ -13,18 +13,18 @@ fn a_guest_outlives_the_daemon_and_is_adopted() {
     assert!(alive(pid));
     daemon.up();
     let vm = daemon.vm_until("hello", "running", |vm| state_of(vm) == "running");
-    assert_eq!(pid_of(&vm), pid, "adopted, not started anew");
+    assert_eq!(pid_of(&vm), pid, "the guest was restarted");
 
     daemon.stop();
     assert!(alive(pid), "a graceful stop leaves guests running");
     daemon.up();
     assert_eq!(pid_of(&daemon.vm("hello")), pid);
     daemon.run(&["stop", "hello", "--force", "--timeout", "60s"]);
-    assert!(!alive(pid), "an adopted guest is still obeyed");
+    assert!(!alive(pid), "an adopted guest can be stopped");
 }
 
 #[test]
-fn a_guest_that_ended_while_the_daemon_was_away_is_noticed() {
+fn a_guest_that_exits_while_the_daemon_is_down_is_detected() {
     let mut daemon = Daemon::start();
     daemon.import_micro();
     daemon.run(&["launch", "micro", "hello", "--memory", "256MiB", "--restart", "never"]);
@@ -55,8 +55,8 @@ fn nothing_acknowledged_is_lost_when_the_daemon_is_killed_during_writes() {
                 done
             });
             let pid = daemon.pid();
-            let began = daemon.json(&["project", "list"]).as_array().unwrap().len();
-            while daemon.json(&["project", "list"]).as_array().unwrap().len() < began + 8 {}
+            let started = daemon.json(&["project", "list"]).as_array().unwrap().len();
+            while daemon.json(&["project", "list"]).as_array().unwrap().len() < started + 8 {}
             crate::support::daemon::signal(pid, rustix::process::Signal::KILL);
             acknowledged.extend(writer.join().unwrap());
         });

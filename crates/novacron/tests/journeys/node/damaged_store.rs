@@ -1,4 +1,4 @@
-//! A damaged store is refused by name, a directory in use too; nothing is reset in silence.
+//! The daemon refuses a damaged store or a data directory in use, and never resets either.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,8 +11,8 @@ fn two_daemons_do_not_share_a_data_directory() {
     let daemon = Daemon::start();
     let second = start_once(daemon.data());
     assert!(!second.status.success());
-    let said = String::from_utf8_lossy(&second.stderr);
-    assert!(said.contains("in use by another novacron"), "{said}");
+    let message = String::from_utf8_lossy(&second.stderr);
+    assert!(message.contains("in use by another novacron"), "{message}");
     daemon.run(&["project", "list"]);
 }
 
@@ -25,16 +25,16 @@ fn a_flipped_bit_in_the_store_is_refused_with_the_files_name() {
     daemon.stop();
     let log = written_files(&daemon.data().join("store")).remove(0);
     let mut bytes = fs::read(&log).unwrap();
-    let at = bytes.windows(3).position(|window| window == b"\"p3").unwrap();
-    bytes[at + 1] ^= 1;
+    let offset = bytes.windows(3).position(|window| window == b"\"p3").unwrap();
+    bytes[offset + 1] ^= 1;
     fs::write(&log, &bytes).unwrap();
 
     let refused = start_once(daemon.data());
     assert!(!refused.status.success(), "a damaged store must not be opened");
-    let said = String::from_utf8_lossy(&refused.stderr);
+    let message = String::from_utf8_lossy(&refused.stderr);
     let name = log.file_name().unwrap().to_str().unwrap();
-    assert!(said.contains(name) && said.contains("damaged"), "{said}");
-    assert_eq!(fs::read(&log).unwrap(), bytes, "the evidence is left alone");
+    assert!(message.contains(name) && message.contains("damaged"), "{message}");
+    assert_eq!(fs::read(&log).unwrap(), bytes, "the damaged file was modified");
 }
 
 fn start_once(data: &Path) -> Output {
@@ -42,7 +42,7 @@ fn start_once(data: &Path) -> Output {
     novacron().args(args).arg(data).output().unwrap()
 }
 
-/// Files of the store that hold the text of the test's projects.
+/// The store files that contain the names of the test's projects.
 fn written_files(store: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(store).unwrap().flatten() {

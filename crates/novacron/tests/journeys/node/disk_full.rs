@@ -1,4 +1,4 @@
-//! A full disk: clear errors, deletions work, guests wait, nothing is spoilt.
+//! On a full disk, errors are clear, deletions work, guests pause and nothing is corrupted.
 
 use std::cell::Cell;
 use std::fs::File;
@@ -6,10 +6,12 @@ use std::io::{ErrorKind, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::support::daemon::{Daemon, TIMEOUT, alive, eventually, host, listed, pid_of, state_of};
+use crate::support::daemon::{
+    Daemon, TIMEOUT, alive, eventually, list_dir, pid_of, run_on_host, state_of,
+};
 
 #[test]
-fn a_full_data_directory_takes_deletions_and_loses_nothing() {
+fn a_full_data_directory_accepts_deletions_and_loses_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&dir.path().join("data"), 320);
     let mut daemon = Daemon::stopped(&disk.0, &[]);
@@ -22,33 +24,33 @@ fn a_full_data_directory_takes_deletions_and_loses_nothing() {
     daemon.sh("web", "true");
 
     disk.fill(0);
-    // The store looks at its disk once a second; until then it takes what fits.
+    // The store checks its free space once a second. Until then it accepts writes that fit.
     let number = Cell::new(0);
     eventually("refused", || {
         number.set(number.get() + 1);
         let name = format!("late{}", number.get());
         !daemon.cli(&["project", "create", &name]).status.success()
     });
-    let said = daemon.refused(4, &["project", "create", "refused"]);
-    assert!(said.contains("full") && said.contains("only deletions"), "{said}");
-    let said = daemon.refused(4, &["vm", "create", "third", "--image", "micro"]);
-    assert!(said.contains("full"), "{said}");
+    let message = daemon.fails_with(4, &["project", "create", "refused"]);
+    assert!(message.contains("full") && message.contains("only deletions"), "{message}");
+    let message = daemon.fails_with(4, &["vm", "create", "third", "--image", "micro"]);
+    assert!(message.contains("full"), "{message}");
     assert!(alive(pid));
     assert_eq!(daemon.sh("web", "echo here"), "here\n", "the guest is reached");
     daemon.run(&["project", "delete", "early", "--yes"]);
     daemon.run(&["delete", "other", "--yes"]);
-    daemon.refused(3, &["vm", "show", "other"]);
+    daemon.fails_with(3, &["vm", "show", "other"]);
 
     daemon.kill();
     daemon.up();
     assert_eq!(pid_of(&daemon.vm("web")), pid, "a daemon starts on a full disk");
 
-    disk.make_room();
-    daemon.succeeds(TIMEOUT, &["project", "create", "again"]);
+    disk.free_space();
+    daemon.retry_until_success(TIMEOUT, &["project", "create", "again"]);
     daemon.kill();
     daemon.up();
     daemon.run(&["project", "show", "again"]);
-    daemon.refused(3, &["project", "show", "early"]);
+    daemon.fails_with(3, &["project", "show", "early"]);
     daemon.run(&["delete", "web", "--yes", "--force"]);
 }
 
@@ -62,9 +64,9 @@ fn a_guest_waits_while_its_pool_is_full() {
     daemon.import_micro();
     let launch = ["launch", "micro", "web", "--memory", "512MiB", "--disk", "128MiB"];
     daemon.run(&launch);
-    daemon.sh("web", "dd if=/dev/urandom of=/tmp/told bs=1M count=48 2>/dev/null");
+    daemon.sh("web", "dd if=/dev/urandom of=/tmp/data bs=1M count=48 2>/dev/null");
     disk.fill(16 << 20);
-    let write = "(dd if=/tmp/told of=/dev/vda bs=1M conv=fsync && touch /tmp/written) \
+    let write = "(dd if=/tmp/data of=/dev/vda bs=1M conv=fsync && touch /tmp/written) \
         >/tmp/log 2>&1 &";
     daemon.sh("web", write);
     let vm = daemon.vm_until("web", "paused", |vm| state_of(vm) == "paused");
@@ -72,27 +74,27 @@ fn a_guest_waits_while_its_pool_is_full() {
     assert!(reason.contains("full") && reason.contains("resume"), "{reason}");
     assert!(alive(pid_of(&vm)));
 
-    let before = listed(&disk.0.join("images"));
+    let before = list_dir(&disk.0.join("images"));
     let micro = crate::support::daemon::guest("micro");
     let import = ["image", "import", micro.to_str().unwrap(), "--name", "more"];
-    let said = daemon.refused(4, &import);
-    assert!(said.contains("full"), "{said}");
-    assert_eq!(listed(&disk.0.join("images")), before);
-    eventually("no leftovers", || listed(&disk.0.join("incoming")).is_empty());
+    let message = daemon.fails_with(4, &import);
+    assert!(message.contains("full"), "{message}");
+    assert_eq!(list_dir(&disk.0.join("images")), before);
+    eventually("no leftovers", || list_dir(&disk.0.join("incoming")).is_empty());
 
-    disk.make_room();
+    disk.free_space();
     daemon.run(&["resume", "web"]);
     let compare = "for i in $(seq 120); do [ -e /tmp/written ] && break; sleep 1; done; \
-        cmp -n 50331648 /tmp/told /dev/vda && echo same";
+        cmp -n 50331648 /tmp/data /dev/vda && echo same";
     let compared = daemon.run(&["exec", "web", "--timeout", "180s", "--", "sh", "-c", compare]);
     assert_eq!(compared, "same\n");
     daemon.run(&["stop", "web"]);
-    let volume = disk.0.join("volumes").join(&listed(&disk.0.join("volumes"))[0]);
-    host("qemu-img", &["check", "-q", "-f", "qcow2", volume.to_str().unwrap()]);
+    let volume = disk.0.join("volumes").join(&list_dir(&disk.0.join("volumes"))[0]);
+    run_on_host("qemu-img", &["check", "-q", "-f", "qcow2", volume.to_str().unwrap()]);
 }
 
 #[test]
-fn a_snapshot_in_a_full_pool_is_told_and_leaves_nothing() {
+fn a_snapshot_in_a_full_pool_fails_and_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let disk = SmallDisk::mount(&data.join("pools/default"), 256);
@@ -106,28 +108,28 @@ fn a_snapshot_in_a_full_pool_is_told_and_leaves_nothing() {
         }
         disk.fill(0);
         let late = daemon.cli(&["snapshot", "create", "web", "late"]);
-        let said = String::from_utf8_lossy(&late.stderr);
+        let message = String::from_utf8_lossy(&late.stderr);
         assert!(!late.status.success(), "running: {running}");
-        assert!(said.contains("the disk of the pool is full"), "running: {running}: {said}");
-        assert!(said.contains("remove volumes or images"), "running: {running}: {said}");
-        disk.make_room();
-        assert_eq!(tags(&disk.0), Vec::<String>::new(), "running: {running}");
-        // It goes by itself, and its name is free.
+        assert!(message.contains("the disk of the pool is full"), "running: {running}: {message}");
+        assert!(message.contains("remove volumes or images"), "running: {running}: {message}");
+        disk.free_space();
+        assert_eq!(snapshot_tags(&disk.0), Vec::<String>::new(), "running: {running}");
+        // The failed snapshot is removed automatically, which frees its name.
         daemon.until(&["snapshot", "list"], "empty", |list| list == &serde_json::json!([]));
         daemon.run(&["snapshot", "create", "web", "late"]);
-        assert_eq!(tags(&disk.0).len(), 2, "running: {running}: one on each disk");
+        assert_eq!(snapshot_tags(&disk.0).len(), 2, "running: {running}: one on each disk");
         daemon.run(&["snapshot", "delete", "web", "late", "--yes"]);
-        assert_eq!(tags(&disk.0), Vec::<String>::new(), "running: {running}");
+        assert_eq!(snapshot_tags(&disk.0), Vec::<String>::new(), "running: {running}");
     }
 }
 
 #[test]
-fn a_restore_that_ends_between_two_disks_says_so_and_can_be_repeated() {
+fn a_restore_that_fails_between_two_disks_is_reported_and_can_be_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let tools = dir.path().join("tools");
     std::fs::create_dir(&tools).unwrap();
     let (second, full) = (tools.join("second"), tools.join("full"));
-    // While `full` is there, the pool fills up after the first disk has gone back.
+    // While the file `full` exists, the pool appears full after the first disk is restored.
     let script = format!(
         "#!/bin/sh\ncase \"$*\" in snapshot*\" -a \"*)\n  \
          if [ -e {full} ] && ! mkdir {second} 2>/dev/null; then\n    \
@@ -135,7 +137,7 @@ fn a_restore_that_ends_between_two_disks_says_so_and_can_be_repeated() {
          fi;;\nesac\nexec {real} \"$@\"\n",
         full = full.display(),
         second = second.display(),
-        real = host("sh", &["-c", "command -v qemu-img"]).trim(),
+        real = run_on_host("sh", &["-c", "command -v qemu-img"]).trim(),
     );
     let tool = tools.join("qemu-img");
     std::fs::write(&tool, script).unwrap();
@@ -155,18 +157,18 @@ fn a_restore_that_ends_between_two_disks_says_so_and_can_be_repeated() {
     write("two");
     File::create(&full).unwrap();
     let failed = daemon.cli(&["snapshot", "restore", "web", "one", "--yes"]);
-    let said = String::from_utf8_lossy(&failed.stderr);
+    let message = String::from_utf8_lossy(&failed.stderr);
     assert!(!failed.status.success());
-    assert!(said.contains("the disk of the pool is full"), "{said}");
-    assert!(said.contains("\"root\" were restored and \"data\" were not"), "{said}");
-    assert!(said.contains("restore the snapshot again before the VM runs"), "{said}");
+    assert!(message.contains("the disk of the pool is full"), "{message}");
+    assert!(message.contains("\"root\" were restored and \"data\" were not"), "{message}");
+    assert!(message.contains("restore the snapshot again before the VM runs"), "{message}");
     let read = || {
         daemon.run(&["start", "web"]);
         let read = daemon.sh("web", "head -n 1 /dev/vda /dev/vdb | grep -v '^==' | xargs");
         daemon.run(&["stop", "web"]);
         read
     };
-    assert_eq!(read(), "one two\n", "as it was said");
+    assert_eq!(read(), "one two\n", "only the first disk was restored");
     std::fs::remove_file(&full).unwrap();
     daemon.run(&["snapshot", "restore", "web", "one", "--yes"]);
     assert_eq!(read(), "one one\n");
@@ -182,14 +184,15 @@ fn two_disks(daemon: &Daemon) {
 }
 
 /// Names of the snapshots inside the volumes of a pool.
-pub fn tags(pool: &Path) -> Vec<String> {
+pub fn snapshot_tags(pool: &Path) -> Vec<String> {
     let volumes = pool.join("volumes");
     let mut tags = Vec::new();
-    for name in listed(&volumes) {
+    for name in list_dir(&volumes) {
         let path = volumes.join(name);
-        // Shared: a guest may have it.
+        // `-U`, because a guest may have the file open.
         let args = ["info", "-U", "-f", "qcow2", "--output=json", path.to_str().unwrap()];
-        let info: serde_json::Value = serde_json::from_str(&host("qemu-img", &args)).unwrap();
+        let info: serde_json::Value =
+            serde_json::from_str(&run_on_host("qemu-img", &args)).unwrap();
         let snapshots = info["snapshots"].as_array().cloned().unwrap_or_default();
         tags.extend(snapshots.iter().map(|it| it["name"].as_str().unwrap().to_owned()));
     }
@@ -197,20 +200,20 @@ pub fn tags(pool: &Path) -> Vec<String> {
     tags
 }
 
-/// A file system of a few MiB, unmounted in the end.
+/// A small tmpfs that is unmounted on drop.
 pub struct SmallDisk(pub PathBuf);
 
 impl SmallDisk {
-    pub fn mount(at: &Path, mib: u64) -> Self {
+    pub fn mount(dir: &Path, mib: u64) -> Self {
         let root = rustix::process::geteuid().is_root();
         assert!(root, "this test mounts a small disk: run it as root");
-        std::fs::create_dir_all(at).unwrap();
+        std::fs::create_dir_all(dir).unwrap();
         let size = format!("size={mib}m,mode=0700");
-        host("mount", &["-t", "tmpfs", "-o", &size, "tmpfs", at.to_str().unwrap()]);
-        Self(at.to_owned())
+        run_on_host("mount", &["-t", "tmpfs", "-o", &size, "tmpfs", dir.to_str().unwrap()]);
+        Self(dir.to_owned())
     }
 
-    /// Leaves this many bytes free.
+    /// Fills the disk until `leave` bytes are free.
     pub fn fill(&self, leave: u64) {
         let mut filler = File::create(self.0.join("filler")).unwrap();
         let block = vec![1; 64 << 10];
@@ -226,7 +229,7 @@ impl SmallDisk {
         }
     }
 
-    pub fn make_room(&self) {
+    pub fn free_space(&self) {
         std::fs::remove_file(self.0.join("filler")).unwrap();
     }
 }

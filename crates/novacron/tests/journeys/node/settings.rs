@@ -1,10 +1,10 @@
-//! The settings file: what it says is done, and what is wrong in it is named.
+//! The settings file is applied, and errors in it name the key.
 
 use std::path::PathBuf;
 
 use tempfile::TempDir;
 
-use crate::support::daemon::{Daemon, host, novacron};
+use crate::support::daemon::{Daemon, novacron, run_on_host};
 
 struct File {
     dir: TempDir,
@@ -27,30 +27,31 @@ impl File {
 }
 
 #[test]
-fn a_wrong_key_is_named_and_is_wrong_use() {
+fn an_unknown_key_is_a_usage_error_that_names_it() {
     let file = File::of("[api]\nlissen = \"127.0.0.1:0\"\n");
     let path = file.path();
     for command in [&["server"][..], &["config", "show"], &["doctor"]] {
         let output = novacron().args(command).args(["--config", &path]).output().unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{command:?}: {said}");
-        assert!(said.contains("lissen") && said.contains(&path), "{command:?}: {said}");
+        let message = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{command:?}: {message}");
+        assert!(message.contains("lissen") && message.contains(&path), "{command:?}: {message}");
     }
 }
 
 #[test]
-fn the_largest_image_is_what_the_file_says() {
+fn the_configured_image_size_limit_is_enforced() {
     let file = File::of("[images]\nmax_virtual_size = 1048576\n");
     let mut daemon = Daemon::stopped(&file.data(), &["--config", &file.path()]);
     daemon.up();
     let disk = file.dir.path().join("disk.qcow2");
-    host("qemu-img", &["create", "-q", "-f", "qcow2", disk.to_str().unwrap(), "2M"]);
-    let said = daemon.refused(2, &["image", "import", disk.to_str().unwrap(), "--name", "big"]);
-    assert!(said.contains("1 MiB"), "{said}");
+    run_on_host("qemu-img", &["create", "-q", "-f", "qcow2", disk.to_str().unwrap(), "2M"]);
+    let message =
+        daemon.fails_with(2, &["image", "import", disk.to_str().unwrap(), "--name", "big"]);
+    assert!(message.contains("1 MiB"), "{message}");
 }
 
 #[test]
-fn doctor_looks_where_the_server_would_run() {
+fn doctor_checks_the_configured_data_directory() {
     let dir = tempfile::tempdir().unwrap();
     let elsewhere = dir.path().join("elsewhere");
     let file = File::of(&format!("data_dir = {elsewhere:?}\n"));

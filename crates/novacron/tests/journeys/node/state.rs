@@ -1,4 +1,4 @@
-//! The whole state as a file: backed up, restored elsewhere, kept each day, converted, moved.
+//! State backup and restore, daily backups, store format upgrades, and moving the data directory.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 
 use crate::node::disk_full::SmallDisk;
-use crate::support::daemon::{Daemon, eventually, host, listed, novacron, state_of};
+use crate::support::daemon::{Daemon, eventually, list_dir, novacron, run_on_host, state_of};
 
 /// A simulated node is enough where no guest is needed.
 fn simulated(data: &Path) -> Daemon {
@@ -22,13 +22,13 @@ fn names(daemon: &Daemon, noun: &str) -> Vec<String> {
     names.map(str::to_owned).collect()
 }
 
-fn restore(file: &Path, data: &Path, more: &[&str]) -> Output {
+fn restore(file: &Path, data: &Path, extra_args: &[&str]) -> Output {
     let mut command = novacron();
-    command.args(["state", "restore"]).arg(file).arg("--data-dir").arg(data).args(more);
+    command.args(["state", "restore"]).arg(file).arg("--data-dir").arg(data).args(extra_args);
     command.stdin(Stdio::null()).output().unwrap()
 }
 
-fn said(output: &Output) -> String {
+fn combined_output(output: &Output) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     text(&output.stdout) + &text(&output.stderr)
 }
@@ -38,7 +38,8 @@ fn start_once(data: &Path) -> Output {
     novacron().args(args).arg(data).output().unwrap()
 }
 
-/// A daemon with the project `before`, its backup, and the token that it holds.
+/// Returns a daemon, a backup that has the project `before` but not `after`, and an API token from
+/// the backup.
 fn backed_up(dir: &Path) -> (Daemon, PathBuf, String) {
     let mut daemon = simulated(&dir.join("data"));
     daemon.up();
@@ -55,13 +56,17 @@ fn a_backup_is_restored_on_another_machine() {
     let dir = tempfile::tempdir().unwrap();
     let (mut daemon, file, secret) = backed_up(dir.path());
     assert_eq!(fs::metadata(&file).unwrap().permissions().mode() & 0o777, 0o600);
-    assert_eq!(listed(dir.path()), ["copy.backup", "data", "data.log"], "nothing half is left");
+    assert_eq!(list_dir(dir.path()), ["copy.backup", "data", "data.log"], "a partial file is left");
     daemon.stop();
 
     let other = dir.path().join("other");
     let done = restore(&file, &other, &[]);
-    assert!(done.status.success(), "{}", said(&done));
-    assert!(said(&done).contains("node \"n1\"") && said(&done).contains("--name n1"), "{done:?}");
+    assert!(done.status.success(), "{}", combined_output(&done));
+    assert!(
+        combined_output(&done).contains("node \"n1\"")
+            && combined_output(&done).contains("--name n1"),
+        "{done:?}"
+    );
     let key = |data: &Path| fs::read(data.join("data.key")).unwrap();
     assert_eq!(key(&other), key(daemon.data()));
     assert_eq!(fs::metadata(other.join("data.key")).unwrap().permissions().mode() & 0o777, 0o600);
@@ -71,8 +76,8 @@ fn a_backup_is_restored_on_another_machine() {
     assert!(projects.contains(&"before".to_owned()), "{projects:?}");
     assert!(!projects.contains(&"after".to_owned()), "{projects:?}");
     let header = format!("Authorization: Bearer {secret}");
-    host("curl", &["-sf", "-H", &header, &format!("{}/v1/projects", other.base_url())]);
-    // It goes on, and over a restart.
+    run_on_host("curl", &["-sf", "-H", &header, &format!("{}/v1/projects", other.base_url())]);
+    // The restored state accepts writes and survives a restart.
     other.run(&["project", "create", "later"]);
     other.kill();
     other.up();
@@ -80,34 +85,43 @@ fn a_backup_is_restored_on_another_machine() {
 }
 
 #[test]
-fn a_state_is_replaced_only_when_told_to_and_then_kept_aside() {
+fn a_state_is_replaced_only_with_the_flag_and_the_old_one_is_kept() {
     let dir = tempfile::tempdir().unwrap();
     let (mut daemon, file, _) = backed_up(dir.path());
     let data = daemon.data().to_owned();
     let refused = restore(&file, &data, &["--replace"]);
-    assert!(!refused.status.success() && said(&refused).contains("stop it first"), "{refused:?}");
+    assert!(
+        !refused.status.success() && combined_output(&refused).contains("stop it first"),
+        "{refused:?}"
+    );
     daemon.stop();
-    let before = listed(&data);
+    let before = list_dir(&data);
     let refused = restore(&file, &data, &[]);
-    assert!(!refused.status.success() && said(&refused).contains("--replace"), "{refused:?}");
+    assert!(
+        !refused.status.success() && combined_output(&refused).contains("--replace"),
+        "{refused:?}"
+    );
 
     let bytes = fs::read(&file).unwrap();
     let broken = dir.path().join("broken.backup");
     for bad in [&bytes[..bytes.len() / 2], &[&bytes[..200], b"!", &bytes[201..]].concat()] {
         fs::write(&broken, bad).unwrap();
         let refused = restore(&broken, &data, &["--replace"]);
-        assert!(!refused.status.success() && said(&refused).contains("damaged"), "{refused:?}");
+        assert!(
+            !refused.status.success() && combined_output(&refused).contains("damaged"),
+            "{refused:?}"
+        );
     }
-    assert_eq!(listed(&data), before, "what is refused changes nothing");
+    assert_eq!(list_dir(&data), before, "a refused restore changed files");
 
     let done = restore(&file, &data, &["--replace"]);
-    assert!(done.status.success(), "{}", said(&done));
-    let kept = listed(&data).into_iter().find(|name| name.starts_with("replaced-")).unwrap();
-    assert!(said(&done).contains(&kept), "{done:?}");
+    assert!(done.status.success(), "{}", combined_output(&done));
+    let kept = list_dir(&data).into_iter().find(|name| name.starts_with("replaced-")).unwrap();
+    assert!(combined_output(&done).contains(&kept), "{done:?}");
     daemon.up();
     assert!(!names(&daemon, "project").contains(&"after".to_owned()));
     daemon.stop();
-    // What was kept aside is a state like any other.
+    // The replaced state is a usable data directory.
     let old = dir.path().join("old");
     fs::rename(data.join(kept), &old).unwrap();
     let mut old = simulated(&old);
@@ -116,18 +130,18 @@ fn a_state_is_replaced_only_when_told_to_and_then_kept_aside() {
 }
 
 #[test]
-fn a_restore_killed_at_any_moment_happened_wholly_or_not_at_all() {
+fn a_restore_is_atomic_when_killed_at_any_moment() {
     let rounds = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { 60 } else { 8 };
     let dir = tempfile::tempdir().unwrap();
     let (mut daemon, file, _) = backed_up(dir.path());
     daemon.stop();
-    let began = Instant::now();
+    let started = Instant::now();
     assert!(restore(&file, &dir.path().join("timed"), &[]).status.success());
-    let whole = began.elapsed();
+    let duration = started.elapsed();
     let (mut restored, mut stayed) = (0, 0);
     for round in 0..rounds {
         let data = dir.path().join(format!("data{round}"));
-        host("cp", &["-a", daemon.data().to_str().unwrap(), data.to_str().unwrap()]);
+        run_on_host("cp", &["-a", daemon.data().to_str().unwrap(), data.to_str().unwrap()]);
         let mut command = novacron();
         command.args(["state", "restore", "--replace"]).arg(&file).arg("--data-dir").arg(&data);
         let mut child = command
@@ -136,71 +150,71 @@ fn a_restore_killed_at_any_moment_happened_wholly_or_not_at_all() {
             .stdin(Stdio::null())
             .spawn()
             .unwrap();
-        // No wait for a condition: any moment is meant.
-        let moment = Instant::now() + whole * round / (rounds - 1);
+        // A fixed delay on purpose: the kill may come at any moment.
+        let moment = Instant::now() + duration * round / (rounds - 1);
         while Instant::now() < moment {
             std::thread::sleep(Duration::from_micros(200));
         }
-        let _gone_already = child.kill();
+        let _already_exited = child.kill();
         child.wait().unwrap();
         let mut survivor = simulated(&data);
         survivor.up();
         let projects = names(&survivor, "project");
         assert!(projects.contains(&"before".to_owned()), "round {round}: {projects:?}");
         let old = projects.contains(&"after".to_owned());
-        let aside = listed(&data).iter().any(|name| name.starts_with("replaced-"));
-        assert_eq!(old, !aside, "round {round}: {projects:?} {:?}", listed(&data));
-        assert!(!listed(&data).iter().any(|name| name.starts_with("restore")), "round {round}");
+        let has_replaced_dir = list_dir(&data).iter().any(|name| name.starts_with("replaced-"));
+        assert_eq!(old, !has_replaced_dir, "round {round}: {projects:?} {:?}", list_dir(&data));
+        assert!(!list_dir(&data).iter().any(|name| name.starts_with("restore")), "round {round}");
         if old { stayed += 1 } else { restored += 1 }
     }
     assert!(stayed > 0 && stayed + restored == rounds, "{stayed} {restored}");
 }
 
 #[test]
-fn the_error_of_a_damaged_store_names_the_copy_that_brings_it_back() {
+fn the_error_for_a_damaged_store_names_the_backup_to_restore() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = simulated(&dir.path().join("data"));
     daemon.up();
     let backups = daemon.data().join("backups");
-    eventually("copied", || listed(&backups).iter().any(|name| name.ends_with(".backup")));
+    eventually("a backup", || list_dir(&backups).iter().any(|name| name.ends_with(".backup")));
     daemon.run(&["project", "create", "p3"]);
     daemon.stop();
-    let copies = listed(&backups);
+    let copies = list_dir(&backups);
     assert_eq!(copies.len(), 1, "one a day: {copies:?}");
     let copy = backups.join(&copies[0]);
     assert_eq!(fs::metadata(&copy).unwrap().permissions().mode() & 0o777, 0o600);
-    // A newer one that is damaged itself is not worth being named.
+    // The error must not recommend a newer backup that is itself damaged.
     let broken = backups.join("state-29991231T000000Z.backup");
     fs::write(&broken, b"NovaCron state backup\nbut no more").unwrap();
 
     let log = daemon.data().join("store/log-000001");
     let mut bytes = fs::read(&log).unwrap();
-    let at = bytes.windows(3).position(|window| window == b"\"p3").unwrap();
-    bytes[at + 1] ^= 1;
+    let offset = bytes.windows(3).position(|window| window == b"\"p3").unwrap();
+    bytes[offset + 1] ^= 1;
     fs::write(&log, &bytes).unwrap();
     let refused = start_once(daemon.data());
     assert!(!refused.status.success());
-    let said = said(&refused);
-    let command = said.split('`').find(|part| part.starts_with("novacron state restore"));
-    let command = command.unwrap_or_else(|| panic!("no command in {said}"));
-    assert!(command.contains(copy.to_str().unwrap()), "{said}");
-    let words = command.split_whitespace().skip(1);
-    let done = novacron().args(words).output().unwrap();
+    let message = combined_output(&refused);
+    let command = message.split('`').find(|part| part.starts_with("novacron state restore"));
+    let command = command.unwrap_or_else(|| panic!("no command in {message}"));
+    assert!(command.contains(copy.to_str().unwrap()), "{message}");
+    let args = command.split_whitespace().skip(1);
+    let done = novacron().args(args).output().unwrap();
     assert!(done.status.success(), "{done:?}");
     daemon.up();
     assert_eq!(names(&daemon, "project"), ["default"]);
 }
 
 #[test]
-fn a_copy_is_kept_where_the_settings_say() {
+fn daily_backups_follow_the_settings() {
     let dir = tempfile::tempdir().unwrap();
     let (settings, elsewhere) = (dir.path().join("novacron.toml"), dir.path().join("elsewhere"));
     fs::write(&settings, format!("name = \"rack7\"\n[backup]\ndir = {elsewhere:?}\n")).unwrap();
-    let own = elsewhere.join("rack7");
+    let node_dir = elsewhere.join("rack7");
     let args = ["--sim", "1", "--config", settings.to_str().unwrap()];
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &args);
     daemon.up();
-    eventually("copied", || listed(&own).iter().any(|name| name.ends_with(".backup")));
+    eventually("a backup", || list_dir(&node_dir).iter().any(|name| name.ends_with(".backup")));
     assert!(!daemon.data().join("backups").exists());
     daemon.stop();
 
@@ -214,7 +228,7 @@ fn a_copy_is_kept_where_the_settings_say() {
 }
 
 #[test]
-fn a_copy_that_cannot_be_kept_is_told_once() {
+fn a_failed_daily_backup_is_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     let (settings, occupied) = (dir.path().join("novacron.toml"), dir.path().join("occupied"));
     fs::write(&occupied, "no directory").unwrap();
@@ -222,46 +236,46 @@ fn a_copy_that_cannot_be_kept_is_told_once() {
     let args = ["--sim", "1", "--config", settings.to_str().unwrap()];
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &args);
     daemon.up();
-    let told = || {
+    let backup_failures = || {
         let events = daemon.json(&["events", "--all", "--object", "node/n1"]);
         let kind = |event: &&Value| event["kind"] == "node.state_not_copied";
         let texts = events.as_array().unwrap().iter().filter(kind).map(|event| &event["text"]);
         texts.map(Value::to_string).collect::<Vec<_>>()
     };
-    eventually("told", || !told().is_empty());
-    let texts = told();
+    eventually("the failure event", || !backup_failures().is_empty());
+    let texts = backup_failures();
     assert_eq!(texts.len(), 1);
     assert!(texts[0].contains("the daily state backup failed: "), "{texts:?}");
     assert!(texts[0].contains("occupied"), "it names the folder: {texts:?}");
 }
 
 #[test]
-fn a_full_disk_leaves_no_half_of_a_backup() {
+fn a_full_disk_leaves_no_partial_backup() {
     let dir = tempfile::tempdir().unwrap();
     let (mut daemon, file, _) = backed_up(dir.path());
     let disk = SmallDisk::mount(&dir.path().join("small"), 4);
     disk.fill(0);
     let target = disk.0.join("copy.backup");
-    let said = daemon.refused(1, &["state", "backup", target.to_str().unwrap()]);
-    assert!(said.contains("copy.backup"), "{said}");
-    assert_eq!(listed(&disk.0), ["filler"]);
+    let message = daemon.fails_with(1, &["state", "backup", target.to_str().unwrap()]);
+    assert!(message.contains("copy.backup"), "{message}");
+    assert_eq!(list_dir(&disk.0), ["filler"]);
 
     let refused = restore(&file, &disk.0, &[]);
     assert!(!refused.status.success(), "{refused:?}");
-    let left: Vec<_> = listed(&disk.0).into_iter().filter(|name| name != "lock").collect();
+    let left: Vec<_> = list_dir(&disk.0).into_iter().filter(|name| name != "lock").collect();
     assert_eq!(left, ["filler"]);
     daemon.stop();
 }
 
-/// A store that the version before wrote, as it lay on disk.
+/// Unpacks a recorded store of format 1 into `data`.
 fn store_of_format_1(data: &Path) {
     fs::create_dir_all(data).unwrap();
     let archive = Path::new("tests/data/store-format-1.tar.gz");
-    host("tar", &["-xzf", archive.to_str().unwrap(), "-C", data.to_str().unwrap()]);
+    run_on_host("tar", &["-xzf", archive.to_str().unwrap(), "-C", data.to_str().unwrap()]);
 }
 
 #[test]
-fn a_store_of_the_format_before_is_copied_and_converted() {
+fn a_store_of_the_previous_format_is_backed_up_and_converted() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     store_of_format_1(&data);
@@ -278,13 +292,13 @@ fn a_store_of_the_format_before_is_copied_and_converted() {
     let copy = data.join("backups/store-format-1");
     assert_eq!(fs::read(copy.join("store/meta")).unwrap(), old);
     assert_eq!(fs::read(copy.join("data.key")).unwrap(), fs::read(data.join("data.key")).unwrap());
-    assert_eq!(listed(&copy.join("store")), ["log-000001", "meta"]);
+    assert_eq!(list_dir(&copy.join("store")), ["log-000001", "meta"]);
     daemon.up();
     assert!(names(&daemon, "project").contains(&"new-times".to_owned()));
 }
 
 #[test]
-fn without_room_for_the_copy_nothing_is_converted() {
+fn a_store_is_not_converted_without_space_for_its_backup() {
     let dir = tempfile::tempdir().unwrap();
     let disk = SmallDisk::mount(&dir.path().join("data"), 12);
     store_of_format_1(&disk.0);
@@ -292,9 +306,13 @@ fn without_room_for_the_copy_nothing_is_converted() {
     disk.fill(0);
     let refused = start_once(&disk.0);
     assert!(!refused.status.success());
-    assert!(said(&refused).contains("cannot back up the store"), "{}", said(&refused));
+    assert!(
+        combined_output(&refused).contains("cannot back up the store"),
+        "{}",
+        combined_output(&refused)
+    );
     assert_eq!(fs::read(disk.0.join("store/meta")).unwrap(), old);
-    assert!(listed(&disk.0.join("backups")).is_empty());
+    assert!(list_dir(&disk.0.join("backups")).is_empty());
 }
 
 #[test]
@@ -312,9 +330,9 @@ fn a_store_of_a_newer_version_is_refused_and_left_alone() {
     fs::write(&path, &newer).unwrap();
     let refused = start_once(daemon.data());
     assert!(!refused.status.success());
-    let said = said(&refused);
+    let message = combined_output(&refused);
     for part in ["format 3", "NovaCron 9.9.9", "up to 2", env!("CARGO_PKG_VERSION")] {
-        assert!(said.contains(part), "no {part:?} in {said}");
+        assert!(message.contains(part), "no {part:?} in {message}");
     }
     assert_eq!(fs::read_to_string(&path).unwrap(), newer);
 }
@@ -333,7 +351,7 @@ fn a_data_directory_moves_to_another_disk() {
     let disk = SmallDisk::mount(&dir.path().join("new-disk"), 512);
     let (from, to) = (daemon.data().join("."), disk.0.join("novacron"));
     fs::create_dir(&to).unwrap();
-    host("cp", &["-a", "--sparse=always", from.to_str().unwrap(), to.to_str().unwrap()]);
+    run_on_host("cp", &["-a", "--sparse=always", from.to_str().unwrap(), to.to_str().unwrap()]);
     fs::remove_dir_all(daemon.data()).unwrap();
     let mut moved = Daemon::stopped(&to, &[]);
     moved.up();
@@ -360,9 +378,9 @@ fn a_state_restored_beside_copied_pools_has_its_vms() {
     let disk = SmallDisk::mount(&dir.path().join("new-disk"), 512);
     let new = disk.0.join("novacron");
     let done = restore(&file, &new, &[]);
-    assert!(done.status.success(), "{}", said(&done));
+    assert!(done.status.success(), "{}", combined_output(&done));
     let pools = daemon.data().join("pools");
-    host("cp", &["-a", "--sparse=always", pools.to_str().unwrap(), new.to_str().unwrap()]);
+    run_on_host("cp", &["-a", "--sparse=always", pools.to_str().unwrap(), new.to_str().unwrap()]);
     fs::remove_dir_all(daemon.data()).unwrap();
     let mut moved = Daemon::stopped(&new, &[]);
     moved.up();

@@ -9,7 +9,7 @@ use std::process::Command;
 use serde_json::Value;
 
 use crate::release::interface;
-use crate::support::daemon::{Daemon, host, novacron, state_of};
+use crate::support::daemon::{Daemon, novacron, run_on_host, state_of};
 
 /// The start of the fixture's disks.
 const DISK_CONTENT: &[u8] = b"written by the release";
@@ -97,7 +97,7 @@ fn a_released_vm_export_is_imported() {
 
 fn released_daemon(dir: &Path) -> Daemon {
     let archive = fixture("data.tar.gz");
-    host("tar", &["-xzf", archive.to_str().unwrap(), "-C", dir.to_str().unwrap()]);
+    run_on_host("tar", &["-xzf", archive.to_str().unwrap(), "-C", dir.to_str().unwrap()]);
     // The fixture's history must not expire as it gets older.
     let settings = dir.join("novacron.toml");
     fs::write(&settings, "name = \"recorded\"\n[history]\nkeep_days = 0\n").unwrap();
@@ -115,7 +115,8 @@ fn assert_objects_are_kept(daemon: &Daemon) {
     }
     let token = fs::read_to_string(fixture("token")).unwrap();
     let header = format!("Authorization: Bearer {}", token.trim());
-    let projects = host("curl", &["-sf", "-H", &header, &(daemon.base_url() + "/v1/projects")]);
+    let projects =
+        run_on_host("curl", &["-sf", "-H", &header, &(daemon.base_url() + "/v1/projects")]);
     assert!(projects.contains("acme:shop"), "{projects}");
 }
 

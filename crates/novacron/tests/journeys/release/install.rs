@@ -8,7 +8,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use crate::support::daemon::{Daemon, alive, checkout, host, pid_of, state_of};
+use crate::support::daemon::{Daemon, alive, checkout, pid_of, run_on_host, state_of};
 
 /// A root directory that NovaCron is installed into.
 struct Root(PathBuf);
@@ -54,9 +54,9 @@ fn printed(output: &Output) -> String {
 
 /// The daemon as `novacron.service` starts it, except for the paths and the port.
 fn daemon(root: &Root, notify: &Path) -> Daemon {
-    let words = root.unit("novacron.service", "ExecStart");
-    assert_eq!(words[..3], ["/usr/local/bin/novacron", "server", "--config"]);
-    let config = root.path(&words[3]);
+    let args = root.unit("novacron.service", "ExecStart");
+    assert_eq!(args[..3], ["/usr/local/bin/novacron", "server", "--config"]);
+    let config = root.path(&args[3]);
     let daemon =
         Daemon::stopped(&root.path("/var/lib/novacron"), &["--config", config.to_str().unwrap()]);
     daemon.env("NOTIFY_SOCKET", notify.to_str().unwrap())
@@ -64,18 +64,18 @@ fn daemon(root: &Root, notify: &Path) -> Daemon {
 
 /// Runs a command of `novacron-guests.service` against the socket that the unit names.
 fn guests_unit(root: &Root, key: &str) {
-    let words = root.unit("novacron-guests.service", key);
+    let args = root.unit("novacron-guests.service", key);
     let socket = root.unit("novacron-guests.service", "Environment").remove(0);
     let (name, socket) = socket.split_once('=').unwrap();
     // A leading dash tells systemd to ignore a failure.
-    let mut command = Command::new(root.path(words[0].trim_start_matches('-')));
-    command.args(&words[1..]).env_remove("NOVACRON_DATA_DIR").env(name, root.path(socket));
+    let mut command = Command::new(root.path(args[0].trim_start_matches('-')));
+    command.args(&args[1..]).env_remove("NOVACRON_DATA_DIR").env(name, root.path(socket));
     let done = command.output().unwrap();
-    assert!(done.status.success(), "{words:?}: {}", printed(&done));
+    assert!(done.status.success(), "{args:?}: {}", printed(&done));
 }
 
 #[test]
-fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
+fn guests_survive_the_restart_and_upgrade_of_an_installed_node() {
     let dir = tempfile::tempdir().unwrap();
     fs::set_permissions(dir.path(), PermissionsExt::from_mode(0o755)).unwrap();
     let root = Root(dir.path().join("root"));
@@ -89,8 +89,8 @@ fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
         assert_eq!(mode(&root.path("/usr/local/share").join(file)), 0o644, "{file}");
     }
     // A group that only this test uses.
-    let own = "# my own\n[api]\ngroup = \"4242\"\n";
-    fs::write(&config, own).unwrap();
+    let custom = "# my own\n[api]\ngroup = \"4242\"\n";
+    fs::write(&config, custom).unwrap();
 
     let notify = UnixDatagram::bind(dir.path().join("notify")).unwrap();
     let mut daemon = daemon(&root, &dir.path().join("notify"));
@@ -108,7 +108,7 @@ fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
     let report = root.install();
     assert!(report.contains("novacron.toml (unchanged)"), "{report}");
     assert_ne!(fs::metadata(&program).unwrap().ino(), inode, "put in place by a rename");
-    assert_eq!(fs::read_to_string(&config).unwrap(), own);
+    assert_eq!(fs::read_to_string(&config).unwrap(), custom);
     daemon.stop();
     assert!(alive(pid));
     daemon.up();
@@ -137,7 +137,8 @@ fn an_installed_node_is_restarted_upgraded_and_removed_and_its_guests_live() {
     assert!(done.status.success(), "{done:?}");
     assert!(!data.exists() && !config.exists());
     // The test writes the daemon's log next to the data directory.
-    let left = host("find", &[root.0.to_str().unwrap(), "-type", "f", "!", "-name", "*.log"]);
+    let left =
+        run_on_host("find", &[root.0.to_str().unwrap(), "-type", "f", "!", "-name", "*.log"]);
     assert_eq!(left, "", "files that were not removed");
 }
 
@@ -150,7 +151,7 @@ fn guests_go_down_and_come_back(root: &Root, daemon: &mut Daemon, pid: u32) {
     assert_eq!(vm["status"]["runtime"]["exit"]["cause"], "requested");
     daemon.kill();
     daemon.up();
-    let error = daemon.refused(4, &["start", "web"]);
+    let error = daemon.fails_with(4, &["start", "web"]);
     assert!(error.contains("start-guests"), "{error}");
     assert_eq!(state_of(&daemon.vm("web")), "stopped", "a restart of the daemon starts nothing");
     guests_unit(root, "ExecStart");
@@ -162,15 +163,15 @@ fn only_the_group_has_access(data: &Path) {
     let socket = data.join("api.sock");
     assert_eq!((mode(&socket), mode(data)), (0o660, 0o710));
     assert_eq!(mode(&data.join("store")), 0o700);
-    let ask = |groups: &[&str]| {
+    let request_as = |groups: &[&str]| {
         let mut command = Command::new("setpriv");
         command.args(["--reuid", "65534", "--regid", "65534"]).args(groups);
         command.args(["curl", "-sf", "--unix-socket", socket.to_str().unwrap()]);
         command.arg("http://localhost/v1/session").output().unwrap()
     };
-    let member = ask(&["--groups", "4242"]);
+    let member = request_as(&["--groups", "4242"]);
     assert!(printed(&member).contains("uid 65534"), "{member:?}");
-    assert!(!ask(&["--clear-groups"]).status.success(), "a stranger");
+    assert!(!request_as(&["--clear-groups"]).status.success(), "a non-member has access");
     let key = ["--reuid", "65534", "--regid", "65534", "--groups", "4242", "cat"];
     for secret in ["data.key", "store/meta"] {
         let read = Command::new("setpriv").args(key).arg(data.join(secret)).output().unwrap();
@@ -215,9 +216,9 @@ fn the_units_are_valid_and_ordered() {
     for unit in units {
         let text = fs::read_to_string(root.path("/etc/systemd/system").join(unit)).unwrap();
         let installed = format!("{}/usr/local/bin", root.0.display());
-        let there = dir.path().join(unit);
-        fs::write(&there, text.replace("/usr/local/bin", &installed)).unwrap();
-        verify.arg(there);
+        let unit_path = dir.path().join(unit);
+        fs::write(&unit_path, text.replace("/usr/local/bin", &installed)).unwrap();
+        verify.arg(unit_path);
         texts.insert(unit, text);
     }
     let guests = &texts["novacron-guests.service"];

@@ -17,11 +17,11 @@ const INTROSPECTION: &str = "{ __schema { types { name enumValues(includeDepreca
     fields(includeDeprecated: true) { name type { ...T } args { name type { ...T } } } } } }
     fragment T on __Type { kind name ofType { kind name ofType { kind name ofType { kind name } } } }";
 
-/// Starts the binary with a simulated host and asks it.
+/// Starts the binary with a simulated host and collects its interface.
 pub fn of(binary: &Path) -> Interface {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &["--sim", "1"]);
-    daemon = daemon.by(Command::new(binary));
+    daemon = daemon.with_command(Command::new(binary));
     daemon.up();
     daemon.run(&["volume", "create", "disk", "--size", "1GiB"]);
     daemon.run(&["vm", "create", "web", "--volume", "disk"]);
@@ -175,8 +175,8 @@ fn commands(binary: &Path, command: &[&str], items: &mut Interface) {
 fn flags(line: &str) -> Vec<String> {
     let usage = line.trim_start().split("  ").next().unwrap();
     let value = if usage.contains(" <") { " VALUE" } else { "" };
-    let words = usage.split([' ', ',', '[', '.']);
-    let names: Vec<&str> = words.filter(|word| word.starts_with('-')).collect();
+    let args = usage.split([' ', ',', '[', '.']);
+    let names: Vec<&str> = args.filter(|word| word.starts_with('-')).collect();
     let long = names.last().unwrap();
     let values = bracketed(line, "[possible values: ").map(|value| format!("{long} {value}"));
     names.iter().map(|name| format!("{name}{value}")).chain(values).collect()

@@ -7,7 +7,7 @@ use std::process::Command;
 use novacron_store::version::KNOWN;
 
 use crate::cluster::membership::{server, token};
-use crate::migration::live::{count, counts_beyond, node_of, ticks};
+use crate::migration::live::{assert_counts_beyond, count, node_of, ticks};
 use crate::release::compatibility::fixture;
 use crate::release::interface;
 use crate::support::daemon::{Daemon, pid_of, state_of};
@@ -37,7 +37,8 @@ fn a_cluster_is_upgraded_one_node_at_a_time_under_running_guests() {
     for name in NODES {
         let token = nodes.first().map(|first| token(first, &[]));
         let join: Vec<&str> = token.iter().flat_map(|token| ["--join", token]).collect();
-        let mut node = server(dir.path(), name, &join).by(Command::new(previous_binary()));
+        let mut node =
+            server(dir.path(), name, &join).with_command(Command::new(previous_binary()));
         node.up();
         nodes.push(node);
     }
@@ -54,7 +55,7 @@ fn a_cluster_is_upgraded_one_node_at_a_time_under_running_guests() {
         }
         let guest = nodes[index].vm_until(name, "adopted", |vm| state_of(vm) == "running");
         assert_eq!(pid_of(&guest), pids[index], "the guest on {name} was restarted");
-        counts_beyond(&nodes[0], reached, &format!("after the upgrade of {name}"));
+        assert_counts_beyond(&nodes[0], reached, &format!("after the upgrade of {name}"));
         if index == 0 {
             check_mixed_cluster(&nodes[0]);
         }
@@ -87,9 +88,10 @@ fn check_mixed_cluster(upgraded: &Daemon) {
         let reached = *ticks(upgraded).last().unwrap();
         upgraded.run(&["migrate", "web", "--to", target]);
         assert_eq!(node_of(upgraded), target);
-        counts_beyond(upgraded, reached, &format!("after the migration to {target}"));
+        assert_counts_beyond(upgraded, reached, &format!("after the migration to {target}"));
     }
-    upgraded.refused(4, &["cluster", "activate"]);
-    let message = upgraded.refused(4, &["cluster", "token", "create", "--loopback", "--uses", "2"]);
+    upgraded.fails_with(4, &["cluster", "activate"]);
+    let message =
+        upgraded.fails_with(4, &["cluster", "token", "create", "--loopback", "--uses", "2"]);
     assert!(message.contains("cluster activate"), "{message}");
 }

@@ -1,8 +1,8 @@
-//! Clones of VMs and volumes: they start with what their source had, and share nothing with it.
+//! Clones of VMs and volumes start with their source's content and are independent of it.
 
 use std::process::Command;
 
-use crate::support::daemon::{Daemon, listed, state_of};
+use crate::support::daemon::{Daemon, list_dir, state_of};
 
 const WRITE: &str = "dd of=/dev/vda conv=fsync 2>/dev/null";
 
@@ -19,18 +19,18 @@ fn launched() -> Daemon {
 fn a_clone_starts_with_its_sources_content_and_shares_nothing() {
     let daemon = launched();
     daemon.sh("web", &format!("echo one | {WRITE}"));
-    let said = daemon.refused(4, &["volume", "clone", "web-root", "copy"]);
-    assert!(said.contains("VM \"web\" is running"), "{said}");
-    assert!(said.contains("or clone one of its snapshots with --snapshot"), "{said}");
+    let message = daemon.fails_with(4, &["volume", "clone", "web-root", "copy"]);
+    assert!(message.contains("VM \"web\" is running"), "{message}");
+    assert!(message.contains("or clone one of its snapshots with --snapshot"), "{message}");
     daemon.run(&["stop", "web"]);
     let output = daemon.cli(&["clone", "web", "web2", "--start"]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("stays with VM \"web\""), "{said}");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && message.contains("stays with VM \"web\""), "{message}");
     assert_eq!(daemon.sh("web2", "head -n 1 /dev/vda"), "one\n");
     daemon.sh("web2", &format!("echo two | {WRITE}"));
 
     daemon.run(&["start", "web"]);
-    assert_eq!(daemon.sh("web", "head -n 1 /dev/vda"), "one\n", "what the clone wrote is its own");
+    assert_eq!(daemon.sh("web", "head -n 1 /dev/vda"), "one\n", "the clone changed its source");
     daemon.sh("web", &format!("echo three | {WRITE}"));
     assert_eq!(daemon.sh("web2", "head -n 1 /dev/vda"), "two\n");
     let (web, web2) = (daemon.vm("web"), daemon.vm("web2"));
@@ -43,12 +43,12 @@ fn a_clone_starts_with_its_sources_content_and_shares_nothing() {
     daemon.run(&["restart", "web2"]);
     assert_eq!(daemon.sh("web2", "head -n 1 /dev/vda"), "two\n", "its source is gone");
     daemon.run(&["delete", "web2", "--yes", "--force"]);
-    assert!(listed(&daemon.data().join("pools/default/volumes")).is_empty());
-    assert!(listed(&daemon.data().join("pools/default/incoming")).is_empty());
+    assert!(list_dir(&daemon.data().join("pools/default/volumes")).is_empty());
+    assert!(list_dir(&daemon.data().join("pools/default/incoming")).is_empty());
 }
 
 #[test]
-fn a_snapshot_of_a_running_vm_is_cloned_while_it_writes_on() {
+fn a_snapshot_is_cloned_while_its_vm_keeps_writing() {
     let daemon = launched();
     daemon.sh("web", &format!("echo one | {WRITE}"));
     daemon.run(&["snapshot", "create", "web", "before"]);
@@ -57,7 +57,7 @@ fn a_snapshot_of_a_running_vm_is_cloned_while_it_writes_on() {
     assert_eq!(daemon.sh("web2", "head -n 1 /dev/vda"), "one\n");
     assert_eq!(daemon.sh("web", "head -n 1 /dev/vda"), "two\n");
     assert_eq!(state_of(&daemon.vm("web")), "running");
-    // Nothing holds the snapshot any more, and the copy has none of its own.
+    // The snapshot is no longer in use, and the clone has no snapshots.
     daemon.run(&["snapshot", "delete", "web", "before", "--yes"]);
     let copy = daemon.json(&["volume", "show", "web2-root"]);
     let file = format!("{}.qcow2", copy["meta"]["uid"].as_str().unwrap());
@@ -68,19 +68,19 @@ fn a_snapshot_of_a_running_vm_is_cloned_while_it_writes_on() {
 }
 
 #[test]
-fn a_running_vm_is_cloned_by_a_snapshot_that_goes_again() {
+fn a_running_vm_is_cloned_through_a_temporary_snapshot() {
     let daemon = launched();
     daemon.sh("web", &format!("echo one | {WRITE}"));
     let output = daemon.cli(&["clone", "web", "web2", "--start"]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success() && said.contains("is taken for the clone"), "{said}");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && message.contains("is taken for the clone"), "{message}");
     daemon.sh("web", &format!("echo two | {WRITE}"));
     assert_eq!(daemon.sh("web2", "head -n 1 /dev/vda"), "one\n");
     daemon.until(&["snapshot", "list"], "no snapshot", |list| list.as_array().unwrap().is_empty());
 }
 
 #[test]
-fn volumes_are_copied_with_what_they_hold_over_their_image() {
+fn a_cloned_volume_keeps_its_backing_image() {
     let daemon = Daemon::start();
     let image = daemon.data().join("small.raw");
     std::fs::write(&image, vec![7; 1 << 20]).unwrap();
@@ -98,8 +98,8 @@ fn volumes_are_copied_with_what_they_hold_over_their_image() {
     );
     assert_eq!(copy["spec"]["source"]["volume"], "data");
     assert_eq!(copy["status"]["copying"], serde_json::Value::Null);
-    let said = daemon.refused(4, &["image", "delete", "small", "--yes"]);
-    assert!(said.contains("data2"), "{said}");
+    let message = daemon.fails_with(4, &["image", "delete", "small", "--yes"]);
+    assert!(message.contains("data2"), "{message}");
     daemon.run(&["volume", "delete", "data2", "flat2", "--yes"]);
     daemon.run(&["image", "delete", "small", "--yes"]);
 }

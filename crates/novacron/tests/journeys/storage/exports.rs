@@ -1,18 +1,18 @@
-//! Disks and whole VMs leave as files, come back elsewhere, and leave nothing behind on the way.
+//! Export and import of volumes and VMs, without leftover temporary files.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use crate::support::daemon::{Daemon, eventually, host, listed};
+use crate::support::daemon::{Daemon, eventually, list_dir, run_on_host};
 
 fn incoming(daemon: &Daemon) -> Vec<String> {
-    listed(&daemon.data().join("pools/default/incoming"))
+    list_dir(&daemon.data().join("pools/default/incoming"))
 }
 
 #[test]
-fn a_volume_leaves_as_a_file_with_its_content() {
+fn a_volume_is_exported_with_its_content() {
     let daemon = Daemon::start();
     let files = tempfile::tempdir().unwrap();
     let file = |name: &str| files.path().join(name).to_str().unwrap().to_owned();
@@ -24,12 +24,15 @@ fn a_volume_leaves_as_a_file_with_its_content() {
         daemon.sh("web", &format!("echo {text} | dd of=/dev/vda conv=fsync"));
     };
     write("before");
-    let said = daemon.refused(4, &["volume", "export", "data", &file("data.qcow2")]);
-    assert!(said.contains("VM \"web\" is running") && said.contains("--snapshot"), "{said}");
+    let message = daemon.fails_with(4, &["volume", "export", "data", &file("data.qcow2")]);
+    assert!(
+        message.contains("VM \"web\" is running") && message.contains("--snapshot"),
+        "{message}"
+    );
     daemon.run(&["snapshot", "create", "web", "first"]);
     write("after");
 
-    // Of the snapshot, beneath the running guest.
+    // Export the snapshot while the guest runs.
     let raw = file("first.raw");
     let of_first = ["--snapshot", "first", "--format", "raw"];
     daemon.run(&[&["volume", "export", "data", &raw], &of_first[..]].concat());
@@ -37,24 +40,24 @@ fn a_volume_leaves_as_a_file_with_its_content() {
     assert!(content.starts_with(b"before\n") && content.len() == 64 << 20);
     assert!(daemon.sh("web", "head -n 1 /dev/vda").starts_with("after"));
 
-    // Of the stopped VM.
+    // Export from the stopped VM.
     daemon.run(&["stop", "web", "--force"]);
     let (qcow2, now) = (file("data.qcow2"), file("now.raw"));
     daemon.run(&["volume", "export", "data", &qcow2]);
-    host("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", &qcow2, &now]);
+    run_on_host("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", &qcow2, &now]);
     assert!(fs::read(&now).unwrap().starts_with(b"after\n"));
     let stdout = daemon.cli(&["volume", "export", "data", "-", "--format", "raw"]).stdout;
     assert!(stdout == fs::read(&now).unwrap());
 
-    daemon.refused(3, &["volume", "export", "absent", &file("x")]);
-    daemon.refused(3, &["volume", "export", "data", &file("x"), "--snapshot", "absent"]);
-    assert_eq!(listed(files.path()), ["data.qcow2", "first.raw", "now.raw"]);
+    daemon.fails_with(3, &["volume", "export", "absent", &file("x")]);
+    daemon.fails_with(3, &["volume", "export", "data", &file("x"), "--snapshot", "absent"]);
+    assert_eq!(list_dir(files.path()), ["data.qcow2", "first.raw", "now.raw"]);
     assert!(incoming(&daemon).is_empty());
 }
 
-/// A folder with a `qemu-img` that begins an export and does not end it.
+/// Installs a `qemu-img` that hangs during an export, and returns a `PATH` that finds it.
 fn slow_tool(dir: &Path) -> String {
-    let real = host("sh", &["-c", "command -v qemu-img"]);
+    let real = run_on_host("sh", &["-c", "command -v qemu-img"]);
     let script = format!(
         "#!/bin/sh\nfor to; do :; done\n\
          case \"$*\" in *--image-opts*) echo half > \"$to\"; exec sleep 600;; esac\n\
@@ -68,7 +71,7 @@ fn slow_tool(dir: &Path) -> String {
 }
 
 #[test]
-fn an_export_that_ends_early_leaves_nothing() {
+fn an_interrupted_export_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let path = slow_tool(dir.path());
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]).env("PATH", &path);
@@ -76,35 +79,35 @@ fn an_export_that_ends_early_leaves_nothing() {
     daemon.run(&["volume", "create", "data", "--size", "16MiB"]);
     let target = dir.path().join("out");
     fs::create_dir(&target).unwrap();
-    let begin = |daemon: &Daemon| {
+    let start_export = |daemon: &Daemon| {
         let file = target.join("data.qcow2");
         let mut command = daemon.command();
         command.args(["volume", "export", "data"]).arg(file);
         let child = command.stdin(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
         eventually("the export", || {
             let pool = daemon.data().join("pools/default/incoming");
-            listed(&pool).iter().any(|name| pool.join(name).join("disk").exists())
+            list_dir(&pool).iter().any(|name| pool.join(name).join("disk").exists())
         });
         child
     };
 
-    // The client goes.
-    let mut client = begin(&daemon);
+    // The client is interrupted.
+    let mut client = start_export(&daemon);
     crate::support::daemon::signal(client.id(), rustix::process::Signal::INT);
     assert!(!client.wait().unwrap().success());
-    eventually("swept", || incoming(&daemon).is_empty());
+    eventually("cleanup", || incoming(&daemon).is_empty());
 
-    // The daemon goes.
-    let mut client = begin(&daemon);
+    // The daemon is killed.
+    let mut client = start_export(&daemon);
     daemon.kill();
     assert_eq!(client.wait().unwrap().code(), Some(6));
     daemon.up();
     assert!(incoming(&daemon).is_empty());
-    assert!(listed(&target).is_empty());
+    assert!(list_dir(&target).is_empty());
 }
 
 #[test]
-fn a_vm_leaves_as_a_file_and_boots_again_under_another_name() {
+fn an_exported_vm_boots_under_another_name() {
     let daemon = Daemon::start();
     let files = tempfile::tempdir().unwrap();
     let file = |name: &str| files.path().join(name).to_str().unwrap().to_owned();
@@ -118,12 +121,15 @@ fn a_vm_leaves_as_a_file_and_boots_again_under_another_name() {
         .sh("web", "echo root | dd of=/dev/vda conv=fsync; echo data | dd of=/dev/vdb conv=fsync");
     daemon.run(&["snapshot", "create", "web", "first"]);
     daemon.sh("web", "echo later | dd of=/dev/vdb conv=fsync");
-    let said = daemon.refused(4, &["export", "web", &tar]);
-    assert!(said.contains("VM \"web\" is running") && said.contains("--snapshot"), "{said}");
+    let message = daemon.fails_with(4, &["export", "web", &tar]);
+    assert!(
+        message.contains("VM \"web\" is running") && message.contains("--snapshot"),
+        "{message}"
+    );
 
-    // Beneath the running guest; the name, the size and all else come from the file.
+    // Export while the guest runs. The import takes the size and other settings from the file.
     daemon.run(&["export", "web", &tar, "--snapshot", "first"]);
-    assert_eq!(host("tar", &["tf", &tar]).lines().next(), Some("image.toml"));
+    assert_eq!(run_on_host("tar", &["tf", &tar]).lines().next(), Some("image.toml"));
     daemon.run(&["import", &tar, "web-first", "--start"]);
     let vm = daemon.vm("web-first");
     assert_eq!((&vm["spec"]["cpus"], &vm["spec"]["memory"]), (&1.into(), &(256 << 20).into()));
@@ -132,7 +138,7 @@ fn a_vm_leaves_as_a_file_and_boots_again_under_another_name() {
     assert_eq!(daemon.sh("web-first", heads), "root\ndata\nrootdata");
     assert_eq!(daemon.sh("web-first", "cat /sys/block/vdb/size").trim(), "131072");
 
-    // Stopped, as an image that any number of VMs are made from, and one that is told otherwise.
+    // Export the stopped VM, import it as an image, and launch it with different memory.
     daemon.run(&["stop", "web", "--force"]);
     daemon.run(&["export", "web", &tar]);
     daemon.run(&["image", "import", &tar, "--name", "web-copy"]);
@@ -142,10 +148,10 @@ fn a_vm_leaves_as_a_file_and_boots_again_under_another_name() {
     assert_eq!(daemon.sh("web2", heads), "root\nlater\nrootdata");
     let vm = daemon.vm("web2");
     assert_eq!((&vm["spec"]["cpus"], &vm["spec"]["memory"]), (&1.into(), &(384 << 20).into()));
-    let said = daemon.refused(4, &["image", "delete", "web-copy", "--yes"]);
-    assert!(said.contains("web2"), "{said}");
+    let message = daemon.fails_with(4, &["image", "delete", "web-copy", "--yes"]);
+    assert!(message.contains("web2"), "{message}");
 
-    // Where nothing of it is left, under its own name.
+    // After the original is deleted, the import uses its name.
     for vm in ["web", "web2", "web-first"] {
         daemon.run(&["delete", vm, "--yes", "--force"]);
     }

@@ -1,5 +1,4 @@
-//! Images over HTTPS, as all of the built-in catalogue are: fetched from whom the node's system
-//! trusts, and from nobody else.
+//! Images are downloaded over HTTPS only from servers that the node's system trusts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,9 +11,9 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use crate::support::daemon::{Daemon, guest, host, listed};
+use crate::support::daemon::{Daemon, guest, list_dir, run_on_host};
 
-/// A certificate authority that no system knows.
+/// A private certificate authority.
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
@@ -25,8 +24,8 @@ impl Authority {
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    /// What a server at 127.0.0.1 shows.
-    fn vouches(&self) -> ServerConfig {
+    /// A TLS configuration with a certificate for 127.0.0.1 from this CA.
+    fn server_config(&self) -> ServerConfig {
         let key = KeyPair::generate().unwrap();
         let own = CertificateParams::new(vec!["127.0.0.1".to_owned()]).unwrap();
         let certificate = own.signed_by(&key, &self.0).unwrap().der().clone();
@@ -48,13 +47,13 @@ fn serve(listener: TcpListener, tls: ServerConfig, files: Files) {
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
             let (tls, files) = (tls.clone(), files.clone());
-            std::thread::spawn(move || answer(tls, stream, &files));
+            std::thread::spawn(move || respond(tls, stream, &files));
         }
     });
 }
 
-/// A client that hangs up, for want of trust say, is no trouble of ours.
-fn answer(tls: Arc<ServerConfig>, stream: TcpStream, files: &Files) {
+/// Serves one request. Ignores write errors, because a client may reject the certificate.
+fn respond(tls: Arc<ServerConfig>, stream: TcpStream, files: &Files) {
     let mut stream = StreamOwned::new(ServerConnection::new(tls).unwrap(), stream);
     let mut head = [0; 4096];
     let read = stream.read(&mut head).unwrap_or(0);
@@ -83,13 +82,13 @@ fn daemon(dir: &Path, catalogue: &str, trusted: &Path) -> Daemon {
 }
 
 #[test]
-fn an_image_over_https_comes_from_whom_the_system_trusts_and_from_nobody_else() {
+fn an_https_image_is_downloaded_only_from_a_trusted_server() {
     let dir = tempfile::tempdir().unwrap();
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     let url = |path: &str| format!("https://{address}{path}");
     let micro = guest("micro");
-    let sums = host("sha256sum", &[micro.to_str().unwrap()]);
+    let sums = run_on_host("sha256sum", &[micro.to_str().unwrap()]);
     let (image, sums_at) = (url("/micro.tar"), url("/SUMS"));
     let entry =
         format!("name = \"tiny/1\"\nos = \"Tiny\"\nurl = \"{image}\"\nsums = \"{sums_at}\"\n");
@@ -100,39 +99,48 @@ fn an_image_over_https_comes_from_whom_the_system_trusts_and_from_nobody_else() 
         file("/catalogue.toml", format!("format = 1\n[[image]]\n{entry}").into_bytes()),
     ]);
     let (right, other) = (Authority::new("right"), Authority::new("other"));
-    serve(listener, right.vouches(), files);
+    serve(listener, right.server_config(), files);
     let trusted = dir.path().join("trusted.pem");
     fs::write(&trusted, other.0.pem()).unwrap();
     let mut daemon = daemon(dir.path(), &url("/catalogue.toml"), &trusted);
     daemon.up();
 
-    // Trust is told apart from a server that does not answer, wherever it is asked.
+    // Every command distinguishes an untrusted certificate from an unreachable server.
     let import = ["image", "import", &image, "--name", "micro"];
     for (code, command) in [
         (1, &import[..]),
         (6, &["image", "catalogue"]),
         (1, &["launch", "tiny/1", "early", "--memory", "256MiB"]),
     ] {
-        let said = daemon.refused(code, command);
-        let wanted = "does not trust the certificate of 127.0.0.1 (UnknownIssuer)";
-        assert!(said.contains(wanted) && said.contains("update-ca-certificates"), "{said}");
+        let message = daemon.fails_with(code, command);
+        let expected = "does not trust the certificate of 127.0.0.1 (UnknownIssuer)";
+        assert!(
+            message.contains(expected) && message.contains("update-ca-certificates"),
+            "{message}"
+        );
     }
     fs::write(&trusted, "").unwrap();
-    let said = daemon.refused(1, &import);
-    assert!(said.contains("apt install ca-certificates"), "{said}");
+    let message = daemon.fails_with(1, &import);
+    assert!(message.contains("apt install ca-certificates"), "{message}");
 
-    // The system is asked anew each time.
+    // The trust store is reloaded for each download.
     fs::write(&trusted, other.0.pem() + &right.0.pem()).unwrap();
     let elsewhere = image.replace("127.0.0.1", "localhost");
-    let said = daemon.refused(1, &["image", "import", &elsewhere, "--name", "micro"]);
-    assert!(said.contains("the certificate of localhost") && said.contains("name"), "{said}");
+    let message = daemon.fails_with(1, &["image", "import", &elsewhere, "--name", "micro"]);
+    assert!(
+        message.contains("the certificate of localhost") && message.contains("name"),
+        "{message}"
+    );
     daemon.run(&import);
     daemon.run(&["delete", "early", "--yes"]);
     daemon.run(&["launch", "tiny/1", "web", "--memory", "256MiB"]);
     assert_eq!(daemon.json(&["image", "show", "tiny-1"])["spec"]["source"]["catalogue"], "tiny/1");
-    daemon.serial_says("web", "guest is up", 1);
+    daemon.wait_for_serial("web", "guest is up", 1);
     daemon.run(&["delete", "web", "--yes", "--force"]);
     daemon.run(&["image", "delete", "micro", "tiny-1", "--yes"]);
     let pool = daemon.data().join("pools/default");
-    assert_eq!([listed(&pool.join("images")), listed(&pool.join("incoming"))].concat(), [""; 0]);
+    assert_eq!(
+        [list_dir(&pool.join("images")), list_dir(&pool.join("incoming"))].concat(),
+        [""; 0]
+    );
 }

@@ -1,4 +1,4 @@
-//! Images: from URLs and files, from friends and foes, cut short and begun again.
+//! Image imports from URLs and files, including malicious images and interrupted transfers.
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -9,24 +9,26 @@ use std::sync::{Arc, Mutex};
 
 use serde_json::{Value, json};
 
-use crate::support::daemon::{Daemon, eventually, free_port, guest, host, listed, novacron};
+use crate::support::daemon::{
+    Daemon, eventually, free_port, guest, list_dir, novacron, run_on_host,
+};
 
 #[test]
 fn an_image_comes_from_a_url_with_its_checksum() {
     let daemon = Daemon::start();
     let server = Server::of(std::fs::read(guest("micro")).unwrap());
-    let sum = host("sha256sum", &[guest("micro").to_str().unwrap()]);
+    let sum = run_on_host("sha256sum", &[guest("micro").to_str().unwrap()]);
     let sum = sum.split_whitespace().next().unwrap();
     daemon.run(&["image", "import", &server.url, "--name", "micro", "--sha256", sum]);
     let image = daemon.json(&["image", "show", "micro"]);
     assert_eq!(image["status"]["content"]["sha256"], sum);
     daemon.run(&["launch", "micro", "web", "--memory", "256MiB"]);
 
-    let said = daemon.refused(4, &["image", "delete", "micro", "--yes"]);
-    assert!(said.contains("VM \"web\""), "{said}");
+    let message = daemon.fails_with(4, &["image", "delete", "micro", "--yes"]);
+    assert!(message.contains("VM \"web\""), "{message}");
     daemon.run(&["delete", "web", "--yes", "--force"]);
     daemon.run(&["image", "delete", "micro", "--yes"]);
-    nothing_is_left(&daemon);
+    assert_no_leftovers(&daemon);
 }
 
 #[test]
@@ -35,16 +37,16 @@ fn a_wrong_checksum_and_a_server_that_vanishes_leave_nothing() {
     let server = Server::of(vec![7; 3 << 20]);
     let wrong = "0".repeat(64);
     let import = ["image", "import", &server.url, "--name", "wrong", "--sha256", &wrong];
-    let said = daemon.refused(2, &import);
-    assert!(said.contains("SHA-256") && said.contains(&wrong), "{said}");
+    let message = daemon.fails_with(2, &import);
+    assert!(message.contains("SHA-256") && message.contains(&wrong), "{message}");
 
-    // Whoever asks again gets nothing more: the import ends, it does not hang.
+    // Retries get no further data, so the import must fail instead of hanging.
     server.cut_after.store(1 << 20, Ordering::Relaxed);
-    let said = daemon.refused(1, &["image", "import", &server.url, "--name", "cut"]);
-    assert!(said.contains("127.0.0.1"), "{said}");
-    no_image_is_left(&daemon);
-    nothing_is_left(&daemon);
-    // But for the tasks, which tell why.
+    let message = daemon.fails_with(1, &["image", "import", &server.url, "--name", "cut"]);
+    assert!(message.contains("127.0.0.1"), "{message}");
+    wait_until_no_images(&daemon);
+    assert_no_leftovers(&daemon);
+    // Only the tasks remain, and they give the reasons.
     let tasks = daemon.json(&["task", "list"]);
     let why = |name: &str| {
         let about = |task: &&Value| task["spec"]["target"]["name"] == name;
@@ -58,46 +60,46 @@ fn a_wrong_checksum_and_a_server_that_vanishes_leave_nothing() {
 }
 
 #[test]
-fn an_image_that_reaches_for_other_files_is_refused() {
+fn an_image_that_references_other_files_is_refused() {
     let daemon = Daemon::start();
     let evil = |name: &str| daemon.data().join(name).to_str().unwrap().to_owned();
     let (backing, outside) = (evil("backing.qcow2"), evil("outside.qcow2"));
     let create = ["create", "-q", "-f", "qcow2"];
     let over = ["-b", "/etc/passwd", "-F", "raw", &backing, "1M"];
-    host("qemu-img", &[&create[..], &over].concat());
+    run_on_host("qemu-img", &[&create[..], &over].concat());
     let option = format!("data_file={},data_file_raw=on", evil("elsewhere"));
-    host("qemu-img", &[&create[..], &["-o", &option, &outside, "1M"]].concat());
+    run_on_host("qemu-img", &[&create[..], &["-o", &option, &outside, "1M"]].concat());
     for (path, name, why) in [
         (&backing, "backing", "names a backing file"),
         (&outside, "outside", "names an external data file"),
     ] {
-        let said = daemon.refused(2, &["image", "import", path, "--name", name]);
-        assert!(said.contains(why) && said.contains("qemu-img convert"), "{said}");
+        let message = daemon.fails_with(2, &["image", "import", path, "--name", name]);
+        assert!(message.contains(why) && message.contains("qemu-img convert"), "{message}");
         assert!(!daemon.cli(&["vm", "create", "web", "--image", name]).status.success());
     }
-    no_image_is_left(&daemon);
-    nothing_is_left(&daemon);
+    wait_until_no_images(&daemon);
+    assert_no_leftovers(&daemon);
 }
 
 #[test]
-fn an_import_from_a_url_begins_again_when_the_daemon_was_killed() {
+fn a_url_import_restarts_after_the_daemon_is_killed() {
     let mut daemon = Daemon::start();
     let server = Server::of(std::fs::read(guest("micro")).unwrap());
     server.stall.store(true, Ordering::Relaxed);
     daemon.run(&["image", "import", &server.url, "--name", "micro", "--no-wait"]);
-    eventually("asked", || server.asked.load(Ordering::Relaxed) > 0);
+    eventually("a request", || server.requests.load(Ordering::Relaxed) > 0);
     let incoming = daemon.data().join("pools/default/incoming");
-    eventually("a part arrived", || !listed(&incoming).is_empty());
+    eventually("a part arrived", || !list_dir(&incoming).is_empty());
     daemon.kill();
     server.stall.store(false, Ordering::Relaxed);
     daemon.up();
     daemon.until(&["image", "show", "micro"], "ready", |image| image["status"]["state"] == "ready");
-    assert!(listed(&incoming).is_empty());
+    assert!(list_dir(&incoming).is_empty());
     daemon.run(&["launch", "micro", "web", "--memory", "256MiB"]);
 }
 
 #[test]
-fn an_upload_that_the_daemons_death_cut_short_can_be_sent_again() {
+fn an_upload_interrupted_by_a_daemon_crash_can_be_repeated() {
     let mut daemon = Daemon::start();
     let socket = daemon.data().join("api.sock");
     let images = "/v1/projects/default/images";
@@ -106,32 +108,32 @@ fn an_upload_that_the_daemons_death_cut_short_can_be_sent_again() {
     assert!(created.contains(" 201 "), "{created}");
     let content = std::fs::read(guest("micro")).unwrap();
     let path = format!("{images}/micro/content");
-    let mut half = begin(&socket, "PUT", &path, content.len());
+    let mut half = send_request_head(&socket, "PUT", &path, content.len());
     half.write_all(&content[..content.len() / 2]).unwrap();
     let incoming = daemon.data().join("pools/default/incoming");
-    eventually("a part arrived", || !listed(&incoming).is_empty());
+    eventually("a part arrived", || !list_dir(&incoming).is_empty());
     daemon.kill();
     daemon.up();
-    eventually("swept", || listed(&incoming).is_empty());
+    eventually("cleanup", || list_dir(&incoming).is_empty());
     let sent = request(&socket, "PUT", &path, &content, content.len());
     assert!(sent.contains(" 202 "), "{sent}");
     daemon.until(&["image", "show", "micro"], "ready", |image| image["status"]["state"] == "ready");
     daemon.run(&["image", "delete", "micro", "--yes"]);
-    nothing_is_left(&daemon);
+    assert_no_leftovers(&daemon);
 }
 
 #[test]
-fn an_import_of_a_file_outlives_the_daemons_deaths() {
-    // Over TCP nothing is handed over: the bytes are sent.
+fn a_file_import_survives_daemon_crashes() {
+    // Over TCP the file is uploaded, because its descriptor cannot be passed.
     let dir = tempfile::tempdir().unwrap();
     let address = format!("127.0.0.1:{}", free_port());
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]).listen(&address);
     daemon.up();
     let file = dir.path().join("big.raw");
-    // Large enough to be cut several times on its way.
+    // Large enough to be interrupted several times.
     let content: Vec<u8> = (0..96_u32 << 18).flat_map(|n| (n ^ 0x9e37).to_le_bytes()).collect();
     std::fs::write(&file, &content).unwrap();
-    let sum = host("sha256sum", &[file.to_str().unwrap()]);
+    let sum = run_on_host("sha256sum", &[file.to_str().unwrap()]);
     let sum = sum.split_whitespace().next().unwrap().to_owned();
     let args = ["image", "import", file.to_str().unwrap(), "--name", "big", "--sha256", &sum];
     let token = daemon.json(&["token", "create", "laptop"])["secret"].as_str().unwrap().to_owned();
@@ -147,26 +149,26 @@ fn an_import_of_a_file_outlives_the_daemons_deaths() {
     let import = std::cell::RefCell::new(import.args(args).spawn().unwrap());
     let part = |daemon: &Daemon| {
         let incoming = daemon.data().join("pools/default/incoming");
-        let folder = listed(&incoming).pop()?;
+        let folder = list_dir(&incoming).pop()?;
         std::fs::metadata(incoming.join(folder).join("source.part")).ok().map(|meta| meta.len())
     };
     let mut before = 0;
     for _ in 0..3 {
-        eventually("more of it came, or all", || {
+        eventually("upload progress", || {
             part(&daemon).is_some_and(|length| length > before)
                 || import.borrow_mut().try_wait().unwrap().is_some()
         });
         daemon.kill();
         before = part(&daemon).unwrap_or(0);
         daemon.up();
-        assert!(part(&daemon).is_none_or(|length| length >= before), "what has come stays");
+        assert!(part(&daemon).is_none_or(|length| length >= before), "uploaded data was lost");
     }
     assert!(import.into_inner().wait().unwrap().success());
     let image = daemon.json(&["image", "show", "big"]);
     assert_eq!(image["status"]["content"]["sha256"], sum);
-    assert!(listed(&daemon.data().join("pools/default/incoming")).is_empty());
+    assert!(list_dir(&daemon.data().join("pools/default/incoming")).is_empty());
     daemon.run(&["image", "delete", "big", "--yes"]);
-    nothing_is_left(&daemon);
+    assert_no_leftovers(&daemon);
 }
 
 #[test]
@@ -175,7 +177,7 @@ fn an_image_of_the_catalogue_is_imported_at_its_first_use() {
     let path = |name: &str| dir.path().join(name).to_str().unwrap().to_owned();
     let micro = guest("micro").to_str().unwrap().to_owned();
     let server = Server::of(std::fs::read(&micro).unwrap());
-    let sum = host("sha512sum", &[&micro]);
+    let sum = run_on_host("sha512sum", &[&micro]);
     *server.sums.lock().unwrap() = format!("{}  file.tar\n", &sum[..128]);
     let catalogue = |url: &str| {
         let sums = url.replace("file.tar", "SUMS");
@@ -195,32 +197,32 @@ fn an_image_of_the_catalogue_is_imported_at_its_first_use() {
     let image = daemon.json(&["image", "show", "tiny-1"]);
     assert_eq!(image["spec"]["os"], "Tiny");
     assert_eq!(image["spec"]["source"]["catalogue"], "tiny/1");
-    let asked = server.asked.load(Ordering::Relaxed);
+    let requests = server.requests.load(Ordering::Relaxed);
     daemon.run(&["vm", "create", "other", "--image", "tiny/1"]);
-    assert_eq!(server.asked.load(Ordering::Relaxed), asked, "it is there already");
+    assert_eq!(server.requests.load(Ordering::Relaxed), requests, "it was downloaded again");
     daemon.run(&["delete", "web", "other", "--yes", "--force"]);
     daemon.run(&["image", "delete", "tiny-1", "--yes"]);
 
-    let said = daemon.refused(2, &["launch", "tiny/2", "web"]);
-    assert!(said.contains("image catalogue"), "{said}");
+    let message = daemon.fails_with(2, &["launch", "tiny/2", "web"]);
+    assert!(message.contains("image catalogue"), "{message}");
     *server.sums.lock().unwrap() = format!("{}  file.tar\n", "0".repeat(64));
-    let said = daemon.refused(2, &["image", "import", "tiny/1"]);
-    assert!(said.contains("its publisher says"), "{said}");
-    let nobody = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
-    catalogue(&format!("http://{nobody}/file.tar"));
-    let wanted = "cannot reach the source of tiny/1; \
+    let message = daemon.fails_with(2, &["image", "import", "tiny/1"]);
+    assert!(message.contains("its publisher says"), "{message}");
+    let closed_address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    catalogue(&format!("http://{closed_address}/file.tar"));
+    let expected = "cannot reach the source of tiny/1; \
         import a file: novacron image import FILE --name tiny-1";
     for command in
         [&["launch", "tiny/1", "web", "--memory", "256MiB"][..], &["image", "import", "tiny/1"]]
     {
-        let said = daemon.refused(1, command);
-        assert!(said.contains(wanted), "{said}");
+        let message = daemon.fails_with(1, command);
+        assert!(message.contains(expected), "{message}");
     }
-    nothing_is_left(&daemon);
-    let waits = daemon.json(&["info", "web"]);
-    assert_eq!(waits["status"]["state"], "pending");
-    assert_eq!(waits["status"]["reason"], wanted);
-    // Over REST it is the same; the second of two at once finds the image of the first.
+    assert_no_leftovers(&daemon);
+    let pending_vm = daemon.json(&["info", "web"]);
+    assert_eq!(pending_vm["status"]["state"], "pending");
+    assert_eq!(pending_vm["status"]["reason"], expected);
+    // The same over REST. The second of two concurrent requests reuses the first one's image.
     let socket = data.join("api.sock");
     let posted = |name: &str| {
         let body = format!(
@@ -234,7 +236,7 @@ fn an_image_of_the_catalogue_is_imported_at_its_first_use() {
         (one.join().unwrap(), two)
     });
     assert!(one.contains(" 201 ") && two.contains(" 201 "), "{one}\n{two}");
-    // Whoever waits goes on with the file, once the failed try has given way to it.
+    // Importing a file replaces the failed image, and the waiting VMs proceed.
     daemon.until(&["image", "show", "tiny-1"], "failed", |image| {
         image["status"]["state"] == "failed"
     });
@@ -246,21 +248,21 @@ fn an_image_of_the_catalogue_is_imported_at_its_first_use() {
     daemon.run(&["delete", "web", "one", "two", "--yes", "--force"]);
 }
 
-/// What failed goes by itself, a moment after its task has ended.
-fn no_image_is_left(daemon: &Daemon) {
+/// Failed images are removed automatically, shortly after their task ends.
+fn wait_until_no_images(daemon: &Daemon) {
     daemon.until(&["image", "list"], "empty", |images| images == &json!([]));
 }
 
-pub fn nothing_is_left(daemon: &Daemon) {
+pub fn assert_no_leftovers(daemon: &Daemon) {
     let pool = daemon.data().join("pools/default");
     for dir in ["images", "incoming", "volumes"] {
-        let left = listed(&pool.join(dir));
+        let left = list_dir(&pool.join(dir));
         assert!(left.is_empty(), "{dir}: {left:?}");
     }
 }
 
-/// Sends the head of a request; the body is the caller's.
-fn begin(socket: &Path, method: &str, path: &str, length: usize) -> UnixStream {
+/// Sends the head of a request. The caller sends the body.
+fn send_request_head(socket: &Path, method: &str, path: &str, length: usize) -> UnixStream {
     let mut stream = UnixStream::connect(socket).unwrap();
     let kind = if method == "PUT" { "octet-stream" } else { "json" };
     write!(
@@ -273,22 +275,22 @@ fn begin(socket: &Path, method: &str, path: &str, length: usize) -> UnixStream {
 }
 
 pub fn request(socket: &Path, method: &str, path: &str, body: &[u8], length: usize) -> String {
-    let mut stream = begin(socket, method, path, length);
+    let mut stream = send_request_head(socket, method, path, length);
     stream.write_all(body).unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    response
 }
 
 /// A web server with one file, which can be made to misbehave.
 struct Server {
     url: String,
-    asked: Arc<AtomicUsize>,
-    /// Bytes after which every answer breaks off.
+    requests: Arc<AtomicUsize>,
+    /// Every response is cut off after this many bytes.
     cut_after: Arc<AtomicUsize>,
-    /// What lies at `/SUMS`.
+    /// The content of `/SUMS`.
     sums: Arc<Mutex<String>>,
-    /// Half the file is sent; the rest when this is false again.
+    /// While set, responses pause after half of the file.
     stall: Arc<AtomicBool>,
 }
 
@@ -297,28 +299,28 @@ impl Server {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let server = Self {
             url: format!("http://{}/file.tar", listener.local_addr().unwrap()),
-            asked: Arc::default(),
+            requests: Arc::default(),
             cut_after: Arc::new(AtomicUsize::new(usize::MAX)),
             stall: Arc::default(),
             sums: Arc::default(),
         };
-        let (asked, cut_after) = (server.asked.clone(), server.cut_after.clone());
+        let (requests, cut_after) = (server.requests.clone(), server.cut_after.clone());
         let (stall, file, sums) = (server.stall.clone(), Arc::new(file), server.sums.clone());
         // Ends with the test's process.
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                asked.fetch_add(1, Ordering::Relaxed);
+                requests.fetch_add(1, Ordering::Relaxed);
                 let (cut, stall, file) = (cut_after.clone(), stall.clone(), file.clone());
                 let sums = sums.lock().unwrap().clone();
-                std::thread::spawn(move || answer(stream, &file, &sums, &cut, &stall));
+                std::thread::spawn(move || respond(stream, &file, &sums, &cut, &stall));
             }
         });
         server
     }
 }
 
-/// A client that hangs up is no trouble of ours.
-fn answer(mut stream: TcpStream, file: &[u8], sums: &str, cut: &AtomicUsize, stall: &AtomicBool) {
+/// Serves one request. Ignores write errors, because the client may disconnect.
+fn respond(mut stream: TcpStream, file: &[u8], sums: &str, cut: &AtomicUsize, stall: &AtomicBool) {
     let mut head = [0; 4096];
     let _read = stream.read(&mut head);
     let file = if head.starts_with(b"GET /SUMS ") { sums.as_bytes() } else { file };

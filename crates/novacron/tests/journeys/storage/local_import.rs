@@ -1,5 +1,5 @@
-//! Files that the command line hands over to the daemon on its own machine: the image is the one that an
-//! upload makes, whoever dies or changes the file on the way.
+//! Local imports, in which the CLI passes a file descriptor to the daemon. The result equals an
+//! upload, and crashes or changes to the file never produce a corrupt image.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, chown};
@@ -11,8 +11,10 @@ use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::storage::images::{nothing_is_left, request};
-use crate::support::daemon::{Daemon, TIMEOUT, eventually, host, listed, novacron, signal};
+use crate::storage::images::{assert_no_leftovers, request};
+use crate::support::daemon::{
+    Daemon, TIMEOUT, eventually, list_dir, novacron, run_on_host, signal,
+};
 
 const MIB: usize = 1 << 20;
 
@@ -29,26 +31,26 @@ fn text(path: &Path) -> &str {
 }
 
 fn sum(path: &Path) -> String {
-    host("sha256sum", &[text(path)])[..64].to_owned()
+    run_on_host("sha256sum", &[text(path)])[..64].to_owned()
 }
 
-/// What the import found, once its checksum is known; without the time.
+/// The image's `status.content` without its timestamp, once the checksum is known.
 fn content(daemon: &Daemon, image: &str) -> Value {
     let known = |image: &Value| image["status"]["content"]["sha256"].is_string();
-    let image = daemon.until(&["image", "show", image], "known by its sum", known);
+    let image = daemon.until(&["image", "show", image], "its checksum", known);
     let mut content = image["status"]["content"].clone();
     content.as_object_mut().unwrap().remove("ready").unwrap();
     content
 }
 
-/// Of an image with one disk, or of an ISO: what is in it.
+/// The raw content of a single-disk image or an ISO.
 fn stored(daemon: &Daemon, image: &str) -> Vec<u8> {
     let uid = daemon.json(&["image", "show", image])["meta"]["uid"].as_str().unwrap().to_owned();
     let dir = daemon.data().join("pools/default/images").join(uid);
     let disk = dir.join("disk.qcow2");
     if disk.exists() {
         let raw = daemon.data().join("raw");
-        host("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", text(&disk), text(&raw)]);
+        run_on_host("qemu-img", &["convert", "-f", "qcow2", "-O", "raw", text(&disk), text(&raw)]);
         return fs::read(raw).unwrap();
     }
     let iso = dir.join("cd.iso");
@@ -56,7 +58,7 @@ fn stored(daemon: &Daemon, image: &str) -> Vec<u8> {
 }
 
 #[test]
-fn a_file_makes_the_image_that_its_upload_makes() {
+fn a_local_import_produces_the_same_image_as_an_upload() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let raw = dir.path().join("disk.raw");
@@ -66,31 +68,31 @@ fn a_file_makes_the_image_that_its_upload_makes() {
     fs::write(&raw, bytes).unwrap();
     for format in ["qcow2", "vmdk"] {
         let to = dir.path().join(format!("disk.{format}"));
-        host("qemu-img", &["convert", "-f", "raw", "-O", format, text(&raw), text(&to)]);
+        run_on_host("qemu-img", &["convert", "-f", "raw", "-O", format, text(&raw), text(&to)]);
     }
     let (iso, files) = (dir.path().join("disk.iso"), dir.path().join("files"));
     fs::create_dir(&files).unwrap();
     fs::copy(&raw, files.join("content")).unwrap();
-    host("genisoimage", &["-quiet", "-o", text(&iso), text(&files)]);
+    run_on_host("genisoimage", &["-quiet", "-o", text(&iso), text(&files)]);
     for format in ["raw", "qcow2", "vmdk", "iso"] {
         let file = dir.path().join(format!("disk.{format}"));
-        daemon.run(&["image", "import", text(&file), "--name", "handed"]);
+        daemon.run(&["image", "import", text(&file), "--name", "local"]);
         upload(&daemon, "sent", &file);
-        let mut handed = content(&daemon, "handed");
+        let mut local = content(&daemon, "local");
         let mut sent = content(&daemon, "sent");
-        // Each way leaves holes of its own where the file has zeros.
-        for made in [&mut handed, &mut sent] {
-            assert!(made["stored"].take().is_number(), "{format}");
+        // The two paths leave different holes where the file has zeros.
+        for imported in [&mut local, &mut sent] {
+            assert!(imported["stored"].take().is_number(), "{format}");
         }
-        assert_eq!(handed, sent, "{format}");
-        assert_eq!(handed["sha256"], sum(&file).as_str(), "{format}");
-        assert!(stored(&daemon, "handed") == stored(&daemon, "sent"), "{format}");
-        daemon.run(&["image", "delete", "handed", "sent", "--yes"]);
+        assert_eq!(local, sent, "{format}");
+        assert_eq!(local["sha256"], sum(&file).as_str(), "{format}");
+        assert!(stored(&daemon, "local") == stored(&daemon, "sent"), "{format}");
+        daemon.run(&["image", "delete", "local", "sent", "--yes"]);
     }
-    nothing_is_left(&daemon);
+    assert_no_leftovers(&daemon);
 }
 
-/// As a client does that hands nothing over.
+/// Uploads the file over HTTP instead of passing its descriptor.
 fn upload(daemon: &Daemon, name: &str, file: &Path) {
     let (socket, images) = (daemon.data().join("api.sock"), "/v1/projects/default/images");
     let draft = format!(r#"{{"meta":{{"name":"{name}"}},"spec":{{"source":{{"upload":{{}}}}}}}}"#);
@@ -110,21 +112,22 @@ fn a_wrong_checksum_of_a_file_leaves_nothing() {
     let file = large(dir.path());
     let wrong = "0".repeat(64);
     let import = ["image", "import", text(&file), "--name", "big", "--sha256"];
-    let said = daemon.refused(2, &[&import[..], &[&wrong]].concat());
-    assert!(said.contains("SHA-256") && said.contains(&wrong), "{said}");
-    no_image(&daemon);
+    let message = daemon.fails_with(2, &[&import[..], &[&wrong]].concat());
+    assert!(message.contains("SHA-256") && message.contains(&wrong), "{message}");
+    wait_until_image_is_deleted(&daemon);
     daemon.run(&[&import[..], &[&sum(&file)]].concat());
     assert_eq!(daemon.json(&["image", "show", "big"])["status"]["content"]["sha256"], *sum(&file));
 }
 
-/// Once its deletion is through.
-fn no_image(daemon: &Daemon) {
+/// Waits until the image is deleted, and checks that no files remain.
+fn wait_until_image_is_deleted(daemon: &Daemon) {
     eventually("gone", || daemon.cli(&["image", "show", "big"]).status.code() == Some(3));
-    nothing_is_left(daemon);
+    assert_no_leftovers(daemon);
 }
 
-/// An import that is caught while the daemon copies the file. Until it is caught it is tried again.
-fn caught(daemon: &Daemon, file: &Path, args: &[&str]) -> Child {
+/// Starts an import and stops the daemon with SIGSTOP in the middle of the copy. Retries until the
+/// signal arrives in time.
+fn stop_daemon_mid_import(daemon: &Daemon, file: &Path, args: &[&str]) -> Child {
     let size = fs::metadata(file).unwrap().len();
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -135,9 +138,9 @@ fn caught(daemon: &Daemon, file: &Path, args: &[&str]) -> Child {
             if import.try_wait().unwrap().is_some() {
                 break 0;
             }
-            if arrived(daemon).is_some_and(|length| length > 0) {
+            if copied_bytes(daemon).is_some_and(|length| length > 0) {
                 signal(daemon.pid(), Signal::STOP);
-                break arrived(daemon).unwrap_or(0);
+                break copied_bytes(daemon).unwrap_or(0);
             }
         };
         if (1..size).contains(&length) {
@@ -145,39 +148,42 @@ fn caught(daemon: &Daemon, file: &Path, args: &[&str]) -> Child {
         }
         signal(daemon.pid(), Signal::CONT);
         assert!(import.wait().unwrap().success(), "{}", daemon.log());
-        assert!(Instant::now() < deadline, "never caught");
+        assert!(Instant::now() < deadline, "the import always finished too early");
         daemon.run(&["image", "delete", "big", "--yes"]);
     }
 }
 
-/// Bytes of the copy so far.
-fn arrived(daemon: &Daemon) -> Option<u64> {
+/// The bytes copied so far.
+fn copied_bytes(daemon: &Daemon) -> Option<u64> {
     let incoming = daemon.data().join("pools/default/incoming");
-    let folder = listed(&incoming).pop()?;
+    let folder = list_dir(&incoming).pop()?;
     fs::metadata(incoming.join(folder).join("source.part")).ok().map(|meta| meta.len())
 }
 
 #[test]
-fn a_file_that_is_cut_while_it_is_read_leaves_nothing() {
+fn a_file_truncated_during_import_leaves_nothing() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let file = large(dir.path());
-    let import = caught(&daemon, &file, &[]);
+    let import = stop_daemon_mid_import(&daemon, &file, &[]);
     fs::File::options().write(true).open(&file).unwrap().set_len(MIB as u64).unwrap();
     signal(daemon.pid(), Signal::CONT);
     let output = import.wait_with_output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && said.contains("has changed while it was read"), "{said}");
-    no_image(&daemon);
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        !output.status.success() && message.contains("has changed while it was read"),
+        "{message}"
+    );
+    wait_until_image_is_deleted(&daemon);
 }
 
 #[test]
-fn a_file_is_handed_over_again_when_the_daemon_was_killed() {
+fn a_local_import_is_retried_after_the_daemon_is_killed() {
     let mut daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let file = large(dir.path());
     for args in [&[][..], &["--sha256", &sum(&file)]] {
-        let import = caught(&daemon, &file, args);
+        let import = stop_daemon_mid_import(&daemon, &file, args);
         daemon.kill();
         daemon.up();
         let output = import.wait_with_output().unwrap();
@@ -185,7 +191,7 @@ fn a_file_is_handed_over_again_when_the_daemon_was_killed() {
         assert_eq!(content(&daemon, "big")["sha256"], *sum(&file));
         assert!(stored(&daemon, "big") == fs::read(&file).unwrap());
         daemon.run(&["image", "delete", "big", "--yes"]);
-        nothing_is_left(&daemon);
+        assert_no_leftovers(&daemon);
     }
 }
 
@@ -194,27 +200,27 @@ fn an_interrupted_import_leaves_no_image() {
     let daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let file = large(dir.path());
-    let mut import = caught(&daemon, &file, &[]);
+    let mut import = stop_daemon_mid_import(&daemon, &file, &[]);
     signal(import.id(), Signal::INT);
     signal(daemon.pid(), Signal::CONT);
     assert_eq!(import.wait().unwrap().code(), Some(130));
-    no_image(&daemon);
+    wait_until_image_is_deleted(&daemon);
 }
 
 #[test]
-fn a_checksum_that_a_death_cut_short_is_worked_out_again() {
+fn an_interrupted_checksum_is_computed_again() {
     let mut daemon = Daemon::start();
     let dir = tempfile::tempdir().unwrap();
     let file = large(dir.path());
-    // Killed as soon as the image is ready: mostly before its sum is known.
+    // Kill as soon as the image is ready, which is usually before its checksum is known.
     daemon.run(&["image", "import", text(&file), "--name", "big"]);
     daemon.kill();
     daemon.up();
     assert_eq!(content(&daemon, "big")["sha256"], *sum(&file));
 }
 
-/// A place that every user may enter, with the program in it.
-fn shared_place() -> (TempDir, PathBuf) {
+/// Copies the binary into a directory that every user can access.
+fn world_readable_binary() -> (TempDir, PathBuf) {
     let dir = tempfile::tempdir().unwrap();
     fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
     let program = dir.path().join("novacron");
@@ -222,7 +228,7 @@ fn shared_place() -> (TempDir, PathBuf) {
     (dir, program)
 }
 
-/// A program as a user without rights.
+/// Runs a program as an unprivileged user.
 fn as_nobody(program: &Path) -> Command {
     let mut command = Command::new("setpriv");
     command.args(["--reuid", "65534", "--regid", "65534", "--clear-groups"]).arg(program);
@@ -231,10 +237,10 @@ fn as_nobody(program: &Path) -> Command {
 }
 
 #[test]
-fn a_user_without_rights_hands_nothing_over() {
+fn an_unprivileged_user_cannot_import_a_local_file() {
     assert!(rustix::process::geteuid().is_root(), "this test switches users: run it as root");
     let daemon = Daemon::start();
-    let (dir, program) = shared_place();
+    let (dir, program) = world_readable_binary();
     let file = dir.path().join("disk.raw");
     fs::write(&file, vec![7; MIB]).unwrap();
     // Even when they find the socket.
@@ -250,20 +256,20 @@ fn a_user_without_rights_hands_nothing_over() {
         "{output:?}"
     );
     assert_eq!(daemon.json(&["image", "list"]).as_array().map(Vec::len), Some(0));
-    nothing_is_left(&daemon);
+    assert_no_leftovers(&daemon);
 }
 
 #[test]
-fn a_file_that_only_its_owner_may_open_can_be_handed_over() {
+fn a_file_that_the_daemon_cannot_open_is_imported_by_its_owner() {
     assert!(rustix::process::geteuid().is_root(), "this test switches users: run it as root");
-    let (dir, program) = shared_place();
+    let (dir, program) = world_readable_binary();
     let (data, file) = (dir.path().join("data"), dir.path().join("secret.raw"));
     fs::create_dir(&data).unwrap();
     chown(&data, Some(65534), Some(65534)).unwrap();
     fs::write(&file, vec![7; MIB]).unwrap();
     fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
     assert!(!as_nobody(Path::new("/bin/cat")).arg(&file).output().unwrap().status.success());
-    let mut daemon = Daemon::stopped(&data, &[]).by(as_nobody(&program));
+    let mut daemon = Daemon::stopped(&data, &[]).with_command(as_nobody(&program));
     daemon.up();
     daemon.run(&["image", "import", text(&file), "--name", "secret"]);
     assert_eq!(content(&daemon, "secret")["sha256"], *sum(&file));

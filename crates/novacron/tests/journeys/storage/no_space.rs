@@ -1,4 +1,4 @@
-//! No room: for a disk that is to grow, for an export in the pool, for its file at the client.
+//! Running out of space during a resize, during an export in the pool, and at the client.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -7,10 +7,10 @@ use std::process::Stdio;
 use serde_json::Value;
 
 use crate::node::disk_full::SmallDisk;
-use crate::storage::killed_in_steps::noise;
-use crate::support::daemon::{Daemon, eventually, host, listed, pid_of, state_of};
+use crate::storage::killed_in_steps::incompressible_bytes;
+use crate::support::daemon::{Daemon, eventually, list_dir, pid_of, run_on_host, state_of};
 
-/// A daemon whose default pool lies on a disk of its own.
+/// A daemon whose default pool is on a separate small disk.
 fn with_pool(dir: &Path, mib: u64) -> (SmallDisk, Daemon) {
     let data = dir.join("data");
     let disk = SmallDisk::mount(&data.join("pools/default"), mib);
@@ -19,11 +19,11 @@ fn with_pool(dir: &Path, mib: u64) -> (SmallDisk, Daemon) {
     (disk, daemon)
 }
 
-/// The VM `web` with two disks of as many MiB, which are in use to their ends; never started.
+/// Creates the never-started VM `web` with two fully written disks of `mib` MiB.
 fn full_disks(daemon: &Daemon, mib: u32) {
     for (number, name) in [(1, "one"), (2, "two")] {
         let file = daemon.data().join(name);
-        fs::write(&file, noise(number, mib)).unwrap();
+        fs::write(&file, incompressible_bytes(number, mib)).unwrap();
         daemon.run(&["image", "import", file.to_str().unwrap(), "--name", name]);
     }
     daemon.run(&["vm", "create", "web", "--image", "one"]);
@@ -32,7 +32,7 @@ fn full_disks(daemon: &Daemon, mib: u32) {
 }
 
 #[test]
-fn a_disk_that_finds_no_room_to_grow_is_told_and_grows_once_there_is() {
+fn a_resize_in_a_full_pool_is_reported_and_completes_when_space_is_free() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, daemon) = with_pool(dir.path(), 256);
     daemon.import_micro();
@@ -40,27 +40,27 @@ fn a_disk_that_finds_no_room_to_grow_is_told_and_grows_once_there_is() {
     daemon.sh("web", "echo kept | dd of=/dev/vda conv=fsync 2>/dev/null");
     let pid = pid_of(&daemon.vm("web"));
     let show = ["volume", "show", "web-root"];
-    // By QEMU while the guest runs, by qemu-img while it does not. The table of a disk of so many
-    // TiB takes room at once.
+    // QEMU resizes while the guest runs, and qemu-img otherwise. The qcow2 table for several TiB
+    // needs space immediately.
     for (running, tib) in [(true, 8_u64), (false, 16)] {
         if !running {
             daemon.run(&["stop", "web"]);
         }
         disk.fill(0);
         let before = daemon.json(&show)["status"]["data"]["size"].clone();
-        let said = daemon.refused(4, &["volume", "resize", "web-root", &format!("{tib}TiB")]);
+        let message = daemon.fails_with(4, &["volume", "resize", "web-root", &format!("{tib}TiB")]);
         assert!(
-            said.contains("was not resized: the disk of the pool is full"),
-            "{running}: {said}"
+            message.contains("was not resized: the disk of the pool is full"),
+            "{running}: {message}"
         );
-        assert!(said.contains("remove volumes or images"), "{running}: {said}");
+        assert!(message.contains("remove volumes or images"), "{running}: {message}");
         let data = daemon.json(&show)["status"]["data"].clone();
         assert_eq!(data["grow_error"]["code"], "storage_full", "{running}: {data}");
         assert_eq!(data["size"], before, "{running}: {data}");
         let vm = daemon.vm("web");
         let state = if running { "running" } else { "stopped" };
         assert_eq!(state_of(&vm), state, "{vm:#}");
-        disk.make_room();
+        disk.free_space();
         daemon.until(&show, "grown", |volume| {
             let data = &volume["status"]["data"];
             data["size"] == tib << 40 && data["grow_error"].is_null()
@@ -72,21 +72,21 @@ fn a_disk_that_finds_no_room_to_grow_is_told_and_grows_once_there_is() {
         }
     }
     let volumes = disk.0.join("volumes");
-    let file = volumes.join(&listed(&volumes)[0]);
-    host("qemu-img", &["check", "-q", "-f", "qcow2", file.to_str().unwrap()]);
+    let file = volumes.join(&list_dir(&volumes)[0]);
+    run_on_host("qemu-img", &["check", "-q", "-f", "qcow2", file.to_str().unwrap()]);
     daemon.run(&["start", "web"]);
     assert_eq!(daemon.sh("web", "head -n 1 /dev/vda"), "kept\n");
 }
 
 #[test]
-fn an_export_that_finds_no_room_in_its_pool_is_told_and_leaves_nothing() {
+fn an_export_in_a_full_pool_fails_and_leaves_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let (disk, daemon) = with_pool(dir.path(), 128);
     full_disks(&daemon, 16);
     let target = dir.path().join("out");
     fs::create_dir(&target).unwrap();
     let tar = target.join("web.tar").to_str().unwrap().to_owned();
-    // The first of the two disks finds its room.
+    // Leave space for only the first of the two disks.
     disk.fill(24 << 20);
     let free = || {
         let stat = rustix::fs::statvfs(&disk.0).unwrap();
@@ -94,32 +94,37 @@ fn an_export_that_finds_no_room_in_its_pool_is_told_and_leaves_nothing() {
     };
     let before = free();
     let volume = target.join("data.qcow2").to_str().unwrap().to_owned();
-    let said = daemon.refused(4, &["export", "web", &tar]);
-    assert!(said.contains("the disk of the pool is full"), "{said}");
-    assert!(said.contains("remove volumes or images"), "{said}");
+    let message = daemon.fails_with(4, &["export", "web", &tar]);
+    assert!(message.contains("the disk of the pool is full"), "{message}");
+    assert!(message.contains("remove volumes or images"), "{message}");
     let socket = daemon.data().join("api.sock");
     let url = "http://localhost/v1/projects/default/vms/web/export";
     let curl = ["-s", "-w", "\n%{http_code}", "--unix-socket", socket.to_str().unwrap(), url];
-    let answer = host("curl", &curl);
-    let (problem, status) = answer.rsplit_once('\n').unwrap();
+    let response = run_on_host("curl", &curl);
+    let (problem, status) = response.rsplit_once('\n').unwrap();
     assert_eq!(status, "507");
     let problem: Value = serde_json::from_str(problem).unwrap();
     assert_eq!(problem["code"], "storage_full", "{problem}");
     daemon.run(&["volume", "export", "data", &volume]);
-    assert_eq!(listed(&disk.0.join("incoming")), Vec::<String>::new());
-    eventually("the room of what was made is free again", || free() == before);
-    assert_eq!(listed(&target), ["data.qcow2"]);
+    assert_eq!(list_dir(&disk.0.join("incoming")), Vec::<String>::new());
+    eventually("the temporary space to be freed", || free() == before);
+    assert_eq!(list_dir(&target), ["data.qcow2"]);
 
     disk.fill(4 << 20);
-    let said = daemon.refused(4, &["volume", "export", "data", &volume]);
-    assert!(said.contains("the disk of the pool is full"), "{said}");
-    disk.make_room();
+    let message = daemon.fails_with(4, &["volume", "export", "data", &volume]);
+    assert!(message.contains("the disk of the pool is full"), "{message}");
+    disk.free_space();
     daemon.run(&["export", "web", &tar]);
-    assert_eq!(host("tar", &["tf", &tar]).lines().count(), 4, "{}", host("tar", &["tf", &tar]));
+    assert_eq!(
+        run_on_host("tar", &["tf", &tar]).lines().count(),
+        4,
+        "{}",
+        run_on_host("tar", &["tf", &tar])
+    );
 }
 
 #[test]
-fn a_client_without_room_says_so_and_keeps_what_it_had() {
+fn a_client_with_a_full_disk_fails_and_keeps_the_existing_file() {
     let dir = tempfile::tempdir().unwrap();
     let mut daemon = Daemon::stopped(&dir.path().join("data"), &[]);
     daemon.up();
@@ -129,10 +134,10 @@ fn a_client_without_room_says_so_and_keeps_what_it_had() {
     let (tar, volume) = (target("web.tar"), target("data.qcow2"));
     fs::write(&tar, "of last week").unwrap();
     for command in [&["export", "web", &tar][..], &["volume", "export", "data", &volume]] {
-        let said = daemon.refused(1, command);
-        assert!(said.contains("cannot be written: No space left on device"), "{said}");
-        assert!(said.contains(disk.0.to_str().unwrap()), "{said}");
-        assert_eq!(listed(&disk.0), ["web.tar"]);
+        let message = daemon.fails_with(1, command);
+        assert!(message.contains("cannot be written: No space left on device"), "{message}");
+        assert!(message.contains(disk.0.to_str().unwrap()), "{message}");
+        assert_eq!(list_dir(&disk.0), ["web.tar"]);
     }
     assert_eq!(fs::read(&tar).unwrap(), b"of last week");
     for command in [&["export", "web", "-"][..], &["volume", "export", "data", "-"]] {
@@ -140,10 +145,10 @@ fn a_client_without_room_says_so_and_keeps_what_it_had() {
         let mut child = daemon.command();
         child.args(command).stdin(Stdio::null()).stdout(full).stderr(Stdio::piped());
         let ended = child.spawn().unwrap().wait_with_output().unwrap();
-        let said = String::from_utf8_lossy(&ended.stderr);
-        assert_eq!(ended.status.code(), Some(1), "{said}");
-        assert!(said.contains("No space left on device"), "{said}");
+        let message = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(ended.status.code(), Some(1), "{message}");
+        assert!(message.contains("No space left on device"), "{message}");
     }
     let incoming = daemon.data().join("pools/default/incoming");
-    eventually("nothing left", || listed(&incoming).is_empty());
+    eventually("nothing left", || list_dir(&incoming).is_empty());
 }

@@ -1,11 +1,11 @@
-//! Volumes that are made, given to a VM, seen by its guest, taken back and deleted.
+//! Volumes: create, attach, resize, detach, I/O limits and delete.
 
 use std::time::{Duration, Instant};
 
-use crate::support::daemon::{Daemon, eventually, listed, pid_of};
+use crate::support::daemon::{Daemon, eventually, list_dir, pid_of};
 
 #[test]
-fn a_volume_goes_from_guest_to_guest_with_its_content() {
+fn a_volume_keeps_its_content_when_attached_to_another_vm() {
     let daemon = Daemon::start();
     daemon.import_micro();
     daemon.run(&["volume", "create", "data", "--size", "64MiB"]);
@@ -13,10 +13,10 @@ fn a_volume_goes_from_guest_to_guest_with_its_content() {
         daemon.run(&["vm", "create", vm, "--image", "micro", "--memory", "256MiB"]);
     }
     daemon.run(&["volume", "attach", "data", "first"]);
-    let said = daemon.refused(4, &["volume", "attach", "data", "second"]);
-    assert!(said.contains("volume \"data\"") && said.contains("VM \"first\""), "{said}");
-    let said = daemon.refused(4, &["volume", "delete", "data", "--yes"]);
-    assert!(said.contains("VM \"first\""), "{said}");
+    let message = daemon.fails_with(4, &["volume", "attach", "data", "second"]);
+    assert!(message.contains("volume \"data\"") && message.contains("VM \"first\""), "{message}");
+    let message = daemon.fails_with(4, &["volume", "delete", "data", "--yes"]);
+    assert!(message.contains("VM \"first\""), "{message}");
 
     daemon.run(&["start", "first"]);
     assert_eq!(daemon.sh("first", "cat /sys/block/vda/serial"), "data");
@@ -31,12 +31,12 @@ fn a_volume_goes_from_guest_to_guest_with_its_content() {
     daemon.run(&["stop", "second"]);
     daemon.run(&["volume", "detach", "data", "second"]);
     daemon.run(&["volume", "delete", "data", "--yes"]);
-    daemon.refused(3, &["volume", "show", "data"]);
-    assert!(listed(&daemon.data().join("pools/default/volumes")).is_empty());
+    daemon.fails_with(3, &["volume", "show", "data"]);
+    assert!(list_dir(&daemon.data().join("pools/default/volumes")).is_empty());
 }
 
 #[test]
-fn volumes_of_a_launch_go_with_the_vm_and_others_stay() {
+fn deleting_a_vm_deletes_only_the_volumes_created_with_it() {
     let daemon = Daemon::start();
     daemon.import_micro();
     daemon.run(&["volume", "create", "data", "--size", "16MiB"]);
@@ -44,15 +44,15 @@ fn volumes_of_a_launch_go_with_the_vm_and_others_stay() {
     daemon.run(&[&launch[..], &["--volume", "data"]].concat());
     assert_eq!(daemon.sh("web", "cat /sys/block/vda/serial /sys/block/vdb/serial"), "rootdata");
     let output = daemon.cli(&["delete", "web", "--yes", "--force"]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{message}");
     let preview =
         "VM \"web\" will be deleted, along with volume \"web-root\"; volume \"data\" is kept";
-    assert!(said.contains(preview), "{said}");
+    assert!(message.contains(preview), "{message}");
     let volumes = daemon.json(&["volume", "list"]);
     assert_eq!(volumes.as_array().unwrap().len(), 1);
     assert_eq!(volumes[0]["meta"]["name"], "data");
-    assert_eq!(listed(&daemon.data().join("pools/default/volumes")).len(), 1);
+    assert_eq!(list_dir(&daemon.data().join("pools/default/volumes")).len(), 1);
 }
 
 #[test]
@@ -66,20 +66,20 @@ fn an_existing_volume_is_all_that_a_bundle_needs() {
 }
 
 #[test]
-fn a_disk_grows_under_its_guest_and_over_a_killed_daemon() {
+fn online_resize_works_and_survives_a_daemon_crash() {
     let mut daemon = Daemon::start();
     daemon.import_micro();
     daemon.run(&["launch", "micro", "web", "--memory", "256MiB", "--disk", "64MiB"]);
     let sectors = |daemon: &Daemon| daemon.sh("web", "cat /sys/block/vda/size").trim().to_owned();
     assert_eq!(sectors(&daemon), "131072");
     daemon.run(&["snapshot", "create", "web", "small"]);
-    let said = daemon.run(&["volume", "resize", "web-root", "1GiB"]);
-    assert!(said.contains("resized to 1 GiB"), "{said}");
+    let message = daemon.run(&["volume", "resize", "web-root", "1GiB"]);
+    assert!(message.contains("resized to 1 GiB"), "{message}");
     assert_eq!(sectors(&daemon), "2097152", "seen by the guest at once");
-    let said = daemon.refused(2, &["volume", "resize", "web-root", "64MiB"]);
-    assert!(said.contains("cannot shrink"), "{said}");
+    let message = daemon.fails_with(2, &["volume", "resize", "web-root", "64MiB"]);
+    assert!(message.contains("cannot shrink"), "{message}");
 
-    // Killed in the middle: the next daemon goes on.
+    // The restarted daemon completes an interrupted resize.
     daemon.run(&["volume", "resize", "web-root", "2GiB", "--no-wait"]);
     daemon.kill();
     daemon.up();
@@ -88,7 +88,7 @@ fn a_disk_grows_under_its_guest_and_over_a_killed_daemon() {
     daemon.until(&show, "2 GiB", |volume| size(volume) == 2_u64 << 30);
     assert_eq!(sectors(&daemon), "4194304");
 
-    // At rest, and back from a snapshot of the small disk.
+    // Resize while stopped, then restore a snapshot of the smaller disk.
     daemon.run(&["stop", "web", "--force"]);
     daemon.run(&["volume", "resize", "web-root", "3GiB"]);
     daemon.run(&["snapshot", "restore", "web", "small", "--yes"]);
@@ -97,7 +97,7 @@ fn a_disk_grows_under_its_guest_and_over_a_killed_daemon() {
 }
 
 #[test]
-fn a_disk_comes_and_goes_under_its_guest_and_over_a_killed_daemon() {
+fn disk_hot_plug_works_and_survives_a_daemon_crash() {
     let mut daemon = Daemon::start();
     daemon.import_micro();
     daemon.run(&["volume", "create", "data", "--size", "64MiB"]);
@@ -107,12 +107,12 @@ fn a_disk_comes_and_goes_under_its_guest_and_over_a_killed_daemon() {
     let disks = |daemon: &Daemon, vm| daemon.sh(vm, "cat /sys/block/vd*/serial");
     assert_eq!(disks(&daemon, "first"), "rootcidata");
     let pid = pid_of(&daemon.vm("first"));
-    let said = daemon.run(&["volume", "attach", "data", "first"]);
-    assert!(said.contains("attached to VM \"first\""), "{said}");
+    let message = daemon.run(&["volume", "attach", "data", "first"]);
+    assert!(message.contains("attached to VM \"first\""), "{message}");
     eventually("the disk in the guest", || disks(&daemon, "first") == "rootcidatadata");
     daemon.sh("first", "echo kept | dd of=/dev/vdc conv=fsync");
 
-    // The daemon is killed while the guest is asked to let go.
+    // The daemon is killed while the guest is asked to release the disk.
     daemon.run(&["volume", "detach", "data", "first", "--no-wait"]);
     daemon.kill();
     daemon.up();
@@ -126,11 +126,11 @@ fn a_disk_comes_and_goes_under_its_guest_and_over_a_killed_daemon() {
     assert_eq!(daemon.sh("second", "head -n 1 /dev/vdc"), "kept\n");
     assert_eq!(pid_of(&daemon.vm("first")), pid, "the same guest");
 
-    // The first disk sits where it cannot be taken out: that waits, and is said.
-    let said = daemon.refused(1, &["volume", "detach", "first-root", "first"]);
-    assert!(said.contains("next start"), "{said}");
-    let said = daemon.refused(4, &["volume", "attach", "first-root", "second"]);
-    assert!(said.contains("still being detached from VM \"first\""), "{said}");
+    // The first disk is not hot-pluggable, so its removal is reported as pending.
+    let message = daemon.fails_with(1, &["volume", "detach", "first-root", "first"]);
+    assert!(message.contains("next start"), "{message}");
+    let message = daemon.fails_with(4, &["volume", "attach", "first-root", "second"]);
+    assert!(message.contains("still being detached from VM \"first\""), "{message}");
     let info = daemon.run(&["info", "first"]);
     assert!(info.contains("disk \"root\" removed after restart"), "{info}");
     daemon.run(&["stop", "first", "--force"]);
@@ -138,26 +138,27 @@ fn a_disk_comes_and_goes_under_its_guest_and_over_a_killed_daemon() {
 }
 
 #[test]
-fn a_limited_volume_is_slow_and_a_free_one_is_not() {
+fn an_iops_limit_throttles_a_volume_until_it_is_removed() {
     let daemon = Daemon::start();
     daemon.import_micro();
-    let said = daemon.refused(2, &["volume", "create", "data", "--size", "64MiB", "--iops", "1"]);
-    assert!(said.contains("between 10 and"), "{said}");
+    let message =
+        daemon.fails_with(2, &["volume", "create", "data", "--size", "64MiB", "--iops", "1"]);
+    assert!(message.contains("between 10 and"), "{message}");
     daemon.run(&["volume", "create", "data", "--size", "64MiB", "--iops", "20"]);
     daemon.run(&["launch", "micro", "web", "--memory", "256MiB", "--volume", "data"]);
     let write = "dd if=/dev/zero of=/dev/vda bs=4k count=80 oflag=direct";
     daemon.sh("web", "true");
-    let began = Instant::now();
+    let started = Instant::now();
     daemon.sh("web", write);
-    assert!(began.elapsed() > Duration::from_secs(2), "{:?} for 80 writes", began.elapsed());
+    assert!(started.elapsed() > Duration::from_secs(2), "{:?} for 80 writes", started.elapsed());
     daemon.run(&["volume", "set", "data", "--iops", "0", "--bandwidth", "100MiB"]);
     let info = daemon.run(&["volume", "show", "data"]);
     assert!(info.contains("100 MiB/s") && !info.contains("IO/s"), "{info}");
-    let followed = |volume: &serde_json::Value| {
+    let applied = |volume: &serde_json::Value| {
         volume["status"]["data"]["observed_generation"] == volume["meta"]["generation"]
     };
-    daemon.until(&["volume", "show", "data"], "followed", followed);
-    let began = Instant::now();
+    daemon.until(&["volume", "show", "data"], "applied", applied);
+    let started = Instant::now();
     daemon.sh("web", "dd if=/dev/zero of=/dev/vda bs=4k count=1000 oflag=direct");
-    assert!(began.elapsed() < Duration::from_secs(40), "20 a second would take 50 s");
+    assert!(started.elapsed() < Duration::from_secs(40), "20 a second would take 50 s");
 }

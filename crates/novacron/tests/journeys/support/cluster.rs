@@ -1,4 +1,4 @@
-//! The ground of journeys through bad days: several nodes, each in a network of its own.
+//! Test clusters whose nodes run in separate network namespaces, and HTTP helpers.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt;
@@ -10,21 +10,21 @@ use novacron_lab::Lab;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::daemon::{Daemon, host, novacron};
+use crate::support::daemon::{Daemon, novacron, run_on_host};
 
 /// Removed when it is dropped.
-pub struct Ground {
+pub struct TestCluster {
     lab: Option<Lab>,
     pub dir: TempDir,
 }
 
-impl Ground {
-    /// Nodes `a`, `b` and `c`, all of which vote.
-    pub fn three() -> Self {
-        Self::bare().formed()
+impl TestCluster {
+    /// The voters `a`, `b` and `c`.
+    pub fn three_voters() -> Self {
+        Self::empty().formed()
     }
 
-    /// The same, whose servers read these settings.
+    /// Three voters that use these settings.
     pub fn with_settings(settings: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let (file, program) = (dir.path().join("settings.toml"), dir.path().join("novacron"));
@@ -40,8 +40,8 @@ impl Ground {
         Self::of(dir, &program).formed()
     }
 
-    /// A network without machines.
-    pub fn bare() -> Self {
+    /// A network without nodes.
+    pub fn empty() -> Self {
         let program = novacron().get_program().to_owned();
         Self::of(tempfile::tempdir().unwrap(), program.as_ref())
     }
@@ -56,12 +56,12 @@ impl Ground {
 
     fn formed(mut self) -> Self {
         self.lab().form(3).unwrap();
-        self.vote();
+        self.wait_for_voters();
         self
     }
 
     /// Waits until three nodes vote.
-    pub fn vote(&self) {
+    pub fn wait_for_voters(&self) {
         let a = self.node("a");
         a.until(&["cluster", "status"], "three voters", |status| status["voters"] == 3);
     }
@@ -70,19 +70,19 @@ impl Ground {
         self.lab.as_mut().unwrap()
     }
 
-    /// The command line of a node.
+    /// A CLI handle for a node.
     pub fn node(&self, name: &str) -> Daemon {
-        Daemon::visit(&self.lab.as_ref().unwrap().data(name))
+        Daemon::attach(&self.lab.as_ref().unwrap().data(name))
     }
 
-    /// Does something in the file system as a node's daemon sees it.
-    pub fn mount(&self, node: &str, words: &[&str]) {
+    /// Runs a command in the mount namespace of a node's daemon.
+    pub fn mount(&self, node: &str, args: &[&str]) {
         let pid = self.lab.as_ref().unwrap().pid(node).unwrap().to_string();
-        host("nsenter", &[&["--target", &pid, "--mount"], words].concat());
+        run_on_host("nsenter", &[&["--target", &pid, "--mount"], args].concat());
     }
 }
 
-impl Drop for Ground {
+impl Drop for TestCluster {
     fn drop(&mut self) {
         if let Some(lab) = self.lab.take() {
             lab.down().unwrap();
@@ -90,7 +90,7 @@ impl Drop for Ground {
     }
 }
 
-/// What a path of a node's API answers: status and body.
+/// Sends a GET to a node's API and returns the status and body.
 pub fn read(node: &Daemon, path: &str) -> (u16, Value) {
     let format = ["--write-out", "\n%{http_code}"];
     let output =
@@ -100,43 +100,43 @@ pub fn read(node: &Daemon, path: &str) -> (u16, Value) {
     (status.parse().unwrap(), serde_json::from_str(body).unwrap_or_default())
 }
 
-/// A stream that writes into a file what it hears, until it is dropped.
+/// A watch stream that is written to a file until it is dropped.
 pub struct Watch {
     process: Child,
     file: std::path::PathBuf,
 }
 
 impl Watch {
-    pub fn begin(ground: &Ground, node: &Daemon, path: &str) -> Self {
-        Self::of(ground.dir.path(), &mut curl(node, path))
+    pub fn start(cluster: &TestCluster, node: &Daemon, path: &str) -> Self {
+        Self::of(cluster.dir.path(), &mut curl(node, path))
     }
 
-    /// Of a request that is made ready; its file lies in `dir`.
+    /// Starts a prepared `curl` command, with its output file in `dir`.
     pub fn of(dir: &Path, curl: &mut Command) -> Self {
         let file = dir.join("watch");
-        let heard = std::fs::File::create(&file).unwrap();
+        let output = std::fs::File::create(&file).unwrap();
         let process = curl
             .args(["--silent", "--no-buffer", "--header", "accept: text/event-stream"])
-            .stdout(heard)
+            .stdout(output)
             .spawn()
             .unwrap();
         Self { process, file }
     }
 
-    /// All that it has heard, once the stream has ended.
-    pub fn ended(mut self) -> String {
+    /// Waits for the stream to end and returns its output.
+    pub fn wait_for_exit(mut self) -> String {
         self.process.wait().unwrap();
-        self.heard()
+        self.output()
     }
 
-    pub fn heard(&self) -> String {
+    pub fn output(&self) -> String {
         std::fs::read_to_string(&self.file).unwrap()
     }
 }
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        let _gone = self.process.kill();
+        let _killed = self.process.kill();
         let _status = self.process.wait();
     }
 }

@@ -1,4 +1,4 @@
-//! A daemon of the built binary with a data directory of its own, and the CLI that speaks to it.
+//! Runs the built binary as a daemon with its own data directory, and the CLI against it.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use serde_json::Value;
 use tempfile::TempDir;
 
-/// Shared test machines are slow; a condition that takes longer than this will never hold.
+/// The limit for every wait. It is generous because shared test machines are slow.
 pub const TIMEOUT: Duration = Duration::from_mins(2);
 
 pub struct Daemon {
@@ -19,12 +19,12 @@ pub struct Daemon {
     listen: String,
     env: Vec<(String, String)>,
     namespace: Option<String>,
-    /// Becomes the server, in place of this user's own program.
+    /// The command that runs the server instead of the built binary.
     program: Option<Command>,
     /// Removed with the daemon.
     dir: Option<TempDir>,
-    /// Somebody else's: nothing ends with this.
-    visited: bool,
+    /// The daemon is managed elsewhere, so dropping this handle kills nothing.
+    attached: bool,
 }
 
 impl Daemon {
@@ -37,24 +37,24 @@ impl Daemon {
         daemon
     }
 
-    /// A daemon that has yet to be started, with more arguments for `server`.
+    /// A daemon that is not started yet, with extra arguments for `server`.
     pub fn stopped(data: &Path, args: &[&str]) -> Self {
         let args = args.iter().map(ToString::to_string).collect();
         let (listen, env) = ("127.0.0.1:0".to_owned(), Vec::new());
         let data = data.to_path_buf();
         let (process, namespace, program, dir) = (None, None, None, None);
-        Self { data, process, args, listen, env, namespace, program, dir, visited: false }
+        Self { data, process, args, listen, env, namespace, program, dir, attached: false }
     }
 
-    /// The command line of a daemon that somebody else starts and ends.
-    pub fn visit(data: &Path) -> Self {
+    /// A CLI handle for a daemon that is started and stopped elsewhere.
+    pub fn attach(data: &Path) -> Self {
         let mut daemon = Self::stopped(data, &[]);
-        daemon.visited = true;
+        daemon.attached = true;
         daemon
     }
 
-    /// More arguments for `server`, from its next start on.
-    pub fn say(&mut self, args: &[&str]) {
+    /// Adds arguments for `server`, effective from the next start.
+    pub fn add_args(&mut self, args: &[&str]) {
         self.args.extend(args.iter().map(ToString::to_string));
     }
 
@@ -63,32 +63,32 @@ impl Daemon {
         self
     }
 
-    /// For the daemon alone, not for the CLI.
+    /// Sets an environment variable for the daemon but not for the CLI.
     pub fn env(mut self, name: &str, value: &str) -> Self {
         self.env.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// In a network namespace, which has a name.
-    pub fn inside(mut self, namespace: &str) -> Self {
+    /// Runs the daemon in a named network namespace.
+    pub fn in_namespace(mut self, namespace: &str) -> Self {
         self.namespace = Some(namespace.to_owned());
         self
     }
 
-    /// By this command, of another user perhaps; it can be started once.
-    pub fn by(mut self, program: Command) -> Self {
+    /// Uses this command for the next start only, for example to run as another user.
+    pub fn with_command(mut self, program: Command) -> Self {
         self.program = Some(program);
         self
     }
 
-    /// Starts the daemon and waits until it answers.
+    /// Starts the daemon and waits until it is ready.
     pub fn up(&mut self) {
         self.spawn();
         self.ready();
     }
 
     pub fn spawn(&mut self) {
-        assert!(self.process.is_none(), "the daemon runs already");
+        assert!(self.process.is_none(), "the daemon is already running");
         std::fs::create_dir_all(&self.data).unwrap();
         let log = File::options().create(true).append(true).open(self.log_path()).unwrap();
         let program = self.program.take();
@@ -125,29 +125,29 @@ impl Daemon {
         process.wait().unwrap();
     }
 
-    /// The daemon and all that it has started end at once, as with their machine.
+    /// Kills the daemon and all its processes, as a power failure would.
     pub fn lose_power(&mut self) {
         let data = self.data.to_string_lossy().into_owned();
-        // First, or it would start others.
+        // The daemon goes first, or it would restart the others.
         self.kill();
         for pid in processes(&["keeper", &data]).into_iter().chain(processes(&[&data])) {
             signal(pid, rustix::process::Signal::KILL);
         }
     }
 
-    /// SIGTERM, and waits for the end.
+    /// Sends SIGTERM and waits for a clean exit.
     pub fn stop(&mut self) {
         let mut process = self.process.take().unwrap();
         signal(process.id(), rustix::process::Signal::TERM);
         assert!(process.wait().unwrap().success(), "{}", self.log());
     }
 
-    /// Waits until the daemon ends by itself, without success or with; returns what it has logged.
-    pub fn ended(&mut self) -> String {
+    /// Waits until the daemon exits by itself, with any status, and returns its log.
+    pub fn wait_for_exit(&mut self) -> String {
         let deadline = Instant::now() + TIMEOUT;
         let process = self.process.as_mut().unwrap();
         while process.try_wait().unwrap().is_none() {
-            assert!(Instant::now() < deadline, "the daemon does not end");
+            assert!(Instant::now() < deadline, "the daemon did not exit");
             std::thread::sleep(Duration::from_millis(20));
         }
         self.process = None;
@@ -158,7 +158,7 @@ impl Daemon {
         self.process.as_ref().unwrap().id()
     }
 
-    /// Takes note that the daemon was killed by the test.
+    /// Reaps a daemon that the test has killed.
     pub fn reap(&mut self) {
         self.process.take().unwrap().wait().unwrap();
     }
@@ -182,12 +182,12 @@ impl Daemon {
         self.data.with_extension("log")
     }
 
-    /// What the daemon has logged so far.
+    /// The daemon's log so far.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.log_path()).unwrap_or_default()
     }
 
-    /// A CLI command that is yet to run.
+    /// Prepares a CLI command.
     pub fn command(&self) -> Command {
         let mut command = novacron();
         command.arg("--data-dir").arg(&self.data).env("HOME", &self.data);
@@ -198,7 +198,7 @@ impl Daemon {
         self.command().args(args).stdin(Stdio::null()).output().unwrap()
     }
 
-    /// Runs the CLI, which must succeed; returns what it printed.
+    /// Runs the CLI, asserts success and returns stdout.
     pub fn run(&self, args: &[&str]) -> String {
         let output = self.cli(args);
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -213,12 +213,12 @@ impl Daemon {
         text(&output.stdout)
     }
 
-    /// Runs the CLI, which must fail with this exit code; returns what it said.
-    pub fn refused(&self, code: i32, args: &[&str]) -> String {
+    /// Runs the CLI, asserts the exit code and returns stderr.
+    pub fn fails_with(&self, code: i32, args: &[&str]) -> String {
         let output = self.cli(args);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert_eq!(output.status.code(), Some(code), "novacron {args:?}: {said}");
-        said
+        let message = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert_eq!(output.status.code(), Some(code), "novacron {args:?}: {message}");
+        message
     }
 
     pub fn json(&self, args: &[&str]) -> Value {
@@ -231,40 +231,48 @@ impl Daemon {
     }
 
     /// Waits until the VM satisfies the condition.
-    pub fn vm_until(&self, name: &str, what: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        self.until(&["vm", "show", name], what, holds)
+    pub fn vm_until(&self, name: &str, what: &str, condition: impl Fn(&Value) -> bool) -> Value {
+        self.until(&["vm", "show", name], what, condition)
     }
 
     /// Waits until the object or list that a command shows satisfies the condition.
-    pub fn until(&self, args: &[&str], what: &str, holds: impl Fn(&Value) -> bool) -> Value {
+    pub fn until(&self, args: &[&str], what: &str, condition: impl Fn(&Value) -> bool) -> Value {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let shown = self.json(args);
-            if holds(&shown) {
+            if condition(&shown) {
                 return shown;
             }
-            assert!(Instant::now() < deadline, "never {what}: {shown:#}\n{}", self.log());
+            assert!(
+                Instant::now() < deadline,
+                "timed out waiting for {what}: {shown:#}\n{}",
+                self.log()
+            );
             std::thread::sleep(Duration::from_millis(50));
         }
     }
 
     /// Waits until the command succeeds.
-    pub fn succeeds(&self, patience: Duration, args: &[&str]) -> String {
-        let deadline = Instant::now() + patience;
+    pub fn retry_until_success(&self, timeout: Duration, args: &[&str]) -> String {
+        let deadline = Instant::now() + timeout;
         loop {
             let output = self.cli(args);
             if output.status.success() {
                 return String::from_utf8_lossy(&output.stdout).into_owned();
             }
-            let said = String::from_utf8_lossy(&output.stderr);
-            assert!(Instant::now() < deadline, "{args:?} never succeeded: {said}\n{}", self.log());
+            let message = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                Instant::now() < deadline,
+                "{args:?} never succeeded: {message}\n{}",
+                self.log()
+            );
             std::thread::sleep(Duration::from_millis(200));
         }
     }
 
-    /// Runs a line of shell in the guest once its agent answers; returns what it printed.
+    /// Waits for the guest agent, runs a shell command in the guest and returns stdout.
     pub fn sh(&self, vm: &str, line: &str) -> String {
-        self.succeeds(TIMEOUT, &["exec", vm, "--", "true"]);
+        self.retry_until_success(TIMEOUT, &["exec", vm, "--", "true"]);
         self.run(&["exec", vm, "--", "sh", "-c", line])
     }
 
@@ -273,14 +281,14 @@ impl Daemon {
     }
 
     /// Waits until the serial log contains the text `times` times.
-    pub fn serial_says(&self, vm: &str, text: &str, times: usize) {
+    pub fn wait_for_serial(&self, vm: &str, text: &str, times: usize) {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let log = self.run(&["logs", vm]);
             if log.matches(text).count() >= times {
                 return;
             }
-            assert!(Instant::now() < deadline, "{vm} never said {text:?}:\n{log}");
+            assert!(Instant::now() < deadline, "{vm} never printed {text:?}:\n{log}");
             std::thread::sleep(Duration::from_millis(100));
         }
     }
@@ -289,17 +297,17 @@ impl Daemon {
 impl Drop for Daemon {
     fn drop(&mut self) {
         if let Some(mut process) = self.process.take() {
-            let _gone = process.kill();
+            let _killed = process.kill();
             let _status = process.wait();
         }
-        if !self.visited {
+        if !self.attached {
             novacron_lab::end_guests(&self.data);
         }
     }
 }
 
-/// Processes whose command line has all these words in it, or parts of them.
-pub fn processes(words: &[&str]) -> Vec<u32> {
+/// The processes whose command line contains all of these strings.
+pub fn processes(patterns: &[&str]) -> Vec<u32> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir("/proc").unwrap().flatten() {
         let Some(pid) = entry.file_name().to_str().and_then(|name| name.parse::<u32>().ok()) else {
@@ -307,7 +315,7 @@ pub fn processes(words: &[&str]) -> Vec<u32> {
         };
         let cmdline = std::fs::read(entry.path().join("cmdline")).unwrap_or_default();
         let cmdline = String::from_utf8_lossy(&cmdline);
-        if words.iter().all(|word| cmdline.contains(word)) {
+        if patterns.iter().all(|pattern| cmdline.contains(pattern)) {
             found.push(pid);
         }
     }
@@ -316,7 +324,7 @@ pub fn processes(words: &[&str]) -> Vec<u32> {
 
 pub fn signal(pid: u32, signal: rustix::process::Signal) {
     let pid = rustix::process::Pid::from_raw(i32::try_from(pid).unwrap()).unwrap();
-    let _gone_already = rustix::process::kill_process(pid, signal);
+    let _already_exited = rustix::process::kill_process(pid, signal);
 }
 
 /// The root of the checkout under test.
@@ -330,7 +338,7 @@ pub fn novacron() -> Command {
     command
 }
 
-/// Becomes the server, in a network namespace if there is one.
+/// The command for the server, in a network namespace if one is given.
 fn server(namespace: Option<&str>) -> Command {
     let Some(namespace) = namespace else { return novacron() };
     let mut command = Command::new("ip");
@@ -339,7 +347,8 @@ fn server(namespace: Option<&str>) -> Command {
     command
 }
 
-/// Path of a guest built by `cargo xtask guest`; the test runner names it, else it is built now.
+/// The path of a guest image: from the test runner's variable, or else built by `cargo xtask
+/// guest`.
 pub fn guest(name: &str) -> PathBuf {
     let variable = format!("NOVACRON_GUEST_{}", name.to_uppercase());
     if let Some(path) = std::env::var_os(variable) {
@@ -351,10 +360,10 @@ pub fn guest(name: &str) -> PathBuf {
 }
 
 /// Waits until the condition holds.
-pub fn eventually(what: &str, holds: impl Fn() -> bool) {
+pub fn eventually(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
-    while !holds() {
-        assert!(Instant::now() < deadline, "never {what}");
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out waiting for {what}");
         std::thread::sleep(Duration::from_millis(50));
     }
 }
@@ -363,8 +372,8 @@ pub fn free_port() -> u16 {
     std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
 }
 
-/// Names of what lies in a directory; of nothing when there is none.
-pub fn listed(dir: &Path) -> Vec<String> {
+/// The sorted entry names of a directory; empty if it does not exist.
+pub fn list_dir(dir: &Path) -> Vec<String> {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
     let mut names: Vec<_> =
         entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
@@ -372,11 +381,11 @@ pub fn listed(dir: &Path) -> Vec<String> {
     names
 }
 
-/// A program of the host, which must succeed; returns what it printed.
-pub fn host(program: &str, args: &[&str]) -> String {
+/// Runs a host program, asserts success and returns stdout.
+pub fn run_on_host(program: &str, args: &[&str]) -> String {
     let output = Command::new(program).args(args).output().unwrap();
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{program} {args:?}: {said}");
+    let message = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success(), "{program} {args:?}: {message}");
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 

@@ -1,4 +1,4 @@
-//! Asks a guest's QEMU itself. It talks with one client at a time: the daemon must have ended.
+//! A direct QMP client. QEMU accepts one client at a time, so the daemon must be stopped.
 
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::net::UnixStream;
@@ -10,7 +10,7 @@ use crate::support::daemon::{Daemon, TIMEOUT};
 pub struct Qmp(BufReader<UnixStream>);
 
 impl Qmp {
-    /// `vm`: as the daemon showed it.
+    /// `vm` is the object as returned by the daemon.
     pub fn of(daemon: &Daemon, vm: &Value) -> Self {
         let run = daemon.data().join("run").join(vm["meta"]["uid"].as_str().unwrap());
         let stream = UnixStream::connect(run.join("qmp.sock")).unwrap();
@@ -26,11 +26,11 @@ impl Qmp {
         loop {
             let mut line = String::new();
             assert!(self.0.read_line(&mut line).unwrap() > 0, "QEMU hung up at {command}");
-            let mut answer: Value = serde_json::from_str(&line).unwrap();
-            // What comes before it is a greeting, or an event.
-            if answer["id"] == command {
-                assert!(answer["error"].is_null(), "{command} {arguments}: {answer}");
-                return answer["return"].take();
+            let mut response: Value = serde_json::from_str(&line).unwrap();
+            // Skip the greeting and events.
+            if response["id"] == command {
+                assert!(response["error"].is_null(), "{command} {arguments}: {response}");
+                return response["return"].take();
             }
         }
     }
@@ -39,9 +39,9 @@ impl Qmp {
         self.call("qom-get", &json!({"path": path, "property": property}))
     }
 
-    /// What the monitor for people says.
+    /// Runs a human monitor (HMP) command and returns its output.
     pub fn monitor(&mut self, line: &str) -> String {
-        let said = self.call("human-monitor-command", &json!({"command-line": line}));
-        said.as_str().unwrap().to_owned()
+        let message = self.call("human-monitor-command", &json!({"command-line": line}));
+        message.as_str().unwrap().to_owned()
     }
 }

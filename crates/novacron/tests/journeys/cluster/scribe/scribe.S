@@ -1,6 +1,6 @@
-# A guest of one boot sector that keeps a journal on the disk from which it was booted. Eighteen times a second
-# at most it looks where the journal ends, whoever wrote there, and adds an entry of its own: a sector with a
-# mark, the number of this boot, and how many entries that has written before.
+# A boot sector that keeps a journal on its boot disk. Up to 18 times a second it finds the end of
+# the journal, including entries of other boots, and appends one sector: a marker, the ID of this
+# boot, and the number of entries that this boot has written before.
 #
 #   as --32 -o scribe.o scribe.S
 #   ld -m elf_i386 -Ttext 0x7c00 --oformat binary -o scribe.bin scribe.o
@@ -19,16 +19,16 @@ _start:
         movw    $0x7c00, %sp
         sti
         movb    %dl, drive
-        # No two boots take the same number of cycles to come here.
+        # The cycle count serves as a unique boot ID.
         rdtsc
         movl    %eax, boot
-look:
+find_end:
         movb    $0x42, %ah
         call    transfer
         cmpl    $MARK, entry
         jne     write
         incl    sector
-        jmp     look
+        jmp     find_end
 write:
         movl    $MARK, entry
         movl    boot, %eax
@@ -38,15 +38,15 @@ write:
         movb    $0x43, %ah
         call    transfer
         incl    count
-        # The BIOS counts its timer at 0x46c.
+        # The BIOS timer tick count is at 0x46c.
         movw    0x46c, %ax
 wait:
         hlt
         cmpw    0x46c, %ax
         je      wait
-        jmp     look
+        jmp     find_end
 
-# Reads or writes one sector, as %ah says, until that has worked.
+# Reads or writes one sector, as selected by %ah, and retries until it succeeds.
 transfer:
         xorb    %al, %al
         pushw   %ax

@@ -1,5 +1,5 @@
-# A guest of one boot sector that counts as the ticker beside it does, and writes each number to its disk
-# before it says it: number N into sector 1 + N mod 2048. So whatever it has said is to be found there.
+# A boot sector that counts like `ticker`, and writes number N to sector 1 + N mod 2048 before it
+# prints it. Every printed number must therefore be on the disk.
 #
 #   as --32 -o tally.o tally.S
 #   ld -m elf_i386 -Ttext 0x7c00 --oformat binary -o tally.bin tally.o
@@ -45,7 +45,7 @@ digit:
         movw    %di, %si
         call    print
         incl    %ebx
-        # The BIOS counts its timer at 0x46c.
+        # The BIOS timer tick count is at 0x46c.
         movw    0x46c, %ax
 wait:
         hlt
@@ -59,7 +59,7 @@ broken:
         hlt
         jmp     broken
 
-# Prints what %si points to, up to a zero.
+# Prints the NUL-terminated string at %si.
 print:
         lodsb
         testb   %al, %al
@@ -78,7 +78,7 @@ done:
         ret
 
 drive:  .byte   0
-# Of the BIOS's extended write: 16 bytes, one sector, from where, to where.
+# The packet for the BIOS extended write: size, sector count, buffer, start sector.
 packet: .byte   16, 0
         .word   1, buffer, 0
 sector: .long   0, 0

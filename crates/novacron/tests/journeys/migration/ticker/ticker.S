@@ -1,5 +1,5 @@
-# A guest of one boot sector that counts on its serial line, eighteen times a second at most:
-# "tick 0:", "tick 1:" and so on. The number is in memory alone, so a gap or a new beginning tells.
+# A boot sector that prints "tick 0:", "tick 1:" and so on to the serial port, up to 18 times a
+# second. The counter is only in memory, so a gap or a reset shows that state was lost.
 #
 #   as --32 -o ticker.o ticker.S
 #   ld -m elf_i386 -Ttext 0x7c00 --oformat binary -o ticker.bin ticker.o
@@ -32,7 +32,7 @@ digit:
         movw    %di, %si
         call    print
         incl    %ebx
-        # The BIOS counts its timer at 0x46c.
+        # The BIOS timer tick count is at 0x46c.
         movw    0x46c, %ax
 wait:
         hlt
@@ -40,7 +40,7 @@ wait:
         je      wait
         jmp     count
 
-# Prints what %si points to, up to a zero.
+# Prints the NUL-terminated string at %si.
 print:
         lodsb
         testb   %al, %al
