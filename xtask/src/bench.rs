@@ -1,7 +1,7 @@
-//! Whole-system figures against yardsticks of the same run, written to `docs/benchmarks.md`.
+//! Whole-system benchmarks, written to `docs/benchmarks.md`.
 //!
-//! Machines differ and drift, so a figure alone says little: each stands beside a yardstick that
-//! was measured in turn with it (A B A B …), and beside the disk's own fdatasync rate.
+//! Machines differ and drift, so each result is reported next to a baseline that was measured
+//! alternately with it (A B A B …), and next to the disk's fdatasync rate.
 
 mod calibration;
 mod clone;
@@ -42,7 +42,7 @@ pub struct Args {
     /// How many VMs are stored for the lists.
     #[arg(long, default_value_t = 10_000)]
     vms: usize,
-    /// How many workers a single voter has, with twenty VMs each.
+    /// How many workers the single voter serves, with twenty VMs each.
     #[arg(long, default_value_t = 1000)]
     workers: usize,
 }
@@ -78,7 +78,7 @@ pub fn run(args: &Args) -> Result<()> {
         start::empty(&mut report)?;
     }
     if ["memory", "stored", "lists"].iter().any(|name| wanted(name)) {
-        // Ten simulated hosts have room for that many.
+        // Ten simulated hosts have enough capacity for these VMs.
         let mut daemon = Daemon::start_with(&["--sim", "10"])?;
         let idle = memory::resident(&daemon)?;
         stored::fill(&daemon, args.vms)?;
@@ -98,7 +98,7 @@ pub fn run(args: &Args) -> Result<()> {
     if wanted("tenants") {
         tenants::measure(&mut report)?;
     }
-    if wanted("figures") {
+    if wanted("metrics") || wanted("figures") {
         metrics::measure(&mut report)?;
     }
     if wanted("console") {

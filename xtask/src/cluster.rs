@@ -1,4 +1,5 @@
-//! `cargo xtask cluster`: real nodes in network namespaces on this machine, to play with.
+//! `cargo xtask cluster`: a development cluster of real nodes in network namespaces on this
+//! machine.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -17,35 +18,35 @@ pub struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Start so many nodes, `a`, `b` and so on, and let them form a cluster
+    /// Start nodes `a`, `b` and so on, and form a cluster
     Up {
         nodes: usize,
-        /// The `novacron` to use; it is built unless said
+        /// The `novacron` binary to use [default: build it]
         #[arg(long, value_name = "FILE")]
         program: Option<PathBuf>,
     },
-    /// Show the nodes, and what the cluster says of itself
+    /// Show the nodes and the cluster status
     Status,
-    /// Cut nodes off from the others, but not from each other
+    /// Partition these nodes from the others, but not from each other
     Cut {
         #[arg(required = true, value_name = "NODE")]
         nodes: Vec<String>,
     },
-    /// Let all nodes reach each other again
+    /// Remove all partitions
     Heal,
-    /// Stop a node's daemon where it stands; `start` lets it go on
+    /// Freeze a node's daemon with SIGSTOP; `start` resumes it
     Pause { node: String },
-    /// End a node's daemon as a crash would; its guests run
+    /// Kill a node's daemon; its guests keep running
     Kill { node: String },
     /// Start a node's daemon again
     Start { node: String },
-    /// Run a program in a node's namespace; `novacron` there speaks to that node
+    /// Run a program in a node's namespace, where `novacron` connects to that node
     Exec {
         node: String,
         #[arg(required = true, last = true, value_name = "COMMAND")]
         command: Vec<String>,
     },
-    /// End and remove everything, also what a killed `up` has left
+    /// Stop and remove everything, including leftovers of an interrupted `up`
     Down,
 }
 
@@ -83,7 +84,7 @@ fn up(dir: &Path, nodes: usize, program: Option<&Path>) -> Result<()> {
         None => build()?,
     };
     let mut lab = Lab::create(dir, "novacron-lab", &program, true)?;
-    lab.form(nodes).context("`cargo xtask cluster down` removes what there is")?;
+    lab.form(nodes).context("`cargo xtask cluster down` removes the partial cluster")?;
     status(&lab)
 }
 
@@ -92,22 +93,22 @@ fn build() -> Result<PathBuf> {
     if !built.success() {
         bail!("novacron was not built");
     }
-    // Beside this program, which cargo has put there.
+    // Cargo builds it into the same directory as this program.
     Ok(std::env::current_exe()?.with_file_name("novacron"))
 }
 
 fn status(lab: &Lab) -> Result<()> {
-    let seen = lab.look()?;
-    for node in &seen {
+    let nodes = lab.look()?;
+    for node in &nodes {
         let daemon = match node.daemon {
-            Daemon::Runs => "runs",
+            Daemon::Runs => "running",
             Daemon::Paused => "paused",
             Daemon::Down => "down",
         };
-        let cut = if node.cut { ", cut off" } else { "" };
+        let cut = if node.cut { ", partitioned" } else { "" };
         println!("{}  https://{}  {daemon}{cut}", node.name, node.address);
     }
-    let running = seen.iter().find(|node| node.daemon == Daemon::Runs && !node.cut);
+    let running = nodes.iter().find(|node| node.daemon == Daemon::Runs && !node.cut);
     if let Some(node) = running {
         println!("\n{}", lab.run(&node.name, &["cluster", "status"])?);
         println!(

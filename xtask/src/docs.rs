@@ -21,23 +21,23 @@ pub fn run(args: &Args) -> Result<()> {
     let root = root();
     // `make build` puts both programs into the same directory.
     let novacron = std::env::current_exe()?.with_file_name("novacron");
-    let openapi = printed(&novacron, &["reference", "--openapi"])?;
+    let openapi = stdout_of(&novacron, &["reference", "--openapi"])?;
     let references = [
         ("docs/reference/openapi.json", openapi.clone()),
         ("docs/reference/api.md", api_table(&openapi)?),
-        ("docs/reference/cli.md", printed(&novacron, &["reference"])?),
+        ("docs/reference/cli.md", stdout_of(&novacron, &["reference"])?),
         ("docs/reference/settings.md", settings(&root)?),
     ];
     let mut stale = Vec::new();
-    for (path, wanted) in references {
+    for (path, generated) in references {
         let file = root.join(path);
-        if fs::read_to_string(&file).is_ok_and(|stands| stands == wanted) {
+        if fs::read_to_string(&file).is_ok_and(|current| current == generated) {
             continue;
         }
         stale.push(path);
         if !args.check {
             fs::create_dir_all(file.parent().unwrap_or(&root))?;
-            fs::write(&file, wanted).with_context(|| path.to_owned())?;
+            fs::write(&file, generated).with_context(|| path.to_owned())?;
         }
     }
     match (stale.as_slice(), args.check) {
@@ -48,12 +48,12 @@ pub fn run(args: &Args) -> Result<()> {
     Ok(())
 }
 
-/// What a program prints.
-fn printed(program: &Path, args: &[&str]) -> Result<String> {
+/// Runs a program and returns its stdout.
+fn stdout_of(program: &Path, args: &[&str]) -> Result<String> {
     let output = Command::new(program).args(args).output().context("run `make build` first")?;
     if !output.status.success() {
-        let said = String::from_utf8_lossy(&output.stderr);
-        bail!("{} {args:?}: {said}", program.display());
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        bail!("{} {args:?}: {stderr}", program.display());
     }
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -103,7 +103,7 @@ pub fn path(guest: Guest, rebuild: bool) -> Result<PathBuf> {
     Ok(path)
 }
 
-/// Builds beside the final place and renames, so that a killed build leaves no half guest.
+/// Builds next to the final path and renames, so that a killed build leaves no partial image.
 fn build(guest: Guest, dir: &Path, path: &Path) -> Result<()> {
     let work = dir.join(format!("{}.work", guest.name()));
     run::remove_tree(&work)?;

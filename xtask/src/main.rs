@@ -1,4 +1,4 @@
-//! Chores of the repository: `cargo xtask COMMAND`. One module for each command.
+//! Development tasks: `cargo xtask COMMAND`, with one module for each command.
 
 mod bench;
 mod cluster;
@@ -11,15 +11,16 @@ use std::process::ExitCode;
 use clap::Parser;
 
 #[derive(Parser)]
-#[command(name = "xtask", about = "Chores of the repository")]
+#[command(name = "xtask", about = "Development tasks")]
 enum Command {
-    /// Checks floors, file and function sizes, module heads and other rules of ARCHITECTURE.md.
+    /// Checks crate layers, file and function sizes, module comments and other rules of
+    /// ARCHITECTURE.md.
     Tidy,
-    /// Measures against yardsticks; writes docs/benchmarks.md.
+    /// Runs the benchmarks and writes docs/benchmarks.md.
     Bench(bench::Args),
     /// Writes the references that are generated from code.
     Docs(docs::Args),
-    /// Real nodes in network namespaces on this machine, to play with (needs root).
+    /// Runs a development cluster in network namespaces on this machine (needs root).
     Cluster(cluster::Args),
     /// Builds a guest for tests and demos if it is not cached; its path is the last line.
     Guest(guest::Args),

@@ -1,5 +1,5 @@
-//! Launch from an image of 10 GiB, and clone of a stopped VM that was made from it and has written to
-//! its disk, each until it runs; beside create → running of the micro guest, in turn.
+//! Time until running for a launch from a 10 GiB image, and for a clone of a stopped VM that was
+//! created from it and has written data. The baseline is the creation of the micro guest.
 
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +16,7 @@ use crate::guest::{self, Guest};
 const ROUNDS: usize = 9;
 const MEMORY_MIB: u64 = 128;
 const VMS: &str = "/v1/projects/default/vms";
-/// What the source has written by itself, and what is in its image.
+/// The data written to the image and to the source VM's disk.
 const WRITTEN: &str = "write -P 7 0 64M";
 
 pub fn measure(report: &mut Report) -> Result<()> {
@@ -29,25 +29,25 @@ pub fn measure(report: &mut Report) -> Result<()> {
     write(&large)?;
     daemon.cli(&["image", "import", text(&large)?, "--name", "large"])?;
     source(&daemon)?;
-    let (mut launched, mut cloned, mut yardstick) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut launched, mut cloned, mut baseline) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
-        yardstick.push(create(&daemon, &format!("micro{round}"), "micro")?);
+        baseline.push(create(&daemon, &format!("micro{round}"), "micro")?);
         launched.push(create(&daemon, &format!("large{round}"), "large")?);
         let name = format!("clone{round}");
         let body = json!({"name": name, "run": "running"});
         cloned.push(until_running(&daemon, &name, &format!("{VMS}/source/clone"), &body)?);
     }
-    let micro = median(&mut yardstick);
+    let micro = median(&mut baseline);
     for (what, mut times) in [("launch of", launched), ("clone of a VM from", cloned)] {
         let took = median(&mut times);
-        let what = format!("{what} a 10 GiB image → running, of the micro guest's");
-        let beside = format!("{took:.0} ms against {micro:.0} ms");
-        report.at_most(&what, took / micro, 2.0, "×", &beside);
+        let what = format!("{what} a 10 GiB image → running vs. micro guest");
+        let details = format!("{took:.0} ms against {micro:.0} ms");
+        report.at_most(&what, took / micro, 2.0, "×", &details);
     }
     report.calibrate()
 }
 
-/// A stopped VM `source` whose disk holds something of its own.
+/// Creates the stopped VM `source` and writes data to its disk.
 fn source(daemon: &Daemon) -> Result<()> {
     let memory = format!("{MEMORY_MIB}MiB");
     daemon.cli(&["vm", "create", "source", "--image", "large", "--memory", &memory])?;
@@ -71,15 +71,15 @@ fn create(daemon: &Daemon, name: &str, image: &str) -> Result<f64> {
     until_running(daemon, name, VMS, &vm)
 }
 
-/// Milliseconds from the request until the VM's watch says `running`. The VM goes then.
+/// Milliseconds from the request until the watch shows `running`. Deletes the VM afterwards.
 fn until_running(daemon: &Daemon, name: &str, path: &str, body: &Value) -> Result<f64> {
     let (mut client, watch) = (daemon.client()?, daemon.client()?);
-    let began = Instant::now();
+    let started = Instant::now();
     client.post(path, body)?;
     watch.watch_until(&format!("{VMS}?watch=true"), |object| {
         object["meta"]["name"] == name && object["status"]["state"] == "running"
     })?;
-    let took = began.elapsed().as_secs_f64() * 1e3;
+    let took = started.elapsed().as_secs_f64() * 1e3;
     daemon.cli(&["delete", name, "--yes", "--force"])?;
     Ok(took)
 }

@@ -1,4 +1,4 @@
-//! The web console in a real browser: the weight of its scripts, its first paint, its scrolling.
+//! The web console in a real browser: bundle size, first paint and scrolling.
 
 use std::process::{Command, Stdio};
 
@@ -11,12 +11,13 @@ use crate::tidy::root;
 
 /// One line of what `console/bench/console.mjs` prints.
 #[derive(Deserialize)]
-struct Figure {
+struct Measurement {
     what: String,
     measured: f64,
     goal: f64,
     unit: String,
-    beside: String,
+    #[serde(rename = "beside")]
+    details: String,
 }
 
 pub fn measure(report: &mut Report) -> Result<()> {
@@ -29,9 +30,9 @@ pub fn measure(report: &mut Report) -> Result<()> {
         .context("cannot start node")?;
     ensure!(output.status.success(), "console/bench/console.mjs failed: {}", output.status);
     for line in String::from_utf8(output.stdout)?.lines() {
-        let figure: Figure = serde_json::from_str(line).context("not a figure")?;
-        let Figure { what, measured, goal, unit, beside } = figure;
-        report.at_most(&what, measured, goal, &unit, &beside);
+        let result: Measurement = serde_json::from_str(line).context("invalid measurement")?;
+        let Measurement { what, measured, goal, unit, details } = result;
+        report.at_most(&what, measured, goal, &unit, &details);
     }
     Ok(())
 }

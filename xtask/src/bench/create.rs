@@ -1,4 +1,4 @@
-//! Create → running: through REST, by hand, and through libvirt, in turn.
+//! Create → running, alternating between the REST API, plain QEMU and libvirt.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,31 +22,31 @@ pub fn measure(report: &mut Report) -> Result<()> {
     qemu_img(&["create", "-q", "-f", "qcow2", text(&disk)?, "1G"])?;
     daemon.cli(&["image", "import", text(&disk)?, "--name", "base"])?;
     let libvirt = Libvirt::start(dir.path())?;
-    let (mut ours, mut by_hand, mut virsh) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut novacron, mut plain, mut virsh) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let name = format!("vm{round}");
-        ours.push(through_rest(&daemon, &name)?);
-        // While the VM is still there with its files, but does not run.
+        novacron.push(through_rest(&daemon, &name)?);
+        // Read it before the VM stops. Its files are needed until it is deleted.
         let command = command_line(&daemon, &name)?;
         daemon.cli(&["stop", &name, "--timeout", "0s", "--force"])?;
-        by_hand.push(plain_qemu::start(dir.path(), &disk, &command)?);
+        plain.push(plain_qemu::start(dir.path(), &disk, &command)?);
         delete(&daemon, &name)?;
         if let Some(libvirt) = &libvirt {
             virsh.push(libvirt.create(&disk, MEMORY_MIB)?);
         }
     }
-    let (ours, by_hand) = (median(&mut ours), median(&mut by_hand));
-    let beside = format!("{ours:.0} ms against {by_hand:.0} ms");
-    report.at_most("create → running, of the same by hand", ours / by_hand, 2.0, "×", &beside);
+    let (novacron, plain) = (median(&mut novacron), median(&mut plain));
+    let details = format!("{novacron:.0} ms against {plain:.0} ms");
+    report.at_most("create → running vs. plain QEMU", novacron / plain, 2.0, "×", &details);
     if libvirt.is_some() {
         let virsh = median(&mut virsh);
-        let beside = format!("{ours:.0} ms against {virsh:.0} ms");
-        report.at_most("create → running, of virsh create", ours / virsh, 0.2, "×", &beside);
+        let details = format!("{novacron:.0} ms against {virsh:.0} ms");
+        report.at_most("create → running vs. virsh create", novacron / virsh, 0.2, "×", &details);
     }
     report.calibrate()
 }
 
-/// Milliseconds from the request until the VM's watch says `running`.
+/// Milliseconds from the request until the watch shows `running`.
 fn through_rest(daemon: &Daemon, name: &str) -> Result<f64> {
     let mut client = daemon.client()?;
     let watch = daemon.client()?;
@@ -54,18 +54,18 @@ fn through_rest(daemon: &Daemon, name: &str) -> Result<f64> {
         "meta": {"name": name},
         "spec": {"run": "running", "image": "base", "cpus": 1, "memory": MEMORY_MIB << 20},
     });
-    let began = Instant::now();
+    let started = Instant::now();
     client.post("/v1/projects/default/vms", &vm)?;
     watch.watch_until("/v1/projects/default/vms?watch=true", |object| {
         object["meta"]["name"] == name && object["status"]["state"] == "running"
     })?;
-    Ok(began.elapsed().as_secs_f64() * 1e3)
+    Ok(started.elapsed().as_secs_f64() * 1e3)
 }
 
-/// The arguments of the guest's process, as the daemon chose them.
+/// The QEMU command line that the daemon used for the VM.
 fn command_line(daemon: &Daemon, name: &str) -> Result<Vec<String>> {
     let vm = daemon.client()?.get(&format!("/v1/projects/default/vms/{name}"))?;
-    plain_qemu::words(vm["status"]["runtime"]["pid"].as_u64().context("no pid")?)
+    plain_qemu::command_line(vm["status"]["runtime"]["pid"].as_u64().context("no pid")?)
 }
 
 fn delete(daemon: &Daemon, name: &str) -> Result<()> {

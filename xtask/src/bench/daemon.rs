@@ -1,4 +1,4 @@
-//! A daemon of the built binary on a data directory of its own.
+//! Runs the release binary as a daemon with its own data directory.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -23,16 +23,16 @@ impl Daemon {
         Self::start_with(&[])
     }
 
-    /// With more arguments for `server`.
+    /// Starts it with extra arguments for `server`.
     pub fn start_with(args: &'static [&'static str]) -> Result<Self> {
         let mut daemon = Self { dir: tempfile::tempdir()?, process: None, args };
         daemon.up()?;
         Ok(daemon)
     }
 
-    /// Starts it; returns the time until `/readyz` said yes.
+    /// Starts the daemon and returns the time until `/readyz` succeeded.
     pub fn up(&mut self) -> Result<Duration> {
-        let began = Instant::now();
+        let started = Instant::now();
         let process = Command::new(binary())
             .args(["server", "--listen", "127.0.0.1:0", "--data-dir"])
             .arg(self.dir.path())
@@ -45,19 +45,19 @@ impl Daemon {
             .context("run `make release` first")?;
         self.process = Some(process);
         while !self.ready() {
-            if began.elapsed() > TIMEOUT {
+            if started.elapsed() > TIMEOUT {
                 bail!("the daemon does not become ready");
             }
             std::thread::sleep(Duration::from_millis(1));
         }
-        Ok(began.elapsed())
+        Ok(started.elapsed())
     }
 
     fn ready(&self) -> bool {
         self.client().and_then(|mut client| client.get("/readyz")).is_ok()
     }
 
-    /// Ends it and waits; guests go on.
+    /// Stops the daemon and waits for it to exit. Guests keep running.
     pub fn down(&mut self) -> Result<()> {
         let Some(mut process) = self.process.take() else { return Ok(()) };
         Command::new("kill").arg(process.id().to_string()).status()?;

@@ -1,4 +1,4 @@
-//! Examples of the crates that measure something from inside.
+//! Runs the crates' examples that measure internals.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::tidy::root;
 
-/// Builds and runs one; gives the last line that it has printed.
+/// Builds and runs an example, and parses the last line of its output.
 pub fn run(name: &str, args: &[&str]) -> Result<Value> {
     let cargo = Command::new(env!("CARGO"))
         .args(["run", "--quiet", "--release", "--features", "bench", "--example", name, "--"])

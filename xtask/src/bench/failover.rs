@@ -1,5 +1,5 @@
-//! How long a VM does not run when its node is lost: three real nodes in network namespaces, of which the one
-//! that has the VM is cut off from the others.
+//! HA failover time: of three real nodes in network namespaces, the VM's node is partitioned from
+//! the others.
 
 use std::time::{Duration, Instant};
 
@@ -12,47 +12,47 @@ use super::report::{Report, median};
 
 const ROUNDS: usize = 20;
 const TIMEOUT: Duration = Duration::from_mins(1);
-const LOOK_AGAIN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const VM: &str = "web";
 
 pub fn measure(report: &mut Report) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        println!("failover: left out, for network namespaces need root");
+        println!("failover: skipped, because network namespaces need root");
         return Ok(());
     }
     let dir = tempfile::tempdir()?;
     let mut lab = Lab::create(&dir.path().join("lab"), "novacron-bench", &binary(), false)?;
     let measured = rounds(&mut lab);
     lab.down()?;
-    let (mut worker, mut leader) = measured?;
-    let beside = |times: &[f64]| {
+    let (mut follower, mut leader) = measured?;
+    let details = |times: &[f64]| {
         let worst = times.iter().copied().fold(0.0, f64::max);
-        format!("median of {ROUNDS}, the worst {worst:.1} s; lease 5 s")
+        format!("median of {ROUNDS}, worst {worst:.1} s; lease 5 s")
     };
-    let (of_worker, of_leader) = (beside(&worker), beside(&leader));
-    let what = "VM runs elsewhere after its node was lost";
-    report.at_most(what, median(&mut worker), 8.0, "s", &of_worker);
-    let what = "VM runs elsewhere after its node was lost, which led";
-    report.at_most(what, median(&mut leader), 10.0, "s", &of_leader);
+    let (follower_details, leader_details) = (details(&follower), details(&leader));
+    let what = "HA restart after the loss of a follower";
+    report.at_most(what, median(&mut follower), 8.0, "s", &follower_details);
+    let what = "HA restart after the loss of the leader";
+    report.at_most(what, median(&mut leader), 10.0, "s", &leader_details);
     report.calibrate()
 }
 
-/// Seconds, for a node that follows and for the one that leads.
+/// Failover times in seconds for a follower and for the leader.
 fn rounds(lab: &mut Lab) -> Result<(Vec<f64>, Vec<f64>)> {
     lab.form(3)?;
     let small = ["--cpus", "1", "--memory", "64MiB", "--ha", "restart"];
     lab.run("a", &[&["vm", "create", VM], &small[..]].concat())?;
     lab.run("a", &["start", VM])?;
-    let (mut worker, mut leader) = (Vec::new(), Vec::new());
+    let (mut follower, mut leader) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
-        worker.push(lose(lab, false)?);
-        leader.push(lose(lab, true)?);
+        follower.push(measure_failover(lab, false)?);
+        leader.push(measure_failover(lab, true)?);
     }
-    Ok((worker, leader))
+    Ok((follower, leader))
 }
 
-/// Brings the VM to a node that leads, or to one that does not, and cuts that off.
-fn lose(lab: &mut Lab, leads: bool) -> Result<f64> {
+/// Moves the VM to the leader or to a follower, partitions that node, and times the failover.
+fn measure_failover(lab: &mut Lab, leads: bool) -> Result<f64> {
     let leader = |cluster: &Value| cluster["leader"].as_str().map(str::to_owned);
     let leader = until(lab, "a", &["cluster", "status", "-o", "json"], leader)?;
     let lost = if leads { leader } else { other_than(&leader).to_owned() };
@@ -66,10 +66,10 @@ fn lose(lab: &mut Lab, leads: bool) -> Result<f64> {
         until(lab, &lost, &show, runs_under_lease)?;
     }
     let survivor = other_than(&lost);
-    let began = Instant::now();
+    let started = Instant::now();
     lab.cut(&[&lost])?;
     until(lab, survivor, &show, |vm| runs_under_lease(vm).filter(|node| *node != lost))?;
-    let time = began.elapsed().as_secs_f64();
+    let time = started.elapsed().as_secs_f64();
     lab.heal()?;
     until(lab, survivor, &["node", "list", "-o", "json"], |nodes| {
         let ready = nodes.as_array()?.iter().all(|node| node["status"]["state"] == "ready");
@@ -86,19 +86,24 @@ fn other_than(node: &str) -> &'static str {
     if node == "a" { "b" } else { "a" }
 }
 
-/// Asks a node again and again until it says what is awaited.
-fn until<T>(lab: &Lab, node: &str, args: &[&str], seen: impl Fn(&Value) -> Option<T>) -> Result<T> {
-    let began = Instant::now();
+/// Polls a node with a command until `extract` returns a value.
+fn until<T>(
+    lab: &Lab,
+    node: &str,
+    args: &[&str],
+    extract: impl Fn(&Value) -> Option<T>,
+) -> Result<T> {
+    let started = Instant::now();
     loop {
-        let said = lab.run(node, args);
-        let value = said.as_ref().ok().and_then(|said| serde_json::from_str(said).ok());
-        if let Some(found) = value.as_ref().and_then(&seen) {
+        let output = lab.run(node, args);
+        let value = output.as_ref().ok().and_then(|output| serde_json::from_str(output).ok());
+        if let Some(found) = value.as_ref().and_then(&extract) {
             return Ok(found);
         }
-        if began.elapsed() > TIMEOUT {
-            let said = said.context("it does not answer")?;
-            bail!("waited in vain on node {node} for {args:?}: {said}");
+        if started.elapsed() > TIMEOUT {
+            let output = output.context("the node does not respond")?;
+            bail!("timed out on node {node} waiting for {args:?}: {output}");
         }
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

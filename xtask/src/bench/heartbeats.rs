@@ -1,5 +1,5 @@
-//! A program in a guest counts on its serial line (`beat 1;`, `beat 2;` …): when it holds its breath, the guest
-//! stood still.
+//! Measures guest downtime as gaps between the heartbeats (`beat 1;`, `beat 2;` …) that a program
+//! in the guest prints on its serial console.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,23 +9,24 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow, bail};
 
-const AROUND: Duration = Duration::from_millis(200);
+const MARGIN: Duration = Duration::from_millis(200);
 const TIMEOUT: Duration = Duration::from_mins(1);
 const POLL_INTERVAL: Duration = Duration::from_micros(500);
 /// Enough for two beats at the end of a log.
 const TAIL: usize = 64;
 
-/// Milliseconds of the longest time without a further beat while `work` is done and a little before and after, and
-/// what that gave. The guest may go on in another one of these logs.
+/// Runs `work`, and returns its result with the longest gap between heartbeats in milliseconds,
+/// measured from shortly before to shortly after. The guest may continue in another of the `live`
+/// logs.
 pub fn longest_gap<T>(live: &[PathBuf], work: impl FnOnce() -> Result<T>) -> Result<(f64, T)> {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let watch = scope.spawn(|| watch(live, &done));
-        std::thread::sleep(AROUND);
+        std::thread::sleep(MARGIN);
         let worked = work();
-        std::thread::sleep(AROUND);
+        std::thread::sleep(MARGIN);
         done.store(true, Ordering::SeqCst);
-        let gap = watch.join().map_err(|_| anyhow!("the watch broke"))?;
+        let gap = watch.join().map_err(|_| anyhow!("the heartbeat watcher panicked"))?;
         worked.and_then(|worked| Ok((gap?, worked)))
     })
 }
@@ -44,13 +45,13 @@ fn watch(live: &[PathBuf], done: &AtomicBool) -> Result<f64> {
             }
         }
         if last.elapsed() > TIMEOUT {
-            bail!("the guest has stopped beating");
+            bail!("the guest stopped sending heartbeats");
         }
         std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// The last beat in a log; none where it was just begun anew.
+/// The last heartbeat in a log; `None` if the log was just truncated.
 fn newest(log: &Path) -> Option<u64> {
     let file = File::open(log).ok()?;
     let mut tail = [0; TAIL];

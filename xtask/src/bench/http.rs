@@ -1,5 +1,5 @@
-//! A small HTTP/1.1 client over a unix socket or TCP: keep-alive, so that requests are timed and not
-//! connections.
+//! A small HTTP/1.1 client over a Unix socket or TCP. It uses keep-alive, so that timings exclude
+//! connection setup.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -15,7 +15,7 @@ impl<T: Read + Write + Send> Stream for T {}
 
 pub struct Client {
     stream: BufReader<Box<dyn Stream>>,
-    /// A line of each request's head, or nothing.
+    /// The `Authorization` header line, or empty.
     credential: String,
 }
 
@@ -46,13 +46,13 @@ impl Client {
     }
 
     fn request(&mut self, method: &str, path: &str, body: Option<&Value>) -> Result<Value> {
-        let (status, answer) = self.exchange(method, path, body)?;
-        ensure!((200..300).contains(&status), "{method} {path}: {status} {answer}");
-        // Not every answer is an object: `/readyz` is plain text.
-        Ok(serde_json::from_str(&answer).unwrap_or(Value::String(answer)))
+        let (status, response) = self.exchange(method, path, body)?;
+        ensure!((200..300).contains(&status), "{method} {path}: {status} {response}");
+        // Not every response is JSON: `/readyz` is plain text.
+        Ok(serde_json::from_str(&response).unwrap_or(Value::String(response)))
     }
 
-    /// Status and body, also of a refusal.
+    /// Returns the status and body, including for errors.
     pub fn exchange(
         &mut self,
         method: &str,
@@ -114,12 +114,12 @@ impl Client {
     }
 
     /// Reads server-sent events of a watch until one satisfies the condition.
-    pub fn watch_until(self, path: &str, holds: impl Fn(&Value) -> bool) -> Result<()> {
-        self.watch(path, |data| serde_json::from_str(data).is_ok_and(|it| holds(&it)))
+    pub fn watch_until(self, path: &str, condition: impl Fn(&Value) -> bool) -> Result<()> {
+        self.watch(path, |data| serde_json::from_str(data).is_ok_and(|it| condition(&it)))
     }
 
-    /// The same with events as they come.
-    pub fn watch(mut self, path: &str, mut holds: impl FnMut(&str) -> bool) -> Result<()> {
+    /// Like `watch_until`, but passes each event's raw data.
+    pub fn watch(mut self, path: &str, mut condition: impl FnMut(&str) -> bool) -> Result<()> {
         let head = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
         self.stream.get_mut().write_all(head.as_bytes())?;
         let mut line = String::new();
@@ -128,7 +128,7 @@ impl Client {
             if self.stream.read_line(&mut line)? == 0 {
                 bail!("the watch ended");
             }
-            if line.strip_prefix("data:").is_some_and(|data| holds(data.trim())) {
+            if line.strip_prefix("data:").is_some_and(|data| condition(data.trim())) {
                 return Ok(());
             }
         }

@@ -13,7 +13,7 @@ use super::report::{Report, median};
 
 const ROUNDS: usize = 5;
 const MIB: usize = 1 << 20;
-/// Half of it is noise, half is zeros, in turn by 4 MiB.
+/// The file alternates between 4 MiB of random data and 4 MiB of zeros.
 const SIZE: usize = 512 * MIB;
 
 pub fn measure(report: &mut Report) -> Result<()> {
@@ -25,15 +25,15 @@ pub fn measure(report: &mut Report) -> Result<()> {
     for format in ["raw", "qcow2", "vmdk"] {
         let file = dir.path().join(format!("source.{format}"));
         qemu_img(&["convert", "-f", "raw", "-O", format, text(&raw)?, text(&file)?])?;
-        let (mut ours, mut theirs) = (Vec::new(), Vec::new());
+        let (mut novacron, mut baseline) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            ours.push(import(&daemon, &file)?);
-            theirs.push(convert(dir.path(), &file, format)?);
+            novacron.push(import(&daemon, &file)?);
+            baseline.push(convert(dir.path(), &file, format)?);
         }
-        let (ours, theirs) = (median(&mut ours), median(&mut theirs));
-        let what = format!("upload and import of a {format} file, of qemu-img convert");
-        let beside = format!("{ours:.0} ms against {theirs:.0} ms for 512 MiB");
-        report.at_least(&what, theirs / ours, 0.7, "×", &beside);
+        let (novacron, baseline) = (median(&mut novacron), median(&mut baseline));
+        let what = format!("upload and import of a {format} file vs. qemu-img convert");
+        let details = format!("{novacron:.0} ms against {baseline:.0} ms for 512 MiB");
+        report.at_least(&what, baseline / novacron, 0.7, "×", &details);
         fs::remove_file(&file)?;
     }
     report.calibrate()
@@ -41,20 +41,20 @@ pub fn measure(report: &mut Report) -> Result<()> {
 
 /// Milliseconds until the image is ready.
 fn import(daemon: &Daemon, file: &Path) -> Result<f64> {
-    let began = Instant::now();
+    let started = Instant::now();
     daemon.cli(&["image", "import", text(file)?, "--name", "bench"])?;
-    let took = began.elapsed().as_secs_f64() * 1e3;
+    let took = started.elapsed().as_secs_f64() * 1e3;
     daemon.cli(&["image", "delete", "bench", "--yes"])?;
     Ok(took)
 }
 
-/// Milliseconds until a durable qcow2 disk is there, as an import promises it.
+/// Milliseconds to produce a qcow2 disk that is as durable as an imported one.
 fn convert(dir: &Path, file: &Path, format: &str) -> Result<f64> {
     let to = dir.join("converted.qcow2");
-    let began = Instant::now();
+    let started = Instant::now();
     qemu_img(&["convert", "-f", format, "-O", "qcow2", text(file)?, text(&to)?])?;
     File::open(&to)?.sync_all()?;
-    let took = began.elapsed().as_secs_f64() * 1e3;
+    let took = started.elapsed().as_secs_f64() * 1e3;
     fs::remove_file(&to)?;
     Ok(took)
 }

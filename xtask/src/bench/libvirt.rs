@@ -1,7 +1,8 @@
-//! A private libvirt daemon as a yardstick: own directories, own socket, in a mount namespace.
+//! A private libvirt daemon as a baseline, with its own directories and socket in a mount
+//! namespace.
 //!
-//! `/dev/kvm` is covered by a read-only file there: where it opens but does not work, libvirt
-//! would probe it anew for half a minute at every create.
+//! A read-only file hides `/dev/kvm` there. If KVM opens but does not work, libvirt would probe it
+//! again for half a minute at every create.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -13,7 +14,7 @@ use anyhow::{Context, Result, bail};
 use super::create::{overlay, text};
 
 const TIMEOUT: Duration = Duration::from_mins(1);
-/// About what a disk for cloud-init takes.
+/// The approximate size of a cloud-init disk.
 const CIDATA_BYTES: u64 = 364 << 10;
 
 pub struct Libvirt {
@@ -35,11 +36,11 @@ exec libvirtd -f "$1/libvirtd.conf" -p "$1/pid"
 "#;
 
 impl Libvirt {
-    /// `None` without root or without libvirt: that benchmark is then left out.
+    /// Returns `None` without root or libvirt, and that benchmark is skipped.
     pub fn start(dir: &Path) -> Result<Option<Self>> {
         let installed = Command::new("libvirtd").arg("--version").stdout(Stdio::null()).status();
         if !rustix::process::geteuid().is_root() || installed.is_err() {
-            println!("create: libvirt is not installed or this is not root; left out");
+            println!("create: libvirt is not installed or this is not root; skipped");
             return Ok(None);
         }
         let dir = dir.join("libvirt");
@@ -64,9 +65,9 @@ impl Libvirt {
     }
 
     fn wait(&self) -> Result<()> {
-        let began = Instant::now();
+        let started = Instant::now();
         while !self.virsh(&["list"])?.status.success() {
-            if began.elapsed() > TIMEOUT {
+            if started.elapsed() > TIMEOUT {
                 bail!("libvirtd: {}", fs::read_to_string(self.dir.join("log"))?);
             }
             std::thread::sleep(Duration::from_millis(100));
@@ -80,17 +81,17 @@ impl Libvirt {
         Command::new("virsh").args(["-c", &uri]).args(args).output().context("virsh")
     }
 
-    /// Milliseconds of overlay and `virsh create`; the guest is destroyed again.
+    /// Milliseconds for the overlay and `virsh create`. Destroys the guest afterwards.
     pub fn create(&self, base: &Path, memory_mib: u64) -> Result<f64> {
         let disk = self.dir.join("overlay.qcow2");
-        let began = Instant::now();
+        let started = Instant::now();
         overlay(&disk, base)?;
         let domain = self.dir.join("domain.xml");
         let cidata = self.dir.join("cidata.iso");
         File::create(&cidata)?.set_len(CIDATA_BYTES)?;
         fs::write(&domain, domain_xml(text(&disk)?, text(&cidata)?, memory_mib))?;
         let created = self.virsh(&["create", text(&domain)?])?;
-        let time = began.elapsed().as_secs_f64() * 1e3;
+        let time = started.elapsed().as_secs_f64() * 1e3;
         if !created.status.success() {
             bail!("virsh create: {}", String::from_utf8_lossy(&created.stderr));
         }
@@ -101,14 +102,14 @@ impl Libvirt {
 
 impl Drop for Libvirt {
     fn drop(&mut self) {
-        let _gone = self.process.kill();
+        let _killed = self.process.kill();
         let _status = self.process.wait();
     }
 }
 
-/// The guest that the daemon makes, as libvirt spells it: the same machine, CPU and devices.
+/// The libvirt equivalent of the daemon's guest: the same machine, CPU and devices.
 fn domain_xml(disk: &str, cidata: &str, memory_mib: u64) -> String {
-    // libvirt puts each of the six devices on a port of its own; four stay empty, as with us.
+    // libvirt gives each of the six devices its own port. Four stay empty, as in our guests.
     let port = |index| format!("<controller type='pci' index='{index}' model='pcie-root-port'/>");
     let ports: String = (1..=10).map(port).collect();
     format!(

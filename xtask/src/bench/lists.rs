@@ -19,8 +19,8 @@ pub fn measure(report: &mut Report, daemon: &Daemon, vms: usize) -> Result<()> {
         ("one VM by name, p99", one.as_str(), 2.0),
     ] {
         let mut times = timed(daemon, path)?;
-        let beside = format!("median {:.2} ms, {vms} VMs", median(&mut times));
-        report.at_most(what, percentile(&mut times, 99), goal, "ms", &beside);
+        let details = format!("median {:.2} ms, {vms} VMs", median(&mut times));
+        report.at_most(what, percentile(&mut times, 99), goal, "ms", &details);
     }
     report.calibrate()
 }
@@ -32,9 +32,9 @@ fn timed(daemon: &Daemon, path: &str) -> Result<Vec<f64>> {
     ensure!(first["items"].as_array().is_none_or(|items| items.len() == 100), "a short page");
     let mut times = Vec::with_capacity(ROUNDS);
     for _ in 0..ROUNDS {
-        let began = Instant::now();
+        let started = Instant::now();
         client.get(path)?;
-        times.push(began.elapsed().as_secs_f64() * 1e3);
+        times.push(started.elapsed().as_secs_f64() * 1e3);
     }
     Ok(times)
 }

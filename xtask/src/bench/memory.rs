@@ -7,22 +7,22 @@ use anyhow::{Context, Result, ensure};
 use super::daemon::Daemon;
 use super::report::Report;
 
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const TIMEOUT: Duration = Duration::from_mins(1);
-/// CPU time between two looks, in clock ticks of 10 ms, at or below which a daemon is at rest.
-const AT_REST: u64 = 1;
+/// A daemon is idle if it uses at most this many 10 ms clock ticks between two polls.
+const IDLE_TICKS: u64 = 1;
 
-/// Resident set in KiB once the daemon is at rest and the set has stopped falling.
+/// Resident set in KiB, once the daemon is idle and the value has stopped falling.
 pub fn resident(daemon: &Daemon) -> Result<f64> {
-    let began = Instant::now();
-    let (mut set, mut ticks) = (now(daemon)?, cpu_ticks(daemon)?);
+    let started = Instant::now();
+    let (mut rss, mut ticks) = (now(daemon)?, cpu_ticks(daemon)?);
     loop {
-        ensure!(began.elapsed() < TIMEOUT, "the daemon does not come to rest");
-        std::thread::sleep(LOOK_EVERY);
-        let (last_set, last_ticks) = (set, ticks);
-        (set, ticks) = (now(daemon)?, cpu_ticks(daemon)?);
-        if set >= last_set && ticks - last_ticks <= AT_REST {
-            return Ok(set);
+        ensure!(started.elapsed() < TIMEOUT, "the daemon did not become idle");
+        std::thread::sleep(POLL_INTERVAL);
+        let (last_rss, last_ticks) = (rss, ticks);
+        (rss, ticks) = (now(daemon)?, cpu_ticks(daemon)?);
+        if rss >= last_rss && ticks - last_ticks <= IDLE_TICKS {
+            return Ok(rss);
         }
     }
 }
@@ -45,7 +45,7 @@ pub fn now(daemon: &Daemon) -> Result<f64> {
 pub fn measure(report: &mut Report, daemon: &Daemon, idle: f64, vms: usize) -> Result<()> {
     report.at_most("memory, idle", idle / 1024.0, 64.0, "MiB", "VmRSS");
     let filled = resident(daemon)?;
-    let beside = format!("{vms} VMs, {:.0} MiB in all", filled / 1024.0);
-    report.at_most("memory per stopped VM", (filled - idle) / vms as f64, 8.0, "KiB", &beside);
+    let details = format!("{vms} VMs, {:.0} MiB in all", filled / 1024.0);
+    report.at_most("memory per stopped VM", (filled - idle) / vms as f64, 8.0, "KiB", &details);
     Ok(())
 }

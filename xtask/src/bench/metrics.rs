@@ -1,4 +1,4 @@
-//! What it costs to keep many VMs running and to measure them.
+//! The CPU and memory cost of running many VMs and collecting their metrics.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,13 @@ use super::memory;
 use super::report::Report;
 
 const VMS: usize = 200;
-/// A simulated host has room for 64 of them.
+/// A simulated host fits 64 of these VMs.
 const HOSTS: &[&str] = &["--sim", "4"];
-/// Begun once all run, so that it holds nothing of their start.
-const SETTLED_AFTER: Duration = Duration::from_secs(30);
+/// The delay after all VMs run, so that the measurement excludes their start.
+const WARM_UP: Duration = Duration::from_secs(30);
 const WINDOW: Duration = Duration::from_mins(2);
 const TIMEOUT: Duration = Duration::from_mins(2);
-/// As `/proc` counts CPU time on every machine that NovaCron runs on.
+/// The unit of CPU time in `/proc` on all supported machines.
 const MILLIS_PER_TICK: u64 = 10;
 
 pub fn measure(report: &mut Report) -> Result<()> {
@@ -29,25 +29,25 @@ pub fn measure(report: &mut Report) -> Result<()> {
         });
         client.post("/v1/projects/default/vms", &vm)?;
     }
-    let began = Instant::now();
+    let started = Instant::now();
     while measured(&daemon)? < VMS {
-        ensure!(began.elapsed() < TIMEOUT, "the VMs do not run");
+        ensure!(started.elapsed() < TIMEOUT, "the VMs do not run");
         std::thread::sleep(Duration::from_millis(500));
     }
-    std::thread::sleep(SETTLED_AFTER);
+    std::thread::sleep(WARM_UP);
     let (from, ticks) = (Instant::now(), memory::cpu_ticks(&daemon)?);
     std::thread::sleep(WINDOW);
     let used = memory::cpu_ticks(&daemon)? - ticks;
     let used = Duration::from_millis(used * MILLIS_PER_TICK).as_secs_f64();
     let share = used / from.elapsed().as_secs_f64() * 100.0;
-    let beside = format!("{VMS} running VMs measured every 5 s, over {} s", WINDOW.as_secs());
-    report.at_most("CPU of the daemon, of a core", share, 5.0, "%", &beside);
-    let set = memory::now(&daemon)? / 1024.0;
-    report.at_most("memory of the daemon", set, 120.0, "MiB", &beside);
+    let details = format!("{VMS} running VMs measured every 5 s, over {} s", WINDOW.as_secs());
+    report.at_most("daemon CPU, share of one core", share, 5.0, "%", &details);
+    let rss = memory::now(&daemon)? / 1024.0;
+    report.at_most("memory of the daemon", rss, 120.0, "MiB", &details);
     Ok(())
 }
 
-/// How many VMs have figures.
+/// The number of VMs that have metrics.
 fn measured(daemon: &Daemon) -> Result<usize> {
     let list = daemon.client()?.get("/v1/projects/default/figures")?;
     let items = list["items"].as_array().context("no list")?;

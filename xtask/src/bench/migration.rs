@@ -1,4 +1,5 @@
-//! A guest with something in its memory goes from node to node, against the same pair of QEMU driven by hand.
+//! Live migration of a guest with filled memory, compared with the same migration driven directly
+//! over QMP.
 
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
@@ -12,12 +13,12 @@ use serde_json::{Value, json};
 use super::create::text;
 use super::daemon::binary;
 use super::heartbeats::longest_gap;
-use super::plain_qemu::{self, Own};
+use super::plain_qemu::{self, PlainQemu};
 use super::qmp::Qmp;
 use super::report::{Report, median};
 use crate::guest::{self, Guest};
 
-/// There and back again.
+/// Each round migrates to the other node and back.
 const ROUNDS: usize = 15;
 const BOOT: Duration = Duration::from_mins(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -35,7 +36,7 @@ struct Times {
 
 pub fn measure(report: &mut Report) -> Result<()> {
     if !rustix::process::geteuid().is_root() {
-        println!("migration: left out, for network namespaces need root");
+        println!("migration: skipped, because network namespaces need root");
         return Ok(());
     }
     let image = guest::path(Guest::Micro, false)?;
@@ -43,15 +44,15 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let mut lab = Lab::create(&dir.path().join("lab"), "novacron-move", &binary(), false)?;
     let measured = rounds(&mut lab, &image);
     lab.down()?;
-    let [ours, theirs, encrypted] =
+    let [novacron, baseline, encrypted] =
         measured?.map(|mut times| (median(&mut times.total), median(&mut times.stalls)));
-    for (theirs, how) in [(encrypted, "with TLS"), (theirs, "without TLS")] {
-        let beside = format!("{:.0} ms against {:.0} ms", ours.0, theirs.0);
-        let what = format!("migration, of the same by hand {how}");
-        report.at_most(&what, ours.0 / theirs.0, 1.15, "×", &beside);
-        let beside = format!("{:.0} ms against {:.0} ms", ours.1, theirs.1);
-        let what = format!("guest pause of a migration, over the same by hand {how}");
-        report.at_most(&what, ours.1 - theirs.1, 10.0, "ms", &beside);
+    for (baseline, how) in [(encrypted, "with TLS"), (baseline, "without TLS")] {
+        let details = format!("{:.0} ms against {:.0} ms", novacron.0, baseline.0);
+        let what = format!("migration time vs. plain QEMU {how}");
+        report.at_most(&what, novacron.0 / baseline.0, 1.15, "×", &details);
+        let details = format!("{:.0} ms against {:.0} ms", novacron.1, baseline.1);
+        let what = format!("migration downtime minus that of plain QEMU {how}");
+        report.at_most(&what, novacron.1 - baseline.1, 10.0, "ms", &details);
     }
     report.calibrate()
 }
@@ -61,9 +62,9 @@ fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {
     lab.run("a", &["image", "import", text(image)?, "--name", "micro"])?;
     lab.run("a", &["vm", "create", VM, "--image", "micro", "--memory", "512MiB", "--cpus", "1"])?;
     lab.run("a", &["start", VM])?;
-    let began = Instant::now();
+    let started = Instant::now();
     while let Err(error) = lab.run("a", &["exec", VM, "--", "true"]) {
-        if began.elapsed() > BOOT {
+        if started.elapsed() > BOOT {
             return Err(error).context("the guest does not boot");
         }
         std::thread::sleep(POLL_INTERVAL);
@@ -74,26 +75,26 @@ fn rounds(lab: &mut Lab, image: &Path) -> Result<[Times; 3]> {
     if show(lab)?["status"]["placement"]["node"] != "a" {
         lab.run("a", &["migrate", VM, "--to", "a"])?;
     }
-    let [mut ours, mut theirs, mut encrypted] = <[Times; 3]>::default();
+    let [mut novacron, mut baseline, mut encrypted] = <[Times; 3]>::default();
     for _ in 0..ROUNDS {
         for to in ["b", "a"] {
-            ours.add(&logs(lab)?, || {
+            novacron.add(&logs(lab)?, || {
                 lab.run("a", &["migrate", VM, "--to", to]).map(drop).map_err(Into::into)
             })?;
         }
         for _ in 0..2 {
-            by_hand(lab, &mut theirs, false)?;
-            by_hand(lab, &mut encrypted, true)?;
+            migrate_plain_qemu(lab, &mut baseline, false)?;
+            migrate_plain_qemu(lab, &mut encrypted, true)?;
         }
     }
-    Ok([ours, theirs, encrypted])
+    Ok([novacron, baseline, encrypted])
 }
 
 impl Times {
     fn add(&mut self, logs: &[PathBuf], work: impl FnOnce() -> Result<()>) -> Result<()> {
         let timed = || {
-            let began = Instant::now();
-            work().map(|()| began.elapsed().as_secs_f64() * 1e3)
+            let started = Instant::now();
+            work().map(|()| started.elapsed().as_secs_f64() * 1e3)
         };
         let (stall, total) = longest_gap(logs, timed)?;
         self.total.push(total);
@@ -106,7 +107,7 @@ fn show(lab: &Lab) -> Result<Value> {
     Ok(serde_json::from_str(&lab.run("a", &["vm", "show", VM, "-o", "json"])?)?)
 }
 
-/// What a node keeps of the running guest.
+/// The guest's runtime directory on a node.
 fn run_dir(lab: &Lab, node: &str) -> Result<PathBuf> {
     let vm = show(lab)?;
     let uid = vm["meta"]["uid"].as_str().context("no uid")?;
@@ -117,17 +118,17 @@ fn logs(lab: &Lab) -> Result<[PathBuf; 2]> {
     Ok([run_dir(lab, "a")?.join("serial.live"), run_dir(lab, "b")?.join("serial.live")])
 }
 
-/// The guest goes from its process to one that is started for it, while node `a` has no daemon. After that the
-/// first one goes on, for nobody else has its disks.
-fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
+/// Migrates the guest to a new QEMU process while node `a`'s daemon is down. The source resumes
+/// afterwards, because only it has the disks.
+fn migrate_plain_qemu(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     let (run, vm) = (run_dir(lab, "a")?, show(lab)?);
     let pid = vm["status"]["runtime"]["pid"].as_u64().context("no pid")?;
-    let words = without_arrival(plain_qemu::words(pid)?);
+    let args = without_incoming_args(plain_qemu::command_line(pid)?);
     let dir = tempfile::tempdir()?;
-    let own = Own { dir: dir.path(), disk: Path::new("") };
+    let plain = PlainQemu { dir: dir.path(), disk: Path::new("") };
     lab.kill("a")?;
     let mut source = Qmp::connect(&run.join("qmp.sock"))?;
-    let line = format!("unix:{}", dir.path().join("line").display());
+    let uri = format!("unix:{}", dir.path().join("migration.sock").display());
     let logs = [run.join("serial.live"), dir.path().join("serial.live")];
     make_keys(dir.path())?;
     // Both processes run as the guest's own user.
@@ -137,13 +138,13 @@ fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     }
     let keys = tls.then_some(dir.path());
     let mut guest = None;
-    let moved = times.add(&logs, || {
-        guest = Some(own.spawn(&words, &["-incoming", "defer"])?);
-        let mut target = own.qmp()?;
+    let migrated = times.add(&logs, || {
+        guest = Some(plain.spawn(&args, &["-incoming", "defer"])?);
+        let mut target = plain.qmp()?;
         set_up(&mut target, "server", keys)?;
         set_up(&mut source, "client", keys)?;
-        target.call("migrate-incoming", &json!({"uri": line}))?;
-        source.call("migrate", &json!({"uri": line}))?;
+        target.call("migrate-incoming", &json!({"uri": uri}))?;
+        source.call("migrate", &json!({"uri": uri}))?;
         source.until("query-migrate", "completed")?;
         target.until_running()
     });
@@ -151,7 +152,7 @@ fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
         guest.kill()?;
         guest.wait()?;
     }
-    moved?;
+    migrated?;
     source.call("cont", &json!({}))?;
     if tls {
         source.call("migrate-set-parameters", &json!({"tls-creds": ""}))?;
@@ -162,16 +163,18 @@ fn by_hand(lab: &mut Lab, times: &mut Times, tls: bool) -> Result<()> {
     Ok(lab.ready("a")?)
 }
 
-/// With parameters for Diffie-Hellman: QEMU would take seconds to find some of its own.
+/// Writes a pre-shared key and Diffie-Hellman parameters, which QEMU would take seconds to
+/// generate.
 fn make_keys(dir: &Path) -> Result<()> {
     std::fs::write(dir.join("keys.psk"), format!("qemu:{}\n", "5a".repeat(32)))?;
-    let words = "genpkey -genparam -algorithm DH -pkeyopt group:ffdhe2048 -out dh-params.pem";
-    let made = Command::new("openssl").args(words.split(' ')).current_dir(dir).status();
-    ensure!(made.context("openssl")?.success(), "openssl has made no parameters");
+    let args = "genpkey -genparam -algorithm DH -pkeyopt group:ffdhe2048 -out dh-params.pem";
+    let made = Command::new("openssl").args(args.split(' ')).current_dir(dir).status();
+    ensure!(made.context("openssl")?.success(), "openssl failed to generate parameters");
     Ok(())
 }
 
-/// One channel and all of the line, as between daemons on two cores; TLS with the keys in this folder.
+/// Configures one channel without a bandwidth limit, as the daemons do on two cores. Enables TLS if
+/// `keys` names a directory.
 fn set_up(qemu: &mut Qmp, endpoint: &str, keys: Option<&Path>) -> Result<()> {
     let multifd = json!({"capabilities": [{"capability": "multifd", "state": true}]});
     qemu.call("migrate-set-capabilities", &multifd)?;
@@ -181,7 +184,7 @@ fn set_up(qemu: &mut Qmp, endpoint: &str, keys: Option<&Path>) -> Result<()> {
     if let Some(dir) = keys {
         let keys = json!({
             "qom-type": "tls-creds-psk", "id": "tls", "endpoint": endpoint, "dir": dir,
-            // As between daemons: a cipher that the CPU has instructions for.
+            // Like the daemons, use a hardware-accelerated cipher.
             "priority": "NORMAL:-CIPHER-ALL:+AES-128-GCM",
         });
         qemu.call("object-add", &keys)?;
@@ -190,16 +193,16 @@ fn set_up(qemu: &mut Qmp, endpoint: &str, keys: Option<&Path>) -> Result<()> {
     qemu.call("migrate-set-parameters", &parameters).map(drop)
 }
 
-/// The words with which a guest is started that comes from nowhere.
-fn without_arrival(words: Vec<String>) -> Vec<String> {
-    let mut words = words.into_iter().peekable();
+/// Removes the arguments that start QEMU as a migration target.
+fn without_incoming_args(args: Vec<String>) -> Vec<String> {
+    let mut args = args.into_iter().peekable();
     let mut rest = Vec::new();
-    while let Some(word) = words.next() {
-        match word.as_str() {
-            "-incoming" => drop(words.next()),
-            _ if words.next_if(|value| value.contains("=rescue,")).is_some() => {}
+    while let Some(arg) = args.next() {
+        match arg.as_str() {
+            "-incoming" => drop(args.next()),
+            _ if args.next_if(|value| value.contains("=rescue,")).is_some() => {}
             "-S" => {}
-            _ => rest.push(word),
+            _ => rest.push(arg),
         }
     }
     rest

@@ -1,5 +1,4 @@
-//! How many VMs are given their nodes in a second, and how well they are packed, measured by an example
-//! of the `novacron` package.
+//! Scheduler throughput and packing quality, measured by an example of the `novacron` package.
 
 use anyhow::{Context, Result};
 use serde_json::Value;
@@ -9,71 +8,76 @@ use super::report::{Report, median};
 
 const NODES: &str = "5000";
 const ROUNDS: usize = 3;
-const OTHERS: [&str; 3] = ["first-fit", "best-fit", "dot-product"];
+const BASELINES: [&str; 3] = ["first-fit", "best-fit", "dot-product"];
 
 pub fn rate(report: &mut Report) -> Result<()> {
     for vms in ["10000", "50000"] {
         let (mut alone, mut stored) = (Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            let figures = example::run("placement", &["rate", NODES, vms])?;
-            let figure = |name: &str| figures[name].as_f64().with_context(|| format!("no {name}"));
-            alone.push(figure("decisions_per_second")?);
-            stored.push(figure("placements_per_second")?);
+            let results = example::run("placement", &["rate", NODES, vms])?;
+            let result = |name: &str| results[name].as_f64().with_context(|| format!("no {name}"));
+            alone.push(result("decisions_per_second")?);
+            stored.push(result("placements_per_second")?);
         }
-        let beside = format!("{vms} VMs on {NODES} nodes, median of {ROUNDS}");
+        let details = format!("{vms} VMs on {NODES} nodes, median of {ROUNDS}");
         let what = format!("placements of {vms} VMs through the log");
-        report.at_least(&what, median(&mut stored), 3_000.0, "/s", &beside);
-        let what = format!("placements of {vms} VMs, decided alone");
-        report.at_least(&what, median(&mut alone), 100_000.0, "/s", &beside);
+        report.at_least(&what, median(&mut stored), 3_000.0, "/s", &details);
+        let what = format!("placements of {vms} VMs, scheduler only");
+        report.at_least(&what, median(&mut alone), 100_000.0, "/s", &details);
     }
     report.calibrate()
 }
 
 pub fn quality(report: &mut Report) -> Result<()> {
-    let figures = example::run("placement", &["quality"])?;
-    let hosts = Comparison::of(&figures, "hosts_in_use", f64::min)?;
-    hosts.report(report, "hosts in use at 70 % load, more than", |ours, best| ours / best - 1.0);
-    let cpus = Comparison::of(&figures, "cpus_allocated", f64::max)?;
-    cpus.report(report, "CPUs allocated at 130 % load, less than", |ours, best| 1.0 - ours / best);
+    let results = example::run("placement", &["quality"])?;
+    let hosts = Comparison::of(&results, "hosts_in_use", f64::min)?;
+    hosts.report(report, "hosts in use at 70 % load, more than", |novacron, best| {
+        novacron / best - 1.0
+    });
+    let cpus = Comparison::of(&results, "cpus_allocated", f64::max)?;
+    cpus.report(report, "CPUs allocated at 130 % load, less than", |novacron, best| {
+        1.0 - novacron / best
+    });
     Ok(())
 }
 
-/// One figure, seed by seed.
+/// One measurement for each seed.
 struct Comparison {
-    ours: Vec<f64>,
-    /// Of the other rules on the same seed.
+    novacron: Vec<f64>,
+    /// The best baseline result for each seed.
     best: Vec<f64>,
-    /// Of the other rules by their means.
+    /// The best mean among the baselines.
     best_mean: f64,
 }
 
 impl Comparison {
-    fn of(figures: &Value, name: &str, better: fn(f64, f64) -> f64) -> Result<Self> {
+    fn of(results: &Value, name: &str, better: fn(f64, f64) -> f64) -> Result<Self> {
         let read = |rule: &str| -> Result<Vec<f64>> {
-            Ok(serde_json::from_value(figures[rule][name].clone())?)
+            Ok(serde_json::from_value(results[rule][name].clone())?)
         };
-        let others = OTHERS.iter().map(|rule| read(rule)).collect::<Result<Vec<_>>>()?;
+        let others = BASELINES.iter().map(|rule| read(rule)).collect::<Result<Vec<_>>>()?;
         let best = others.iter().cloned().reduce(|one, other| {
             one.into_iter().zip(other).map(|(one, other)| better(one, other)).collect()
         });
         let best_mean = others.iter().map(|values| mean(values)).reduce(better);
         Ok(Self {
-            ours: read("binpack")?,
+            novacron: read("binpack")?,
             best: best.context("no rules")?,
             best_mean: best_mean.context("no rules")?,
         })
     }
 
-    /// `behind`: by what part the first is worse than the second.
-    fn report(&self, report: &mut Report, what: &str, behind: fn(f64, f64) -> f64) {
-        let ours = mean(&self.ours);
-        let beside = format!("{ours:.2} % against {:.2} %", self.best_mean);
-        let on_mean = 100.0 * behind(ours, self.best_mean);
-        report.at_most(&format!("{what} the best rule, mean"), on_mean, 0.0, "%", &beside);
-        let each = self.ours.iter().zip(&self.best).map(|(ours, best)| behind(*ours, *best));
-        let worst = 100.0 * each.fold(f64::NEG_INFINITY, f64::max);
-        let beside = format!("{} seeds", self.ours.len());
-        report.at_most(&format!("{what} the best rule, worst seed"), worst, 0.5, "%", &beside);
+    /// `deficit` returns the fraction by which its first argument is worse than its second.
+    fn report(&self, report: &mut Report, what: &str, deficit: fn(f64, f64) -> f64) {
+        let novacron = mean(&self.novacron);
+        let details = format!("{novacron:.2} % against {:.2} %", self.best_mean);
+        let on_mean = 100.0 * deficit(novacron, self.best_mean);
+        report.at_most(&format!("{what} the best rule, mean"), on_mean, 0.0, "%", &details);
+        let per_seed =
+            self.novacron.iter().zip(&self.best).map(|(novacron, best)| deficit(*novacron, *best));
+        let worst = 100.0 * per_seed.fold(f64::NEG_INFINITY, f64::max);
+        let details = format!("{} seeds", self.novacron.len());
+        report.at_most(&format!("{what} the best rule, worst seed"), worst, 0.5, "%", &details);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The same guest by hand: QEMU with the words that the daemon gave it, on files and sockets of one's own.
+//! The plain QEMU baseline: the daemon's command line with separate files and sockets.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,40 +11,40 @@ use serde_json::Value;
 use super::create::{overlay, text};
 use super::qmp::Qmp;
 
-/// The files and sockets of a guest by hand, which take the place of the daemon's.
-pub struct Own<'a> {
+/// The files and sockets that replace the daemon's.
+pub struct PlainQemu<'a> {
     pub dir: &'a Path,
-    /// Instead of its first one, if it has any.
+    /// Replaces the guest's first disk, if it has one.
     pub disk: &'a Path,
 }
 
-/// Milliseconds of overlay and QEMU until QMP says `running`. `words` is the daemon's own command
-/// line, which must still have its files.
-pub fn start(dir: &Path, base: &Path, words: &[String]) -> Result<f64> {
+/// Milliseconds for the overlay and QEMU, until QMP reports `running`. `args` is the daemon's
+/// command line, whose files must still exist.
+pub fn start(dir: &Path, base: &Path, args: &[String]) -> Result<f64> {
     let disk = dir.join("overlay.qcow2");
-    let own = Own { dir, disk: &disk };
-    let began = Instant::now();
+    let plain = PlainQemu { dir, disk: &disk };
+    let started = Instant::now();
     overlay(&disk, base)?;
-    let mut guest = own.spawn(words, &[])?;
-    let running = own.qmp().and_then(|mut qmp| qmp.until_running());
-    let time = began.elapsed().as_secs_f64() * 1e3;
+    let mut guest = plain.spawn(args, &[])?;
+    let running = plain.qmp().and_then(|mut qmp| qmp.until_running());
+    let time = started.elapsed().as_secs_f64() * 1e3;
     guest.kill()?;
     guest.wait()?;
     running.map(|()| time)
 }
 
 /// The arguments of a process.
-pub fn words(pid: u64) -> Result<Vec<String>> {
+pub fn command_line(pid: u64) -> Result<Vec<String>> {
     let bytes = fs::read(format!("/proc/{pid}/cmdline"))?;
-    let words = bytes.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-    words.map(|word| Ok(String::from_utf8(word.to_vec())?)).collect()
+    let args = bytes.split(|byte| *byte == 0).filter(|arg| !arg.is_empty());
+    args.map(|arg| Ok(String::from_utf8(arg.to_vec())?)).collect()
 }
 
-impl Own<'_> {
-    /// QEMU with the daemon's words, and more of them.
-    pub fn spawn(&self, words: &[String], more: &[&str]) -> Result<Child> {
-        let mut command = Command::new(&words[0]);
-        command.args(self.command(words)?).args(more);
+impl PlainQemu<'_> {
+    /// Starts QEMU with the daemon's arguments and `extra_args`.
+    pub fn spawn(&self, args: &[String], extra_args: &[&str]) -> Result<Child> {
+        let mut command = Command::new(&args[0]);
+        command.args(self.command(args)?).args(extra_args);
         command.stdin(Stdio::null()).stdout(Stdio::null());
         Ok(command.spawn()?)
     }
@@ -57,14 +57,13 @@ impl Own<'_> {
         self.dir.join(format!("{channel}.sock"))
     }
 
-    /// The daemon's words with its volume, pid file, serial log and inherited sockets replaced.
-    fn command(&self, words: &[String]) -> Result<Vec<String>> {
-        let pid_file =
-            words.windows(2).find(|pair| pair[0] == "-pidfile").context("no -pidfile")?;
+    /// The daemon's arguments with the volume, pid file, serial log and inherited sockets replaced.
+    fn command(&self, args: &[String]) -> Result<Vec<String>> {
+        let pid_file = args.windows(2).find(|pair| pair[0] == "-pidfile").context("no -pidfile")?;
         let run = Path::new(&pid_file[1]).parent().context("a pid file without a folder")?;
-        let own = |word: &String| -> Result<String> {
-            let word = word.replace(text(run)?, text(self.dir)?);
-            if let Some(rest) = word.strip_prefix("socket,id=") {
+        let rewrite = |arg: &String| -> Result<String> {
+            let arg = arg.replace(text(run)?, text(self.dir)?);
+            if let Some(rest) = arg.strip_prefix("socket,id=") {
                 let (channel, rest) =
                     rest.split_once(",fd=").context("a socket of another kind")?;
                 let (_fd, rest) = rest.split_once(',').context("a socket without options")?;
@@ -72,16 +71,16 @@ impl Own<'_> {
                 let _absent = fs::remove_file(&path);
                 return Ok(format!("socket,id={channel},path={},{rest}", text(&path)?));
             }
-            if word.contains("\"node-name\":\"disk0\"") {
-                return with_file(&word, self.disk);
+            if arg.contains("\"node-name\":\"disk0\"") {
+                return with_file(&arg, self.disk);
             }
-            Ok(word)
+            Ok(arg)
         };
-        words[1..].iter().map(own).collect()
+        args[1..].iter().map(rewrite).collect()
     }
 }
 
-/// The block device with another file below it.
+/// Replaces the file of a `-blockdev` argument.
 fn with_file(blockdev: &str, file: &Path) -> Result<String> {
     let mut device: Value = serde_json::from_str(blockdev)?;
     device["file"]["filename"] = text(file)?.into();

@@ -1,4 +1,4 @@
-//! QEMU's control channel, where no daemon has it.
+//! A direct QMP client, for use while no daemon is connected.
 
 use std::io::{BufRead, BufReader, Lines, Write};
 use std::os::unix::net::UnixStream;
@@ -19,11 +19,11 @@ pub struct Qmp {
 impl Qmp {
     /// Waits for a process that is just starting.
     pub fn connect(socket: &Path) -> Result<Self> {
-        let began = Instant::now();
+        let started = Instant::now();
         let stream = loop {
             match UnixStream::connect(socket) {
                 Ok(stream) => break stream,
-                Err(error) if began.elapsed() > TIMEOUT => {
+                Err(error) if started.elapsed() > TIMEOUT => {
                     return Err(error).with_context(|| format!("{}", socket.display()));
                 }
                 Err(_) => std::thread::sleep(POLL_INTERVAL),
@@ -40,11 +40,11 @@ impl Qmp {
         self.stream.write_all(format!("{command}\n").as_bytes())?;
         loop {
             let line = self.lines.next().context("QMP ended")??;
-            let mut said: Value = serde_json::from_str(&line)?;
-            if said.get("error").is_some() {
+            let mut response: Value = serde_json::from_str(&line)?;
+            if response.get("error").is_some() {
                 bail!("QMP: {line}");
             }
-            if let Some(value) = said.get_mut("return") {
+            if let Some(value) = response.get_mut("return") {
                 return Ok(value.take());
             }
         }
@@ -54,11 +54,11 @@ impl Qmp {
         self.until("query-status", "running")
     }
 
-    /// Asks until the answer's `status` is this one.
-    pub fn until(&mut self, question: &str, status: &str) -> Result<()> {
-        let began = Instant::now();
-        while self.call(question, &json!({}))?["status"] != status {
-            ensure!(began.elapsed() < TIMEOUT, "QEMU does not become \"{status}\"");
+    /// Repeats `query` until the response has this `status`.
+    pub fn until(&mut self, query: &str, status: &str) -> Result<()> {
+        let started = Instant::now();
+        while self.call(query, &json!({}))?["status"] != status {
+            ensure!(started.elapsed() < TIMEOUT, "QEMU does not become \"{status}\"");
             std::thread::sleep(POLL_INTERVAL);
         }
         Ok(())

@@ -1,5 +1,5 @@
-//! The replicated store with three members, beside etcd with three: durable commits, linearizable reads, and
-//! the time without a leader. Both are driven by the same calls from the same generator, in turn.
+//! The replicated store compared with etcd, each with three members: durable commits, linearizable
+//! reads and leader failover. One load generator drives both alternately with the same calls.
 
 mod api;
 mod cluster;
@@ -18,16 +18,16 @@ use super::calibration::fdatasync_rate;
 use super::report::{Report, median, percentile};
 use crate::tidy::root;
 use cluster::{Cluster, System};
-use load::{Seen, Work};
+use load::{Sample, Work};
 
-/// Each system gets a moment of each load in each round: the disk's speed changes from one second to the next.
+/// Short alternating runs, because the disk's speed changes from one second to the next.
 const ROUNDS: usize = 9;
-const MOMENT: Duration = Duration::from_secs(1);
-/// What a slower disk takes longer for each sync.
-const SLOWER: Duration = Duration::from_millis(2);
-const LOSSES: usize = 10;
+const RUN_TIME: Duration = Duration::from_secs(1);
+/// The latency added to each sync to simulate a slow disk.
+const SYNC_DELAY: Duration = Duration::from_millis(2);
+const LEADER_KILLS: usize = 10;
 
-/// A load, and what members must reach of etcd's rate, and at most of its 99th percentile.
+/// A load with its minimum rate and maximum p99 latency, both relative to etcd.
 struct Goal {
     what: &'static str,
     work: Work,
@@ -47,7 +47,7 @@ const GOALS: [Goal; 5] = [
     goal("linearizable reads of 3 members, 1 reader", Work::Read, 1, 2.0, None),
     goal("linearizable reads of 3 members, 64 readers", Work::Read, 64, 3.0, None),
 ];
-const SLOWER_GOALS: [Goal; 3] = [
+const SLOW_DISK_GOALS: [Goal; 3] = [
     goal("commits, 2 ms more for each sync, 1 writer", Work::Write, 1, 1.1, None),
     goal("commits, 2 ms more for each sync, 64 writers", Work::Write, 64, 1.2, None),
     goal("commits, 2 ms more for each sync, 256 writers", Work::Write, 256, 1.8, None),
@@ -55,19 +55,19 @@ const SLOWER_GOALS: [Goal; 3] = [
 
 pub fn measure(report: &mut Report) -> Result<()> {
     if Command::new("etcd").arg("--version").output().is_err() {
-        println!("raft: etcd is not installed; left out");
+        println!("raft: etcd is not installed; skipped");
         return Ok(());
     }
     let member = build()?;
     let start = |delay| -> Result<[Cluster; 2]> {
-        let ours = Cluster::start(System::NovaCron(member.clone()), delay)?;
-        Ok([ours, Cluster::start(System::Etcd, delay)?])
+        let novacron = Cluster::start(System::NovaCron(member.clone()), delay)?;
+        Ok([novacron, Cluster::start(System::Etcd, delay)?])
     };
     let mut both = start(Duration::ZERO)?;
     compare(report, &both, &GOALS)?;
-    losses(report, &mut both)?;
+    measure_failovers(report, &mut both)?;
     drop(both);
-    compare(report, &start(SLOWER)?, &SLOWER_GOALS)?;
+    compare(report, &start(SYNC_DELAY)?, &SLOW_DISK_GOALS)?;
     report.calibrate()
 }
 
@@ -86,63 +86,65 @@ fn build() -> Result<PathBuf> {
 
 fn compare(report: &mut Report, both: &[Cluster; 2], goals: &[Goal]) -> Result<()> {
     for goal in goals {
-        let mut seen = [Vec::new(), Vec::new()];
+        let mut samples = [Vec::new(), Vec::new()];
         let mut disk = Vec::new();
         for _ in 0..ROUNDS {
             disk.push(fdatasync_rate()?);
-            for (cluster, seen) in both.iter().zip(&mut seen) {
+            for (cluster, samples) in both.iter().zip(&mut samples) {
                 let leader = cluster.clients[cluster.leader()?];
-                seen.push(load::run(leader, goal.work, goal.clients, MOMENT)?);
+                samples.push(load::run(leader, goal.work, goal.clients, RUN_TIME)?);
             }
         }
-        let [ours, etcd] = &mut seen;
-        let (our_rate, etcd_rate) = (rate(ours), rate(etcd));
+        let [novacron, etcd] = &mut samples;
+        let (our_rate, etcd_rate) = (rate(novacron), rate(etcd));
         let fdatasync = median(&mut disk);
-        let beside =
+        let details =
             format!("{our_rate:.0}/s against {etcd_rate:.0}/s; fdatasync {fdatasync:.0}/s");
         report.at_least(
-            &format!("{}, of etcd", goal.what),
+            &format!("{} vs. etcd", goal.what),
             our_rate / etcd_rate,
             goal.rate,
             "×",
-            &beside,
+            &details,
         );
-        if let Some(most) = goal.p99 {
-            let (our_p99, etcd_p99) = (p99(ours), p99(etcd));
-            let beside = format!("{our_p99:.2} ms against {etcd_p99:.2} ms");
+        if let Some(limit) = goal.p99 {
+            let (our_p99, etcd_p99) = (p99(novacron), p99(etcd));
+            let details = format!("{our_p99:.2} ms against {etcd_p99:.2} ms");
             report.at_most(
-                &format!("{}, p99, of etcd", goal.what),
+                &format!("{}, p99 vs. etcd", goal.what),
                 our_p99 / etcd_p99,
-                most,
+                limit,
                 "×",
-                &beside,
+                &details,
             );
         }
     }
     Ok(())
 }
 
-fn rate(seen: &[Seen]) -> f64 {
-    median(&mut seen.iter().map(|seen| seen.calls_per_second).collect::<Vec<_>>())
+fn rate(samples: &[Sample]) -> f64 {
+    median(&mut samples.iter().map(|sample| sample.calls_per_second).collect::<Vec<_>>())
 }
 
-fn p99(seen: &mut [Seen]) -> f64 {
-    median(&mut seen.iter_mut().map(|seen| percentile(&mut seen.times, 99)).collect::<Vec<_>>())
+fn p99(samples: &mut [Sample]) -> f64 {
+    median(
+        &mut samples.iter_mut().map(|sample| percentile(&mut sample.times, 99)).collect::<Vec<_>>(),
+    )
 }
 
-/// The leader of each is lost again and again.
-fn losses(report: &mut Report, both: &mut [Cluster; 2]) -> Result<()> {
+/// Repeatedly kills the leader of each cluster.
+fn measure_failovers(report: &mut Report, both: &mut [Cluster; 2]) -> Result<()> {
     let mut times = [Vec::new(), Vec::new()];
-    for _ in 0..LOSSES {
+    for _ in 0..LEADER_KILLS {
         for (cluster, times) in both.iter_mut().zip(&mut times) {
             times.push(failover::measure(cluster)?);
         }
     }
-    let [ours, etcd] = times.map(|mut times| (median(&mut times), percentile(&mut times, 100)));
-    let beside = format!(
-        "median of {LOSSES}, the worst {:.0} ms; etcd {:.0} ms, the worst {:.0} ms",
-        ours.1, etcd.0, etcd.1
+    let [novacron, etcd] = times.map(|mut times| (median(&mut times), percentile(&mut times, 100)));
+    let details = format!(
+        "median of {LEADER_KILLS}, worst {:.0} ms; etcd {:.0} ms, worst {:.0} ms",
+        novacron.1, etcd.0, etcd.1
     );
-    report.at_most("kill -9 of the leader → first commit", ours.0, 1000.0, "ms", &beside);
+    report.at_most("kill -9 of the leader → first commit", novacron.0, 1000.0, "ms", &details);
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Figures with their goals, as a table and as `docs/benchmarks.md`.
+//! Benchmark results with their goals, as a table and as `docs/benchmarks.md`.
 
 use std::fmt::Write;
 use std::fs;
@@ -25,44 +25,44 @@ impl Report {
         Self { fdatasync: vec![fdatasync], rows: Vec::new() }
     }
 
-    /// Measures the disk again, so that the spread shows.
+    /// Measures the disk again, to show how much it varies.
     pub fn calibrate(&mut self) -> Result<()> {
         self.fdatasync.push(calibration::fdatasync_rate()?);
         Ok(())
     }
 
-    /// A figure that must be at most `goal`, both in `unit`.
-    pub fn at_most(&mut self, what: &str, measured: f64, goal: f64, unit: &str, beside: &str) {
-        self.row(what, measured, "≤", goal, unit, beside, measured <= goal);
+    /// Records a result that must be at most `goal`, both in `unit`.
+    pub fn at_most(&mut self, what: &str, measured: f64, goal: f64, unit: &str, details: &str) {
+        self.row(what, measured, "≤", goal, unit, details, measured <= goal);
     }
 
-    /// A figure that must be at least `goal`.
-    pub fn at_least(&mut self, what: &str, measured: f64, goal: f64, unit: &str, beside: &str) {
-        self.row(what, measured, "≥", goal, unit, beside, measured >= goal);
+    /// Records a result that must be at least `goal`.
+    pub fn at_least(&mut self, what: &str, measured: f64, goal: f64, unit: &str, details: &str) {
+        self.row(what, measured, "≥", goal, unit, details, measured >= goal);
     }
 
     #[expect(clippy::too_many_arguments, reason = "one table row, cell by cell")]
     fn row(
         &mut self,
         what: &str,
-        at: f64,
+        value: f64,
         sign: &str,
         goal: f64,
         unit: &str,
-        beside: &str,
+        details: &str,
         met: bool,
     ) {
-        println!("{what}: {at:.2} {unit} (goal {sign} {goal} {unit}; {beside})");
+        println!("{what}: {value:.2} {unit} (goal {sign} {goal} {unit}; {details})");
         self.rows.push(Row {
             what: what.to_owned(),
-            measured: format!("{at:.2} {unit} ({beside})"),
+            measured: format!("{value:.2} {unit} ({details})"),
             goal: format!("{sign} {goal} {unit}"),
             met,
         });
     }
 
     pub fn table(&self) -> String {
-        let mut text = String::from("| what | measured | goal | met |\n|---|---|---|---|\n");
+        let mut text = String::from("| benchmark | measured | goal | met |\n|---|---|---|---|\n");
         for row in &self.rows {
             let met = if row.met { "yes" } else { "**no**" };
             let _infallible =
@@ -75,7 +75,7 @@ impl Report {
         let method = include_str!("method.md");
         let rates: Vec<String> = self.fdatasync.iter().map(|rate| format!("{rate:.0}")).collect();
         let text = format!(
-            "{method}\n## Figures\n\nfdatasync of one 4 KiB block, calls per second, measured \
+            "{method}\n## Results\n\nfdatasync of one 4 KiB block, calls per second, measured \
              between the benchmarks: {}.\n\n{}",
             rates.join(", "),
             self.table()

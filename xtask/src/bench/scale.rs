@@ -1,6 +1,6 @@
-//! One voter with a thousand workers: what their leases and the changes of their VMs cost it, and how soon a change
-//! shows there. The workers' machines are simulated, in processes of their own; their certificates, connections,
-//! stores, leases and agents are real.
+//! One voter with a thousand workers: the cost of their leases and VM updates, and the update
+//! latency. The workers' hosts are simulated in separate processes; their certificates,
+//! connections, stores, leases and agents are real.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,15 +18,15 @@ use super::daemon::{Daemon, binary};
 use super::report::{Report, percentile};
 use super::{memory, stored};
 
-/// Workers of one process.
-const EACH: usize = 125;
-/// VMs of each worker, and how many of these run.
+/// The workers in each simulator process.
+const WORKERS_PER_PROCESS: usize = 125;
+/// The VMs on each worker, and how many of them run.
 const VMS: usize = 20;
 const RUNNING: usize = 2;
-/// In a second, of all workers together.
-const CHANGES: f64 = 200.0;
+/// The total for all workers.
+const CHANGES_PER_SECOND: f64 = 200.0;
 const WINDOW: Duration = Duration::from_mins(1);
-/// Between two looks whether the voter has come to rest, and by what it may still differ.
+/// The interval between idle checks, and the drop in cores that still counts as steady.
 const POLL_INTERVAL: Duration = Duration::from_secs(10);
 const STEADY: f64 = 0.05;
 const WATCH: &str = "/v1/projects/default/vms?watch=true";
@@ -34,67 +34,70 @@ const WATCH: &str = "/v1/projects/default/vms?watch=true";
 pub fn measure(report: &mut Report, workers: usize) -> Result<()> {
     let address = TcpListener::bind("127.0.0.1:0")?.local_addr()?.to_string();
     let daemon = Daemon::start_with(vec!["--cluster-listen", address.leak()].leak())?;
-    let mut fleets = fleets(&daemon, workers)?;
+    let mut processes = spawn_workers(&daemon, workers)?;
     stored::fill(&daemon, workers * (VMS - RUNNING))?;
     let spec = json!({"cpus": 1, "memory": 64 << 20, "run": "running"});
     stored::add(&daemon, "up", workers * RUNNING, &spec)?;
-    all_run(&daemon, workers * RUNNING)?;
-    let quiet = at_rest(&daemon)?;
-    let share = CHANGES / f64::from(u32::try_from(fleets.len())?);
-    for fleet in &mut fleets {
-        fleet.change(share)?;
+    wait_until_running(&daemon, workers * RUNNING)?;
+    let quiet = idle_cores(&daemon)?;
+    let share = CHANGES_PER_SECOND / f64::from(u32::try_from(processes.len())?);
+    for process in &mut processes {
+        process.set_change_rate(share)?;
     }
     let (busy, mut delays) = observe(&daemon)?;
     // The voter is a node, too, and its few guests are real.
     daemon.cli(&["node", "stop-guests", "--force", "--timeout", "1s", "--yes"])?;
     let rate = f64::from(u32::try_from(delays.len())?) / WINDOW.as_secs_f64();
-    ensure!(rate > 0.95 * CHANGES, "only {rate:.0} changes a second have come to the voter");
-    let beside = format!(
+    ensure!(
+        rate > 0.95 * CHANGES_PER_SECOND,
+        "only {rate:.0} changes per second reached the voter"
+    );
+    let details = format!(
         "{workers} workers, {} VMs, {} changes in a minute; {quiet:.2} without changes",
         workers * VMS,
         delays.len()
     );
-    report.at_most("voter of many workers, cores in use", busy, 1.0, "", &beside);
-    let set = memory::now(&daemon)? / 1024.0;
-    report.at_most("voter of many workers, memory", set, 1024.0, "MiB", "VmRSS");
+    report.at_most("voter with many workers, cores in use", busy, 1.0, "", &details);
+    let rss = memory::now(&daemon)? / 1024.0;
+    report.at_most("voter with many workers, memory", rss, 1024.0, "MiB", "VmRSS");
     let (p50, p99) = (percentile(&mut delays, 50), percentile(&mut delays, 99));
-    let beside = format!("median {p50:.0} ms");
-    report.at_most("change of a guest → watch at the voter, p99", p99, 1000.0, "ms", &beside);
+    let details = format!("median {p50:.0} ms");
+    report.at_most("change of a guest → watch at the voter, p99", p99, 1000.0, "ms", &details);
     Ok(())
 }
 
-/// A process with many workers; ends with its input.
-struct Fleet {
+/// A process that simulates many workers. It exits when its stdin is closed.
+struct WorkerProcess {
     process: Child,
-    orders: Option<ChildStdin>,
+    stdin: Option<ChildStdin>,
     _keys: TempDir,
 }
 
-impl Fleet {
-    fn change(&mut self, each_second: f64) -> Result<()> {
-        let orders = self.orders.as_mut().context("a fleet has no input")?;
-        Ok(writeln!(orders, "{each_second}")?)
+impl WorkerProcess {
+    fn set_change_rate(&mut self, per_second: f64) -> Result<()> {
+        let stdin = self.stdin.as_mut().context("the process has no stdin")?;
+        Ok(writeln!(stdin, "{per_second}")?)
     }
 }
 
-impl Drop for Fleet {
+impl Drop for WorkerProcess {
     fn drop(&mut self) {
-        self.orders = None;
+        self.stdin = None;
         let _ended = self.process.wait();
     }
 }
 
-fn fleets(daemon: &Daemon, workers: usize) -> Result<Vec<Fleet>> {
-    let mut fleets = Vec::new();
-    for first in (0..workers).step_by(EACH) {
+fn spawn_workers(daemon: &Daemon, workers: usize) -> Result<Vec<WorkerProcess>> {
+    let mut processes = Vec::new();
+    for first in (0..workers).step_by(WORKERS_PER_PROCESS) {
         let mut client = daemon.client()?;
         let keys = tempfile::tempdir()?;
         let mut tokens = String::new();
-        for number in first..workers.min(first + EACH) {
+        for number in first..workers.min(first + WORKERS_PER_PROCESS) {
             let meta = json!({"name": format!("worker-{number}")});
             let spec = json!({"role": "worker", "loopback": true});
-            let made = client.post("/v1/join-tokens", &json!({"meta": meta, "spec": spec}))?;
-            tokens += made["secret"].as_str().context("a token without a secret")?;
+            let token = client.post("/v1/join-tokens", &json!({"meta": meta, "spec": spec}))?;
+            tokens += token["secret"].as_str().context("a token without a secret")?;
             tokens.push('\n');
         }
         let file = keys.path().join("tokens");
@@ -105,22 +108,22 @@ fn fleets(daemon: &Daemon, workers: usize) -> Result<Vec<Fleet>> {
             .arg(&file)
             .arg("--dir")
             .arg(keys.path())
-            .args(["--number", &(first / EACH).to_string()])
+            .args(["--number", &(first / WORKERS_PER_PROCESS).to_string()])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()?;
-        let orders = process.stdin.take();
-        let said = process.stdout.take().context("a fleet has no output")?;
-        fleets.push(Fleet { process, orders, _keys: keys });
+        let stdin = process.stdin.take();
+        let stdout = process.stdout.take().context("the process has no stdout")?;
+        processes.push(WorkerProcess { process, stdin, _keys: keys });
         let mut line = String::new();
-        BufReader::new(said).read_line(&mut line)?;
+        BufReader::new(stdout).read_line(&mut line)?;
         println!("{first} + {}", line.trim());
     }
-    Ok(fleets)
+    Ok(processes)
 }
 
-/// Waits until so many guests run: those that start later would never change.
-fn all_run(daemon: &Daemon, count: usize) -> Result<()> {
+/// Waits until `count` guests run, because guests that start later would never be updated.
+fn wait_until_running(daemon: &Daemon, count: usize) -> Result<()> {
     let mut running = BTreeSet::new();
     daemon.client()?.watch(WATCH, |vm| {
         let vm: Value = serde_json::from_str(vm).unwrap_or_default();
@@ -131,7 +134,7 @@ fn all_run(daemon: &Daemon, count: usize) -> Result<()> {
     })
 }
 
-/// Cores that the daemon uses within a time.
+/// The cores that the daemon uses during `window`.
 fn cores(daemon: &Daemon, window: Duration) -> Result<f64> {
     let before = memory::cpu_ticks(daemon)?;
     std::thread::sleep(window);
@@ -139,8 +142,8 @@ fn cores(daemon: &Daemon, window: Duration) -> Result<f64> {
     Ok(f64::from(ticks) / 100.0 / window.as_secs_f64())
 }
 
-/// The same once it does not fall any more.
-fn at_rest(daemon: &Daemon) -> Result<f64> {
+/// The cores in use once the value has stopped falling.
+fn idle_cores(daemon: &Daemon) -> Result<f64> {
     let mut before = cores(daemon, POLL_INTERVAL)?;
     loop {
         let now = cores(daemon, POLL_INTERVAL)?;
@@ -151,34 +154,34 @@ fn at_rest(daemon: &Daemon) -> Result<f64> {
     }
 }
 
-/// Cores in use, and how long each change took to show, in milliseconds.
+/// The cores in use, and the latency of each change in milliseconds.
 fn observe(daemon: &Daemon) -> Result<(f64, Vec<f64>)> {
-    let (begun, over) = (AtomicBool::new(false), AtomicBool::new(false));
+    let (recording, finished) = (AtomicBool::new(false), AtomicBool::new(false));
     std::thread::scope(|scope| {
         let watching = scope.spawn(|| {
             let mut delays = Vec::new();
             let client = daemon.client()?;
             client.watch(WATCH, |vm| {
-                delays.extend(age(vm).filter(|_| begun.load(Ordering::Relaxed)));
-                over.load(Ordering::Relaxed)
+                delays.extend(age(vm).filter(|_| recording.load(Ordering::Relaxed)));
+                finished.load(Ordering::Relaxed)
             })?;
             Ok::<_, anyhow::Error>(delays)
         });
-        // The watch begins with all VMs.
+        // Skip the initial list of all VMs.
         std::thread::sleep(POLL_INTERVAL);
-        begun.store(true, Ordering::Relaxed);
+        recording.store(true, Ordering::Relaxed);
         let busy = cores(daemon, WINDOW);
-        over.store(true, Ordering::Relaxed);
+        finished.store(true, Ordering::Relaxed);
         let delays = watching.join().map_err(|_| anyhow!("the watcher panicked"))??;
         Ok((busy?, delays))
     })
 }
 
-/// How long ago a guest called itself after the time.
+/// Milliseconds since the timestamp that a guest put in its hostname.
 fn age(vm: &str) -> Option<f64> {
-    let (_, told) = vm.split_once(r#""hostname":"at-"#)?;
-    let told: u64 = told.split('"').next()?.parse().ok()?;
+    let (_, timestamp) = vm.split_once(r#""hostname":"at-"#)?;
+    let timestamp: u64 = timestamp.split('"').next()?.parse().ok()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_millis();
-    let age = u32::try_from(now.checked_sub(told.into())?).ok()?;
+    let age = u32::try_from(now.checked_sub(timestamp.into())?).ok()?;
     Some(f64::from(age))
 }

@@ -1,5 +1,5 @@
-//! How long a guest that writes is held up by a snapshot, against the same by raw QMP: the longest
-//! gap between the beats of a program in it, which writes through to its disk before each.
+//! Guest pause during a snapshot, compared with plain QMP: the longest gap between the heartbeats
+//! of a guest program that syncs a write before each.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -16,9 +16,9 @@ use crate::guest::{self, Guest};
 
 const ROUNDS: usize = 9;
 const SIZE: &str = "10G";
-/// The guest's disks, as the driver calls their nodes.
+/// The driver's block node names for the guest's disks.
 const DISKS: [&str; 2] = ["disk0", "disk1"];
-/// Debian boots slowly where the CPU is emulated.
+/// Debian boots slowly on an emulated CPU.
 const BOOT: Duration = Duration::from_mins(10);
 const BEAT: &str = "n=0; while :; do dd if=/dev/zero of=/root/beat bs=512 count=1 conv=notrunc,fsync; \
                     n=$((n+1)); echo \"beat $n;\" > /dev/ttyS0; done >/dev/null 2>&1 &";
@@ -28,14 +28,14 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let mut daemon = Daemon::start()?;
     let run = boot(&daemon, &image)?;
     let live = [run.join("serial.live")];
-    let (mut ours, mut theirs, mut none) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut novacron, mut baseline, mut none) = (Vec::new(), Vec::new(), Vec::new());
     for round in 0..ROUNDS {
         let name = format!("s{round}");
-        ours.push(longest_gap(&live, || daemon.cli(&["snapshot", "create", "web", &name]))?.0);
+        novacron.push(longest_gap(&live, || daemon.cli(&["snapshot", "create", "web", &name]))?.0);
         daemon.cli(&["snapshot", "delete", "web", &name, "--yes"])?;
         daemon.down()?;
         let mut qmp = Qmp::connect(&run.join("qmp.sock"))?;
-        theirs.push(longest_gap(&live, || take(&mut qmp))?.0);
+        baseline.push(longest_gap(&live, || take_snapshot(&mut qmp))?.0);
         delete(&mut qmp)?;
         drop(qmp);
         daemon.up()?;
@@ -48,14 +48,16 @@ pub fn measure(report: &mut Report) -> Result<()> {
     let snapshot = daemon.client()?.get("/v1/projects/default/snapshots")?;
     anyhow::ensure!(snapshot["items"].as_array().is_some_and(Vec::is_empty), "snapshots are left");
     daemon.cli(&["delete", "web", "--yes", "--force"])?;
-    let (ours, theirs, none) = (median(&mut ours), median(&mut theirs), median(&mut none));
-    let beside = format!("{ours:.0} ms, frozen; {theirs:.0} ms by QMP; {none:.0} ms without any");
-    let what = "guest pause of a snapshot of a running VM, over QEMU's own";
-    report.at_most(what, ours - theirs, 100.0, "ms", &beside);
+    let (novacron, baseline, none) =
+        (median(&mut novacron), median(&mut baseline), median(&mut none));
+    let details =
+        format!("{novacron:.0} ms, frozen; {baseline:.0} ms by QMP; {none:.0} ms without any");
+    let what = "guest pause of a live snapshot minus that of plain QEMU";
+    report.at_most(what, novacron - baseline, 100.0, "ms", &details);
     report.calibrate()
 }
 
-/// Starts a guest with a disk all of whose clusters are allocated, and its beat; its run directory.
+/// Starts a guest with a preallocated disk and its heartbeat, and returns its runtime directory.
 fn boot(daemon: &Daemon, image: &Path) -> Result<PathBuf> {
     daemon.cli(&["image", "import", text(image)?, "--name", "debian"])?;
     daemon.cli(&[
@@ -72,9 +74,9 @@ fn boot(daemon: &Daemon, image: &Path) -> Result<PathBuf> {
     anyhow::ensure!(disk.exists(), "no volume at {}", disk.display());
     qemu_img(&["create", "-q", "-f", "qcow2", "-o", "preallocation=metadata", text(&disk)?, SIZE])?;
     daemon.cli(&["start", "web"])?;
-    let began = Instant::now();
+    let started = Instant::now();
     while daemon.cli(&["exec", "web", "--", "sh", "-c", "test -e /run/sshd.pid"]).is_err() {
-        if began.elapsed() > BOOT {
+        if started.elapsed() > BOOT {
             bail!("the guest does not boot");
         }
         std::thread::sleep(Duration::from_secs(1));
@@ -83,8 +85,8 @@ fn boot(daemon: &Daemon, image: &Path) -> Result<PathBuf> {
     Ok(daemon.data().join("run").join(uid("vms/web")?))
 }
 
-/// Of both disks at one moment.
-fn take(qmp: &mut Qmp) -> Result<()> {
+/// Snapshots both disks atomically.
+fn take_snapshot(qmp: &mut Qmp) -> Result<()> {
     let actions = DISKS.map(|disk| {
         let data = json!({"device": disk, "name": "bench"});
         json!({"type": "blockdev-snapshot-internal-sync", "data": data})

@@ -11,10 +11,10 @@ const WRITERS: usize = 16;
 pub fn fill(daemon: &Daemon, count: usize) -> Result<()> {
     let mut client = daemon.client()?;
     let nodes = client.get("/v1/nodes")?;
-    let room = json!({"spec": {"cpu_overcommit": 64.0, "memory_overcommit": 64.0}});
+    let overcommit = json!({"spec": {"cpu_overcommit": 64.0, "memory_overcommit": 64.0}});
     for node in nodes["items"].as_array().into_iter().flatten() {
         let name = node["meta"]["name"].as_str().ok_or_else(|| anyhow!("a node has no name"))?;
-        client.patch(&format!("/v1/nodes/{name}"), &room)?;
+        client.patch(&format!("/v1/nodes/{name}"), &overcommit)?;
     }
     add(daemon, "vm", count, &json!({"cpus": 1, "memory": 64 << 20}))
 }

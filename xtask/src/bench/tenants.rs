@@ -1,4 +1,4 @@
-//! What sharing a cluster costs: decisions, quotas, sign-ins, the history.
+//! The cost of multi-tenancy: authorization, quotas, sign-ins and the history.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::ScopedJoinHandle;
@@ -19,41 +19,41 @@ const ROUNDS: usize = 9;
 const WRITERS: u32 = 64;
 const CREATES: u32 = 20;
 const SIGN_INS: usize = 100;
-/// What the server tells those for whom it has no place, and how long other requests are timed.
+/// The server's retry delay when it is overloaded, and the duration of each latency measurement.
 const RETRY_AFTER: Duration = Duration::from_secs(3);
 
 pub fn measure(report: &mut Report) -> Result<()> {
-    let inside = example::run("tenants", &[])?;
-    let figures = |list: &Value| from_value::<Vec<f64>>(list.clone());
-    let mut times = figures(&inside["decisions_us"])?;
-    let beside = format!("p99 {:.1} µs", percentile(&mut times, 99));
-    report.at_most("authorization decision, median", median(&mut times), 20.0, "µs", &beside);
+    let internal = example::run("tenants", &[])?;
+    let samples = |list: &Value| from_value::<Vec<f64>>(list.clone());
+    let mut times = samples(&internal["decisions_us"])?;
+    let details = format!("p99 {:.1} µs", percentile(&mut times, 99));
+    report.at_most("authorization decision, median", median(&mut times), 20.0, "µs", &details);
     for engine in ["SQLite", "PostgreSQL"] {
         let (mut rates, mut lags) =
-            (figures(&inside[engine]["rates"])?, figures(&inside[engine]["lags_ms"])?);
-        let beside = format!("median of {}", rates.len());
-        report.at_least(&format!("rows into {engine}"), median(&mut rates), 5000.0, "/s", &beside);
-        let (what, beside) = (
+            (samples(&internal[engine]["rates"])?, samples(&internal[engine]["lags_ms"])?);
+        let details = format!("median of {}", rates.len());
+        report.at_least(&format!("rows into {engine}"), median(&mut rates), 5000.0, "/s", &details);
+        let (what, details) = (
             format!("lag of {engine} at 1,000 commits/s, worst"),
             format!("median {:.0} ms", median(&mut lags)),
         );
-        report.at_most(&what, percentile(&mut lags, 100), 1000.0, "ms", &beside);
+        report.at_most(&what, percentile(&mut lags, 100), 1000.0, "ms", &details);
     }
-    let [with, without] = in_turn(ROUNDS, || creates(true), || creates(false))?;
-    let beside = format!("{with:.0}/s against {without:.0}/s");
+    let [with, without] = alternate(ROUNDS, || creates(true), || creates(false))?;
+    let details = format!("{with:.0}/s against {without:.0}/s");
     report.at_least(
-        "creates with quotas at four levels, of without",
+        "creates with quotas at four levels vs. no quotas",
         with / without,
         0.9,
         "×",
-        &beside,
+        &details,
     );
     sign_ins(report)?;
     report.calibrate()
 }
 
-/// The medians of two figures.
-fn in_turn(
+/// Measures two things alternately and returns their medians.
+fn alternate(
     rounds: usize,
     mut one: impl FnMut() -> Result<f64>,
     mut other: impl FnMut() -> Result<f64>,
@@ -95,14 +95,15 @@ impl Team {
         Client::with_token(&self.address, &self.token)
     }
 
-    /// Gives the status. Over the socket, which has no address that wrong passwords would lock.
+    /// Returns the status. Uses the socket, which has no source address to lock out after failed
+    /// sign-ins.
     fn sign_in(&self, user: &str, password: &str) -> Result<u16> {
-        let asked = json!({"user": user, "password": password});
-        Ok(self.daemon.client()?.exchange("POST", "/v1/session", Some(&asked))?.0)
+        let body = json!({"user": user, "password": password});
+        Ok(self.daemon.client()?.exchange("POST", "/v1/session", Some(&body))?.0)
     }
 }
 
-/// VMs a second, on a new daemon.
+/// VMs created per second on a new daemon.
 fn creates(limited: bool) -> Result<f64> {
     let team = Team::new()?;
     for holder in ["--system", "--organization=default", "--project=default", "--user=ana"]
@@ -125,11 +126,11 @@ fn creates(limited: bool) -> Result<f64> {
             .map(|n| json!({"meta": {"name": format!("vm-{writer}-{n}")}, "spec": spec}));
         drafts.try_for_each(|draft| client.post(VMS, &draft).map(drop))
     };
-    let began = Instant::now();
+    let started = Instant::now();
     std::thread::scope(|scope| {
         join((0..WRITERS).map(|writer| scope.spawn(move || write(writer))).collect())
     })?;
-    Ok(f64::from(WRITERS * CREATES) / began.elapsed().as_secs_f64())
+    Ok(f64::from(WRITERS * CREATES) / started.elapsed().as_secs_f64())
 }
 
 fn join(threads: Vec<ScopedJoinHandle<'_, Result<()>>>) -> Result<()> {
@@ -140,34 +141,34 @@ fn join(threads: Vec<ScopedJoinHandle<'_, Result<()>>>) -> Result<()> {
 
 fn sign_ins(report: &mut Report) -> Result<()> {
     let team = Team::new()?;
-    let [busy, quiet] = in_turn(ROUNDS, || besieged(&team), || p99_ms(&team))?;
-    let beside = format!("{busy:.2} ms against {quiet:.2} ms");
-    report.at_most("p99 of reads under 100 sign-ins, of quiet", busy / quiet, 2.0, "×", &beside);
+    let [busy, quiet] = alternate(ROUNDS, || p99_under_sign_ins(&team), || p99_ms(&team))?;
+    let details = format!("{busy:.2} ms against {quiet:.2} ms");
+    report.at_most("p99 of reads under 100 sign-ins vs. idle", busy / quiet, 2.0, "×", &details);
     let refused = |user: &str| {
         team.daemon.cli(&["user", "unlock", "ana"])?;
-        let began = Instant::now();
+        let started = Instant::now();
         ensure!(team.sign_in(user, "wrong")? == 401, "it was not refused for its password");
-        Ok(began.elapsed().as_secs_f64() * 1e3)
+        Ok(started.elapsed().as_secs_f64() * 1e3)
     };
-    let mut stranger = String::new();
+    let mut unknown_user = String::new();
     let another = || {
-        stranger.push('x');
-        refused(&stranger)
+        unknown_user.push('x');
+        refused(&unknown_user)
     };
-    let [unknown, known] = in_turn(5 * ROUNDS, another, || refused("ana"))?;
-    let (what, beside) = (
-        "refusals of an unknown user and of a wrong password differ by",
+    let [unknown, known] = alternate(5 * ROUNDS, another, || refused("ana"))?;
+    let (what, details) = (
+        "timing difference between an unknown user and a wrong password",
         format!("{unknown:.0} ms against {known:.0} ms"),
     );
-    report.at_most(what, 100.0 * (unknown / known - 1.0).abs(), 10.0, "%", &beside);
+    report.at_most(what, 100.0 * (unknown / known - 1.0).abs(), 10.0, "%", &details);
     Ok(())
 }
 
-/// [`p99_ms`] while many sign in, again and again.
-fn besieged(team: &Team) -> Result<f64> {
-    let over = AtomicBool::new(false);
+/// [`p99_ms`] while many clients sign in repeatedly.
+fn p99_under_sign_ins(team: &Team) -> Result<f64> {
+    let finished = AtomicBool::new(false);
     let sign_in = || {
-        while !over.load(Ordering::Relaxed) {
+        while !finished.load(Ordering::Relaxed) {
             match team.sign_in("ana", PASSWORD)? {
                 503 => std::thread::sleep(RETRY_AFTER),
                 status => ensure!(status == 201, "a sign-in was answered with {status}"),
@@ -178,17 +179,17 @@ fn besieged(team: &Team) -> Result<f64> {
     std::thread::scope(|scope| {
         let clients = (0..SIGN_INS).map(|_| scope.spawn(sign_in)).collect();
         let p99 = p99_ms(team);
-        over.store(true, Ordering::Relaxed);
+        finished.store(true, Ordering::Relaxed);
         join(clients).and(p99)
     })
 }
 
 fn p99_ms(team: &Team) -> Result<f64> {
-    let (mut client, mut times, began) = (team.client()?, Vec::new(), Instant::now());
-    while began.elapsed() < RETRY_AFTER {
-        let asked = Instant::now();
+    let (mut client, mut times, started) = (team.client()?, Vec::new(), Instant::now());
+    while started.elapsed() < RETRY_AFTER {
+        let sent = Instant::now();
         client.get("/v1/projects/default/networks")?;
-        times.push(asked.elapsed().as_secs_f64() * 1e3);
+        times.push(sent.elapsed().as_secs_f64() * 1e3);
     }
     Ok(percentile(&mut times, 99))
 }

@@ -1,4 +1,4 @@
-//! Running programs with errors that say which and why.
+//! Runs programs, with errors that name the command and the cause.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
-/// Runs to the end; what it prints goes to stderr, as stdout is for the result.
+/// Runs a command to completion. Its output goes to stderr, because stdout is for the result.
 pub fn run(command: &mut Command) -> Result<()> {
     let shown = shown(command);
     let status = command.stdin(Stdio::null()).stdout(std::io::stderr()).status();
@@ -18,7 +18,7 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Runs to the end and returns what it prints.
+/// Runs a command to completion and returns its stdout.
 pub fn output(command: &mut Command) -> Result<String> {
     let shown = shown(command);
     let output = command.stdin(Stdio::null()).stderr(Stdio::inherit()).output();
@@ -40,8 +40,8 @@ pub fn remove_tree(path: &Path) -> Result<()> {
 }
 
 fn shown(command: &Command) -> String {
-    let words = std::iter::once(command.get_program()).chain(command.get_args());
-    words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
+    let args = std::iter::once(command.get_program()).chain(command.get_args());
+    args.map(|arg| arg.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }
 
 fn missing(command: &Command) -> String {

@@ -1,5 +1,5 @@
-//! The few messages of etcd's API that the generator sends and reads, in protobuf's form. Members answer to
-//! the same (`crates/raft/examples/member.rs`).
+//! The protobuf messages of etcd's API that the load generator uses. The example `member` of the
+//! `raft` crate serves the same messages.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -35,31 +35,32 @@ fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
     field
 }
 
-/// Which of the members leads; `None`: not all of them answer and agree.
+/// The index of the leader; `None` unless all members respond and agree.
 pub fn leader(clients: &[SocketAddr]) -> Option<usize> {
-    let seen: Vec<_> = clients.iter().map(|client| status(*client)).collect::<Result<_>>().ok()?;
-    let (_, leader) = *seen.first()?;
-    let agreed = seen.iter().all(|(_, named)| *named == leader);
-    seen.iter().position(|(own, _)| *own == leader).filter(|_| agreed)
+    let statuses: Vec<_> =
+        clients.iter().map(|client| status(*client)).collect::<Result<_>>().ok()?;
+    let (_, leader) = *statuses.first()?;
+    let agreed = statuses.iter().all(|(_, named)| *named == leader);
+    statuses.iter().position(|(member_id, _)| *member_id == leader).filter(|_| agreed)
 }
 
-/// The number of a member, and that of the leader which it names.
+/// A member's ID and the ID of its leader.
 fn status(client: SocketAddr) -> Result<(u64, u64)> {
     let mut connection = Connection::open(client, STATUS, TIMEOUT)?;
     connection.call(&[]);
-    let asked = Instant::now();
-    let answer = loop {
-        if let Some(answer) = connection.answers()?.pop() {
-            break answer.message.context("refused")?;
+    let started = Instant::now();
+    let response = loop {
+        if let Some(response) = connection.responses()?.pop() {
+            break response.message.context("refused")?;
         }
-        ensure!(asked.elapsed() < TIMEOUT, "it does not answer");
+        ensure!(started.elapsed() < TIMEOUT, "the member does not respond");
     };
-    let header = find(&answer, 1).context("no header")?;
-    let own = number(header, 2).context("it does not say who it is")?;
-    Ok((own, number(&answer, 4).context("it knows of no leader")?))
+    let header = find(&response, 1).context("no header")?;
+    let member_id = number(header, 2).context("no member ID")?;
+    Ok((member_id, number(&response, 4).context("no leader")?))
 }
 
-/// A field that is a message or a text.
+/// Finds a length-delimited field.
 fn find(message: &[u8], wanted: u64) -> Option<&[u8]> {
     fields(message).find_map(|(number, field)| match field {
         Field::Bytes(bytes) if number == wanted => Some(bytes),
@@ -87,8 +88,8 @@ fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
             0 => Field::Number(varint(&mut rest)?),
             2 => {
                 let length = usize::try_from(varint(&mut rest)?).ok()?;
-                let (bytes, behind) = rest.split_at_checked(length)?;
-                rest = behind;
+                let (bytes, tail) = rest.split_at_checked(length)?;
+                rest = tail;
                 Field::Bytes(bytes)
             }
             _ => return None,
@@ -100,8 +101,8 @@ fn fields(mut rest: &[u8]) -> impl Iterator<Item = (u64, Field<'_>)> {
 fn varint(rest: &mut &[u8]) -> Option<u64> {
     let mut value = 0;
     for shift in (0..64).step_by(7) {
-        let (byte, behind) = rest.split_first()?;
-        *rest = behind;
+        let (byte, tail) = rest.split_first()?;
+        *rest = tail;
         value |= u64::from(byte & 0x7f) << shift;
         if byte & 0x80 == 0 {
             return Some(value);

@@ -1,5 +1,5 @@
-//! Three members on loopback, each a process with a data directory of its own: NovaCron's store, or etcd as
-//! Debian packages it with the settings that it has by itself.
+//! Three members on loopback, each a process with its own data directory: NovaCron's store, or
+//! Debian's etcd with default settings.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use super::{api, slow};
 
 const MEMBERS: usize = 3;
 const TIMEOUT: Duration = Duration::from_secs(30);
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 pub enum System {
     /// The built example `member`.
@@ -27,7 +27,7 @@ pub struct Cluster {
     delay: Duration,
     dir: TempDir,
     members: Vec<SocketAddr>,
-    /// Where each member takes calls.
+    /// The client address of each member.
     pub clients: Vec<SocketAddr>,
     processes: Vec<Child>,
 }
@@ -66,7 +66,8 @@ impl Cluster {
         let url = |address: &SocketAddr| format!("http://{address}");
         let (member, client) = (url(&self.members[number]), url(&self.clients[number]));
         let all = self.members.iter().enumerate();
-        let all: Vec<_> = all.map(|(number, at)| format!("m{number}={}", url(at))).collect();
+        let all: Vec<_> =
+            all.map(|(number, address)| format!("m{number}={}", url(address))).collect();
         let mut command = Command::new("etcd");
         command
             .args(["--name", &format!("m{number}"), "--data-dir"])
@@ -77,19 +78,19 @@ impl Cluster {
         command
     }
 
-    /// Which member leads; waits until one does and all others follow it.
+    /// Waits until all members agree on a leader, and returns its index.
     pub fn leader(&self) -> Result<usize> {
-        let began = Instant::now();
-        while began.elapsed() < TIMEOUT {
+        let started = Instant::now();
+        while started.elapsed() < TIMEOUT {
             if let Some(leader) = api::leader(&self.clients) {
                 return Ok(leader);
             }
-            std::thread::sleep(LOOK_EVERY);
+            std::thread::sleep(POLL_INTERVAL);
         }
-        bail!("nobody leads after {} s", TIMEOUT.as_secs())
+        bail!("no leader after {} s", TIMEOUT.as_secs())
     }
 
-    /// Ends a member at once, as `kill -9` does.
+    /// Kills a member with SIGKILL.
     pub fn kill(&mut self, number: usize) -> Result<()> {
         let process = self.processes.get_mut(number).context("no such member")?;
         process.kill()?;
@@ -97,7 +98,7 @@ impl Cluster {
         Ok(())
     }
 
-    pub fn start_again(&mut self, number: usize) -> Result<()> {
+    pub fn restart(&mut self, number: usize) -> Result<()> {
         self.processes[number] = self.spawn(number)?;
         self.leader()?;
         Ok(())
@@ -107,7 +108,7 @@ impl Cluster {
 impl Drop for Cluster {
     fn drop(&mut self) {
         for process in &mut self.processes {
-            let _gone = process.kill();
+            let _killed = process.kill();
             let _status = process.wait();
         }
     }

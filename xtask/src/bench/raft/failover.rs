@@ -1,4 +1,4 @@
-//! How long nobody can write after the leader was killed.
+//! How long writes are unavailable after the leader is killed.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,18 +11,18 @@ use super::cluster::Cluster;
 use super::grpc::Connection;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// How often a further write is tried, whatever became of those before.
-const TRY_EVERY: Duration = Duration::from_millis(10);
+/// The interval between new writes, regardless of earlier ones.
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Milliseconds from `kill -9` to the first write that a survivor acknowledges.
 pub fn measure(cluster: &mut Cluster) -> Result<f64> {
     let leader = cluster.leader()?;
     let mut survivors = cluster.clients.clone();
     survivors.remove(leader);
-    let connect = |at: SocketAddr| Connection::open(at, api::PUT, TRY_EVERY);
+    let connect = |address: SocketAddr| Connection::open(address, api::PUT, WRITE_INTERVAL);
     let connections: Vec<_> = survivors.into_iter().map(connect).collect::<Result<_>>()?;
     let done = AtomicBool::new(false);
-    let began = Instant::now();
+    let started = Instant::now();
     cluster.kill(leader)?;
     let first = std::thread::scope(|scope| {
         let writers =
@@ -30,18 +30,18 @@ pub fn measure(cluster: &mut Cluster) -> Result<f64> {
         let writers: Vec<_> = writers.collect();
         writers.into_iter().filter_map(|writer| writer.join().ok()?.ok()?).min()
     });
-    let took = first.context("no write was acknowledged after the loss of the leader")? - began;
-    cluster.start_again(leader)?;
+    let took = first.context("no write was acknowledged after the loss of the leader")? - started;
+    cluster.restart(leader)?;
     Ok(took.as_secs_f64() * 1e3)
 }
 
-/// When a write was acknowledged here; `None`: it was elsewhere first.
+/// Returns when a write was acknowledged; `None` if another connection succeeded first.
 fn write(mut connection: Connection, done: &AtomicBool) -> Result<Option<Instant>> {
-    let began = Instant::now();
-    while !done.load(Ordering::Relaxed) && began.elapsed() < TIMEOUT {
+    let started = Instant::now();
+    while !done.load(Ordering::Relaxed) && started.elapsed() < TIMEOUT {
         connection.call(&api::put("bench/after", "1"));
-        let answers = connection.answers()?;
-        if answers.iter().any(|answer| answer.message.is_some()) {
+        let responses = connection.responses()?;
+        if responses.iter().any(|response| response.message.is_some()) {
             done.store(true, Ordering::Relaxed);
             return Ok(Some(Instant::now()));
         }

@@ -1,8 +1,9 @@
-//! As much of gRPC as a load generator needs, on one thread and one connection: many calls of one method at
-//! once, over HTTP/2 without TLS (RFC 9113, with header fields as of RFC 7541).
+//! A minimal single-threaded gRPC client for the load generator: concurrent calls of one method on
+//! one HTTP/2 connection without TLS (RFC 9113, header compression per RFC 7541).
 //!
-//! The generator shares the machine with what it measures, so a call costs it a few hundred bytes in a
-//! buffer and no header is ever decoded: an answer with a message is a success, one without is a failure.
+//! The generator shares the machine with the servers, so a call costs only a few hundred buffered
+//! bytes and headers are never decoded. A response with a message counts as a success, and one
+//! without as a failure.
 
 use std::collections::HashMap;
 use std::io::{ErrorKind, Read, Write};
@@ -13,12 +14,12 @@ use anyhow::{Result, bail, ensure};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const HEAD: usize = 9;
-/// Before each message: not compressed, and its length.
+/// The prefix of each message: compression flag and length.
 const PREFIX: usize = 5;
-/// More than comes in a whole measurement, so that the far end never waits for room.
+/// Larger than the data of a whole run, so that flow control never blocks the server.
 const WINDOW: u32 = 1 << 30;
-/// How much the far end takes before it has said so.
-const FIRST_WINDOW: i64 = 65_535;
+/// The flow control window before the server's first update.
+const INITIAL_WINDOW: i64 = 65_535;
 
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
@@ -36,30 +37,30 @@ pub struct Connection {
     stream: TcpStream,
     method: String,
     next: u32,
-    /// Bytes that the far end takes as yet.
+    /// The remaining send window in bytes.
     window: i64,
     out: Vec<u8>,
     input: Vec<u8>,
-    /// Of calls that wait for their end: the message, once it has come.
+    /// The calls in flight, each with the message received so far.
     open: HashMap<u32, Option<Vec<u8>>>,
 }
 
-/// The end of a call; without a message it has failed.
-pub struct Answer {
+/// A finished call. It has failed if it has no message.
+pub struct Response {
     pub call: u32,
     pub message: Option<Vec<u8>>,
 }
 
 impl Connection {
-    pub fn open(to: SocketAddr, method: &str, patience: Duration) -> Result<Self> {
-        let stream = TcpStream::connect_timeout(&to, patience)?;
+    pub fn open(to: SocketAddr, method: &str, timeout: Duration) -> Result<Self> {
+        let stream = TcpStream::connect_timeout(&to, timeout)?;
         stream.set_nodelay(true)?;
-        stream.set_read_timeout(Some(patience))?;
+        stream.set_read_timeout(Some(timeout))?;
         let mut connection = Self {
             stream,
             method: method.to_owned(),
             next: 1,
-            window: FIRST_WINDOW,
+            window: INITIAL_WINDOW,
             out: PREFACE.to_vec(),
             input: Vec::new(),
             open: HashMap::new(),
@@ -71,12 +72,12 @@ impl Connection {
         Ok(connection)
     }
 
-    /// Whether a further call of this size may be begun now.
-    pub fn has_room(&self, message: &[u8]) -> bool {
+    /// Whether the send window has space for this message.
+    pub fn has_capacity(&self, message: &[u8]) -> bool {
         self.window >= size(PREFIX + message.len())
     }
 
-    /// Begins a call; it leaves with [`Connection::answers`].
+    /// Queues a call, which [`Connection::responses`] sends.
     pub fn call(&mut self, message: &[u8]) -> u32 {
         let call = self.next;
         self.next += 2;
@@ -90,9 +91,8 @@ impl Connection {
         call
     }
 
-    /// Sends what was begun and waits until something comes back, or patience is at its end; returns the
-    /// calls that have ended.
-    pub fn answers(&mut self) -> Result<Vec<Answer>> {
+    /// Sends the queued calls, waits for data or the timeout, and returns the finished calls.
+    pub fn responses(&mut self) -> Result<Vec<Response>> {
         self.stream.write_all(&self.out)?;
         self.out.clear();
         let mut part = [0; 16 << 10];
@@ -103,24 +103,24 @@ impl Connection {
         ensure!(read > 0, "the server has closed the connection");
         self.input.extend(&part[..read]);
         let input = std::mem::take(&mut self.input);
-        let (mut rest, mut answers) = (input.as_slice(), Vec::new());
+        let (mut rest, mut responses) = (input.as_slice(), Vec::new());
         while let Some((head, body)) = rest.split_first_chunk::<HEAD>() {
             let length =
                 usize::from(head[0]) << 16 | usize::from(head[1]) << 8 | usize::from(head[2]);
-            let Some((body, behind)) = body.split_at_checked(length) else { break };
+            let Some((body, tail)) = body.split_at_checked(length) else { break };
             let stream = u32::from_be_bytes([head[5], head[6], head[7], head[8]]);
-            answers.extend(self.take(head[3], head[4], stream, body)?);
-            rest = behind;
+            responses.extend(self.take(head[3], head[4], stream, body)?);
+            rest = tail;
         }
         self.input = rest.to_vec();
-        Ok(answers)
+        Ok(responses)
     }
 
-    fn take(&mut self, kind: u8, flags: u8, stream: u32, body: &[u8]) -> Result<Option<Answer>> {
+    fn take(&mut self, kind: u8, flags: u8, stream: u32, body: &[u8]) -> Result<Option<Response>> {
         match kind {
             // Of a message in several parts only the first has the prefix.
             DATA if !body.is_empty() => match self.open.entry(stream).or_default() {
-                Some(begun) => begun.extend(body),
+                Some(partial) => partial.extend(body),
                 none => *none = Some(body[PREFIX.min(body.len())..].to_vec()),
             },
             SETTINGS if flags & ACK == 0 => self.frame(SETTINGS, ACK, 0, &[]),
@@ -134,7 +134,7 @@ impl Connection {
         }
         let ended = kind == RESET || (matches!(kind, DATA | HEADERS) && flags & END_STREAM != 0);
         let message = if ended { self.open.remove(&stream) } else { None };
-        Ok(message.map(|message| Answer { call: stream, message }))
+        Ok(message.map(|message| Response { call: stream, message }))
     }
 
     fn frame(&mut self, kind: u8, flags: u8, stream: u32, body: &[u8]) {
@@ -145,11 +145,12 @@ impl Connection {
         self.out.extend(body);
     }
 
-    /// The header of a call: in full at first, which the far end remembers (positions 62 to 65).
+    /// The request headers. The first call sends them in full, and later calls refer to the
+    /// server's dynamic table (indexes 62 to 65).
     fn fields(&self, first: bool) -> Vec<u8> {
         const POST: u8 = 0x83;
         const HTTP: u8 = 0x86;
-        // Names to remember with the value that follows.
+        // Indexed names, followed by a literal value that is added to the dynamic table.
         const PATH: u8 = 0x44;
         const AUTHORITY: u8 = 0x41;
         const CONTENT_TYPE: u8 = 0x5f;

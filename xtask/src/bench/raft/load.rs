@@ -1,4 +1,4 @@
-//! The load: so many clients, each with one call under way at any time, for a while.
+//! The load generator: a fixed number of clients, each with one call in flight.
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
@@ -10,7 +10,7 @@ use super::api;
 use super::grpc::Connection;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Bytes of a value; it is JSON, as all that members store.
+/// The size of a value in bytes. It is JSON, like everything in the store.
 const VALUE: usize = 256;
 /// How many keys each writer has.
 const KEYS: usize = 100;
@@ -22,47 +22,47 @@ pub enum Work {
     Read,
 }
 
-/// What clients saw.
-pub struct Seen {
+/// The result of one run.
+pub struct Sample {
     pub calls_per_second: f64,
     /// Milliseconds of each call.
     pub times: Vec<f64>,
 }
 
-/// Lets clients work on one connection, and waits for their last answers.
-pub fn run(to: SocketAddr, work: Work, clients: usize, lasts: Duration) -> Result<Seen> {
+/// Runs the clients on one connection for `duration`, and waits for their last responses.
+pub fn run(to: SocketAddr, work: Work, clients: usize, duration: Duration) -> Result<Sample> {
     let method = if work == Work::Write { api::PUT } else { api::RANGE };
     let mut connection = Connection::open(to, method, TIMEOUT)?;
-    let mut under_way = HashMap::new();
+    let mut in_flight = HashMap::new();
     let mut idle: Vec<usize> = (0..clients).collect();
     let mut times = Vec::new();
-    let began = Instant::now();
-    let mut now = began;
-    while now - began < lasts || !under_way.is_empty() {
-        while now - began < lasts
+    let started = Instant::now();
+    let mut now = started;
+    while now - started < duration || !in_flight.is_empty() {
+        while now - started < duration
             && let Some(client) = idle.pop()
         {
             let message = message(work, client, times.len());
-            if !connection.has_room(&message) {
+            if !connection.has_capacity(&message) {
                 idle.push(client);
                 break;
             }
-            under_way.insert(connection.call(&message), (client, now));
+            in_flight.insert(connection.call(&message), (client, now));
         }
-        let answers = connection.answers()?;
+        let responses = connection.responses()?;
         now = Instant::now();
-        ensure!(now - began < lasts + TIMEOUT, "calls are not answered");
-        for answer in answers {
-            ensure!(answer.message.is_some(), "a call was refused");
-            if let Some((client, asked)) = under_way.remove(&answer.call) {
-                times.push((now - asked).as_secs_f64() * 1e3);
+        ensure!(now - started < duration + TIMEOUT, "calls are not answered");
+        for response in responses {
+            ensure!(response.message.is_some(), "a call was refused");
+            if let Some((client, sent)) = in_flight.remove(&response.call) {
+                times.push((now - sent).as_secs_f64() * 1e3);
                 idle.push(client);
             }
         }
     }
     #[expect(clippy::cast_precision_loss, reason = "millions of calls")]
-    let calls_per_second = times.len() as f64 / (now - began).as_secs_f64();
-    Ok(Seen { calls_per_second, times })
+    let calls_per_second = times.len() as f64 / (now - started).as_secs_f64();
+    Ok(Sample { calls_per_second, times })
 }
 
 fn message(work: Work, client: usize, count: usize) -> Vec<u8> {

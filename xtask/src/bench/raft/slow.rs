@@ -1,6 +1,6 @@
-//! A slower disk, for whatever process: each of its calls of fsync and fdatasync waits in the kernel until
-//! somebody outside lets it go on (`seccomp_unotify(2)`). No library of the process takes part in that, so it
-//! is the same for all.
+//! Simulates a slow disk for any process: the kernel blocks each fsync and fdatasync until this
+//! process releases it (`seccomp_unotify(2)`). No library is involved, so every program is affected
+//! alike.
 
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -14,13 +14,13 @@ use rustix::process::{PidfdFlags, PidfdGetfdFlags, pidfd_getfd, pidfd_open};
 
 /// How many calls of one process may wait at the same time.
 const AT_ONCE: usize = 4;
-/// Where the process holds the far end of its filter.
+/// The descriptor at which the child holds its seccomp listener.
 const LISTENER: RawFd = 100;
-/// Steps of a filter (`linux/bpf_common.h`): a word of what it looks at,
+/// BPF opcodes (`linux/bpf_common.h`).
 const LOAD: u16 = 0x20;
 const JUMP_IF_EQUAL: u16 = 0x15;
 const RETURN: u16 = 0x06;
-/// The held call goes on as if nothing had been (`linux/seccomp.h`).
+/// Lets the blocked call proceed normally (`linux/seccomp.h`).
 const CONTINUE: u32 = 1;
 
 /// Starts a process whose syncs take this much longer.
@@ -33,21 +33,21 @@ pub fn spawn(mut command: Command, delay: Duration) -> Result<Child> {
     let child = command.spawn()?;
     let process = rustix::process::Pid::from_child(&child);
     let process = pidfd_open(process, PidfdFlags::empty())?;
-    let held = Arc::new(pidfd_getfd(process, LISTENER, PidfdGetfdFlags::empty())?);
+    let listener = Arc::new(pidfd_getfd(process, LISTENER, PidfdGetfdFlags::empty())?);
     for _ in 0..AT_ONCE {
-        let held = held.clone();
-        // They end with the process.
-        std::thread::spawn(move || while let_one_go(&held, delay).is_ok() {});
+        let listener = listener.clone();
+        // The threads exit when the child does.
+        std::thread::spawn(move || while delay_one_call(&listener, delay).is_ok() {});
     }
     Ok(child)
 }
 
-/// From here on this process's syncs wait for whoever listens.
+/// Installs a filter that blocks this process's syncs until the listener releases them.
 fn hold_syncs() -> io::Result<()> {
     let [sync, data_sync] =
         [libc::SYS_fsync, libc::SYS_fdatasync].map(|call| u32::try_from(call).unwrap_or(0));
     let step = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
-    // The number of the system call stands at the beginning of what the filter sees.
+    // The system call number is the first word of `seccomp_data`.
     let mut steps = [
         step(LOAD, 0, 0, 0),
         step(JUMP_IF_EQUAL, 2, 0, sync),
@@ -74,23 +74,23 @@ fn hold_syncs() -> io::Result<()> {
     Ok(())
 }
 
-/// Waits for a call, and then as long as it should take longer.
-fn let_one_go(held: &OwnedFd, delay: Duration) -> io::Result<()> {
-    // SAFETY: it is plain numbers, which the kernel wants to be zero.
+/// Waits for a blocked call and releases it after `delay`.
+fn delay_one_call(listener: &OwnedFd, delay: Duration) -> io::Result<()> {
+    // SAFETY: the struct has only integers, and the kernel requires it to be zeroed.
     let mut call: libc::seccomp_notif = unsafe { std::mem::zeroed() };
-    control(held, libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call)?;
+    control(listener, libc::SECCOMP_IOCTL_NOTIF_RECV, &raw mut call)?;
     std::thread::sleep(delay);
     let mut go = libc::seccomp_notif_resp { id: call.id, val: 0, error: 0, flags: CONTINUE };
-    match control(held, libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut go) {
-        // The thread that called has been ended meanwhile.
+    match control(listener, libc::SECCOMP_IOCTL_NOTIF_SEND, &raw mut go) {
+        // The calling thread was killed in the meantime.
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         other => other,
     }
 }
 
-fn control<T>(held: &OwnedFd, request: libc::Ioctl, argument: *mut T) -> io::Result<()> {
+fn control<T>(listener: &OwnedFd, request: libc::Ioctl, argument: *mut T) -> io::Result<()> {
     // SAFETY: each request is called with the structure that it is defined for.
-    match unsafe { libc::ioctl(held.as_raw_fd(), request, argument) } {
+    match unsafe { libc::ioctl(listener.as_raw_fd(), request, argument) } {
         0 => Ok(()),
         _ => Err(io::Error::last_os_error()),
     }
