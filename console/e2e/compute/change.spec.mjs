@@ -1,25 +1,25 @@
-// Changing a VM: its hardware part by part, and its spec as YAML.
+// Changing a VM through the hardware sections and the YAML editor.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, until, World } from '../support/world.mjs'
+import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
-let world
+let server
 let page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor()
-  await world.image(page)
-  await world.cli('launch', 'tiny', 'web', '--no-ssh-key', '--label', 'tier=web')
-  await world.cli('stop', 'web')
-  await world.cli('volume', 'create', 'data', '--size', '1GiB')
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage()
+  await server.image(page)
+  await server.cli('launch', 'tiny', 'web', '--no-ssh-key', '--label', 'tier=web')
+  await server.cli('stop', 'web')
+  await server.cli('volume', 'create', 'data', '--size', '1GiB')
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
-const read = () => world.api(page, 'GET', '/v1/projects/default/vms/web')
+const read = () => server.api(page, 'GET', '/v1/projects/default/vms/web')
 const section = (name) => page.getByRole('form', { name })
 const open = async (tab) => {
-  await page.goto(`${world.base}/p/default/vms/web/${tab}`)
+  await page.goto(`${server.base}/p/default/vms/web/${tab}`)
   await page.getByRole('navigation', { name: 'VM' }).waitFor()
 }
 
@@ -38,7 +38,7 @@ test('CPUs and memory are changed in place, by keyboard alone', async () => {
   assert.equal(await page.evaluate(() => document.activeElement?.ariaLabel), 'Edit cpu and memory')
 })
 
-test('Esc gives a change up and leads nowhere', async () => {
+test('Esc discards a change and stays on the page', async () => {
   await open('hardware')
   await page.getByRole('button', { name: 'Edit cpu and memory' }).click()
   await page.getByLabel('CPUs').fill('7')
@@ -48,7 +48,7 @@ test('Esc gives a change up and leads nowhere', async () => {
   assert.equal((await read()).spec.cpus, 3)
 })
 
-test('what is wrong is told at its field', async () => {
+test('a validation error is shown at its field', async () => {
   await open('hardware')
   await page.getByRole('button', { name: 'Edit cpu and memory' }).click()
   await page.getByRole('textbox', { name: 'Memory' }).fill('much')
@@ -85,24 +85,24 @@ test('a volume is attached and detached', async () => {
   await page.getByLabel('Volume', { exact: true }).selectOption('data')
   await page.getByRole('dialog').getByRole('button', { name: 'Attach' }).click()
   await page.getByRole('button', { name: 'Detach data' }).waitFor()
-  await picture(page, 'hardware')
+  await saveScreenshot(page, 'hardware')
   await page.getByRole('button', { name: 'Detach data' }).click()
   await until('it is detached', async () => (await read()).spec.disks.length === 1)
 })
 
-test('a change that somebody else overtook is told, and goes on top of theirs when asked to', async () => {
-  world.expected = [/status of 412/]
+test('a conflicting change is reported and can be reapplied', async () => {
+  server.expectedErrors = [/status of 412/]
   await open('hardware')
   await page.getByRole('button', { name: 'Edit cpu and memory' }).click()
   await page.getByLabel('CPUs').fill('2')
-  await world.api(page, 'PATCH', '/v1/projects/default/vms/web', { meta: { labels: { by: 'other' } } })
+  await server.api(page, 'PATCH', '/v1/projects/default/vms/web', { meta: { labels: { by: 'other' } } })
   await page.getByText('by=other').waitFor()
   await page.keyboard.press('Enter')
   await page.getByText('has changed').waitFor()
   assert.equal((await read()).spec.cpus, 3)
   await page.getByRole('button', { name: 'Reapply my change' }).click()
   await section('CPU and memory').getByRole('button', { name: 'Save' }).click()
-  await until('both are there', async () => {
+  await until('both changes are saved', async () => {
     const { meta, spec } = await read()
     return spec.cpus === 2 && meta.labels.by === 'other'
   })
@@ -116,17 +116,17 @@ test('the spec is edited as YAML; the difference is shown before it is saved', a
   await text().fill(before.replace('tier: web', 'tier: front').replace('cpus: 2', 'cpus: 1'))
   await page.getByRole('button', { name: 'Review and save' }).click()
   const difference = page.getByRole('list', { name: 'Diff' })
-  const marked = (await difference.getByRole('listitem').allInnerTexts()).map((each) => each.replace(/\s+/g, ' ').trim())
+  const marked = (await difference.getByRole('listitem').allInnerTexts()).map((item) => item.replace(/\s+/g, ' ').trim())
   for (const part of ['removed: tier: web', 'added: tier: front', 'removed: cpus: 2', 'added: cpus: 1'])
-    assert.ok(marked.some((each) => each.includes(part)), `${part} in ${marked.join(' | ')}`)
-  await picture(page, 'spec-review')
+    assert.ok(marked.some((item) => item.includes(part)), `${part} in ${marked.join(' | ')}`)
+  await saveScreenshot(page, 'spec-review')
   await page.getByRole('button', { name: 'Save', exact: true }).click()
   await until('it is saved', async () => (await read()).spec.cpus === 1)
   assert.equal((await read()).meta.labels.tier, 'front')
   await page.getByText('Labels, annotations and spec').waitFor()
 })
 
-test('text that is no YAML is told with its line', async () => {
+test('invalid YAML is reported with its line number', async () => {
   await open('spec')
   await text().fill('meta: {}\nspec:\n  cpus: [1')
   await page.getByText(/^Line \d/).waitFor()
@@ -134,8 +134,8 @@ test('text that is no YAML is told with its line', async () => {
   await page.getByRole('button', { name: 'Discard' }).click()
 })
 
-test('what the server refuses names its field, and the text stays', async () => {
-  world.expected = [/status of 4\d\d/]
+test('a server error names the field and keeps the text', async () => {
+  server.expectedErrors = [/status of 4\d\d/]
   await open('spec')
   await text().fill((await text().inputValue()).replace('cpus: 1', 'cpus: 0'))
   await page.getByRole('button', { name: 'Review and save' }).click()
@@ -145,7 +145,7 @@ test('what the server refuses names its field, and the text stays', async () => 
   await page.getByRole('button', { name: 'Discard' }).click()
 })
 
-test('text that was typed is there after leaving the tab and after a reload', async () => {
+test('unsaved text survives a tab change and a reload', async () => {
   await open('spec')
   await text().fill((await text().inputValue()).replace('tier: front', 'tier: kept'))
   await page.getByRole('link', { name: 'Events' }).last().click()
@@ -155,25 +155,25 @@ test('text that was typed is there after leaving the tab and after a reload', as
   assert.match(await text().inputValue(), /tier: kept/)
 })
 
-test('a lost update is told, and the own changes go on top of the other ones', async () => {
+test('a concurrent update is reported and the edits are reapplied on top of it', async () => {
   await open('spec')
   assert.match(await text().inputValue(), /tier: kept/)
-  await world.api(page, 'PATCH', '/v1/projects/default/vms/web', { spec: { cpus: 4 } })
+  await server.api(page, 'PATCH', '/v1/projects/default/vms/web', { spec: { cpus: 4 } })
   await page.getByText('This object changed while you were editing').waitFor()
   assert.ok(await page.getByRole('button', { name: 'Review and save' }).isDisabled())
-  await picture(page, 'spec-overtaken')
+  await saveScreenshot(page, 'spec-overtaken')
   await page.getByRole('button', { name: 'Reapply my changes' }).click()
   assert.match(await text().inputValue(), /cpus: 4/)
   await page.getByRole('button', { name: 'Review and save' }).click()
   await page.getByRole('button', { name: 'Save', exact: true }).click()
-  await until('both are there', async () => {
+  await until('both changes are saved', async () => {
     const { meta, spec } = await read()
     return spec.cpus === 4 && meta.labels.tier === 'kept'
   })
 })
 
-test('what a running guest gets only at its next start is shown as pending, and taken back', async () => {
-  await world.cli('start', 'web')
+test('a change that needs a restart is shown as pending and can be reverted', async () => {
+  await server.cli('start', 'web')
   const { cpus } = (await read()).spec
   await open('hardware')
   await page.getByRole('button', { name: 'Edit cpu and memory' }).click()
@@ -181,13 +181,13 @@ test('what a running guest gets only at its next start is shown as pending, and 
   await page.keyboard.press('Enter')
   const pending = page.getByRole('region', { name: 'Needs restart' })
   await pending.getByText(`${cpus} → ${cpus + 1}`).waitFor()
-  await picture(page, 'pending')
+  await saveScreenshot(page, 'pending')
   await pending.getByRole('button', { name: 'Revert' }).click()
-  await until('it is as it was', async () => (await read()).spec.cpus === cpus)
+  await until('the change is reverted', async () => (await read()).spec.cpus === cpus)
   await until('nothing is pending', async () => (await pending.count()) === 0)
 })
 
-test('what is pending comes with a restart', async () => {
+test('a restart applies pending changes', async () => {
   const before = await read()
   await open('hardware')
   await page.getByRole('button', { name: 'Edit cpu and memory' }).click()
@@ -196,14 +196,14 @@ test('what is pending comes with a restart', async () => {
   const pending = page.getByRole('region', { name: 'Needs restart' })
   await pending.getByRole('button', { name: 'Restart' }).click()
   await until('nothing is pending', async () => (await pending.count()) === 0)
-  await until('another guest runs', async () => {
+  await until('the guest has restarted', async () => {
     const { spec, status } = await read()
     return status.state === 'running' && status.runtime.started > before.status.runtime.started && spec.cpus === before.spec.cpus + 1
   })
 })
 
 test('firmware, a CD-ROM drive and the boot order are changed', async () => {
-  await world.cli('stop', 'web')
+  await server.cli('stop', 'web')
   await open('hardware')
   await page.getByRole('button', { name: 'Edit machine' }).click()
   await page.getByLabel('Firmware').selectOption('uefi')
@@ -222,7 +222,7 @@ test('firmware, a CD-ROM drive and the boot order are changed', async () => {
 })
 
 test('notes are kept, and a protected VM is deleted only by its typed name', async () => {
-  await page.goto(`${world.base}/p/default/vms/web`)
+  await page.goto(`${server.base}/p/default/vms/web`)
   await page.getByRole('button', { name: 'Edit notes' }).click()
   await page.getByLabel('Text').fill('ask before touching')
   await page.getByRole('button', { name: 'Save' }).click()
@@ -241,7 +241,7 @@ test('notes are kept, and a protected VM is deleted only by its typed name', asy
   await more.click()
   await page.getByRole('menuitem', { name: 'Unprotect' }).click()
   await until('it is not protected', async () => (await read()).spec.protected === false)
-  await world.cli('set', 'web', '--protected', 'true')
+  await server.cli('set', 'web', '--protected', 'true')
   await more.click()
   await page.getByRole('menuitem', { name: /^Delete/ }).click()
   await dialog.getByLabel('Type “web” to confirm').fill('web')

@@ -1,54 +1,54 @@
-// Into the guest: serial console, screen, logs.
+// Guest access: serial console, screen and logs.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, until, World } from '../support/world.mjs'
+import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
-let world
+let server
 let page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor()
-  await world.image(page)
-  await world.cli('launch', 'tiny', 'hello', '--no-ssh-key')
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage()
+  await server.image(page)
+  await server.cli('launch', 'tiny', 'hello', '--no-ssh-key')
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
-/** What a simulated guest says to `uname -a`. */
-const ANSWER = 'x86_64 GNU/Linux'
+/** A simulated guest's output for `uname -a`. */
+const UNAME_OUTPUT = 'x86_64 GNU/Linux'
 const terminal = () => page.locator('.xterm-rows')
 
-test('what is typed on the serial console reaches the guest, and its answer comes back', async () => {
-  await page.goto(`${world.base}/p/default/vms/hello/serial`)
+test('the serial console sends input to the guest and shows its output', async () => {
+  await page.goto(`${server.base}/p/default/vms/hello/serial`)
   await page.getByText('connected', { exact: true }).waitFor()
   await page.locator('.xterm-helper-textarea').focus()
   await page.keyboard.type('uname -a\n')
-  await until('the guest answers', async () => (await terminal().innerText()).includes(ANSWER))
-  await picture(page, 'serial')
+  await until('the guest answers', async () => (await terminal().innerText()).includes(UNAME_OUTPUT))
+  await saveScreenshot(page, 'serial')
 })
 
-test('keys of the console rest while the guest has the focus', async () => {
+test('keyboard shortcuts are disabled while the guest has the focus', async () => {
   await page.keyboard.type('?gv')
   await page.keyboard.press('Escape')
   assert.equal(await page.getByRole('dialog').count(), 0)
   assert.ok(page.url().endsWith('/serial'))
 })
 
-test('opened again, the serial console shows what was there', async () => {
-  await page.goto(`${world.base}/p/default/vms/hello/serial`)
-  await until('the replay is shown', async () => (await terminal().innerText()).includes(ANSWER))
+test('a reopened serial console replays earlier output', async () => {
+  await page.goto(`${server.base}/p/default/vms/hello/serial`)
+  await until('the replay is shown', async () => (await terminal().innerText()).includes(UNAME_OUTPUT))
 })
 
-test('the serial line comes back by itself after the VM was stopped and started', async () => {
-  await world.cli('stop', 'hello')
+test('the serial console reconnects after the VM is stopped and started', async () => {
+  await server.cli('stop', 'hello')
   await page.getByText('it is stopped').waitFor()
-  await world.cli('start', 'hello')
+  await server.cli('start', 'hello')
   await page.getByText('connected', { exact: true }).waitFor()
 })
 
 test('the screen shows a picture', async () => {
-  world.expected = [/willReadFrequently/] // of this test's own looking
-  await page.goto(`${world.base}/p/default/vms/hello/screen`)
+  server.expectedErrors = [/willReadFrequently/] // caused by this test reading the canvas
+  await page.goto(`${server.base}/p/default/vms/hello/screen`)
   await page.getByText('connected', { exact: true }).waitFor()
   const canvas = page.getByRole('region', { name: 'Screen of hello' }).locator('canvas').first()
   await until('the canvas has colours', () =>
@@ -58,16 +58,16 @@ test('the screen shows a picture', async () => {
     }),
   )
   await page.getByRole('button', { name: 'Ctrl-Alt-Del' }).click()
-  await picture(page, 'screen')
+  await saveScreenshot(page, 'screen')
 })
 
-/** The keys that a page has sent over RFB since: what went down and up, by X11's name. */
+/** Records the key events that the page sends over RFB, as X11 keysyms. */
 function keysSent(page) {
   const keys = []
   page.on('websocket', (socket) =>
     socket.on('framesent', ({ payload }) => {
       if (typeof payload === 'string') return
-      // A key event, plain (4) or with its place (255), is a message of its own.
+      // Each key event, plain (4) or extended with a scan code (255), is a separate message.
       if (payload[0] === 4 && payload.length === 8) keys.push(`${payload.readUInt32BE(4).toString(16)} ${payload[1] ? 'down' : 'up'}`)
       if (payload[0] === 255 && payload[1] === 0 && payload.length === 12) keys.push(`${payload.readUInt32BE(4).toString(16)} ${payload.readUInt16BE(2) ? 'down' : 'up'}`)
     }),
@@ -75,9 +75,9 @@ function keysSent(page) {
   return keys
 }
 
-test('a text is typed into the guest as keys of its layout, which is remembered', async () => {
+test('text is typed into the guest with the chosen keyboard layout, which is remembered', async () => {
   const keys = keysSent(page)
-  await page.goto(`${world.base}/p/default/vms/hello/screen`)
+  await page.goto(`${server.base}/p/default/vms/hello/screen`)
   await page.getByText('connected', { exact: true }).waitFor()
   await page.getByRole('button', { name: 'Type text' }).click()
   const dialog = page.getByRole('dialog')
@@ -87,7 +87,7 @@ test('a text is typed into the guest as keys of its layout, which is remembered'
   await dialog.getByLabel('Text').fill('Z@')
   await dialog.getByLabel('Keyboard layout').selectOption('de')
   await dialog.getByLabel('Press Enter after it').check()
-  await picture(page, 'type-text')
+  await saveScreenshot(page, 'type-text')
   await dialog.getByRole('button', { name: 'Type', exact: true }).click()
   await until('the dialog is closed', async () => (await page.getByRole('dialog').count()) === 0)
   assert.deepEqual(keys.slice(-10), [
@@ -100,17 +100,17 @@ test('a text is typed into the guest as keys of its layout, which is remembered'
   await dialog.getByRole('button', { name: 'Cancel' }).click()
 })
 
-test('the screen is scaled to fit, or shown as large as it is', async () => {
-  await page.goto(`${world.base}/p/default/vms/hello/screen`)
+test('the screen is scaled to fit or shown at its native size', async () => {
+  await page.goto(`${server.base}/p/default/vms/hello/screen`)
   await page.getByText('connected', { exact: true }).waitFor()
   const canvas = page.getByRole('region', { name: 'Screen of hello' }).locator('canvas').first()
   const shown = () => canvas.evaluate((element) => ({ wide: element.getBoundingClientRect().width, real: element.width }))
   await page.getByLabel('Scale to fit').uncheck()
-  await until('a point of the guest is a point of the page', async () => {
+  await until('the canvas has its native size', async () => {
     const { wide, real } = await shown()
     return real > 0 && wide === real
   })
-  // Smaller than the guest's screen, so that to fit means something.
+  // Smaller than the guest's screen, so that scaling has an effect.
   await page.setViewportSize({ width: 700, height: 600 })
   await page.getByLabel('Scale to fit').check()
   await until('it fits into its box', () =>
@@ -126,14 +126,14 @@ test('the screen is scaled to fit, or shown as large as it is', async () => {
 })
 
 test('the log is read, searched and downloaded', async () => {
-  await page.goto(`${world.base}/p/default/vms/hello/logs`)
+  await page.goto(`${server.base}/p/default/vms/hello/logs`)
   const log = page.getByRole('log')
-  await until('the log has text', async () => (await log.innerText()).includes(ANSWER))
+  await until('the log has text', async () => (await log.innerText()).includes(UNAME_OUTPUT))
   await page.getByLabel('Search the log').fill('no such words')
   await page.getByText('No lines contain').waitFor()
   await page.getByLabel('Search the log').fill('')
   const [download] = await Promise.all([page.waitForEvent('download'), page.getByText('Download').click()])
   assert.equal(download.suggestedFilename(), 'hello-serial.log')
   await page.getByRole('radio', { name: 'Agent' }).click()
-  await until('the agent says what it did', async () => (await log.innerText()).includes('running'))
+  await until('the agent log shows the start', async () => (await log.innerText()).includes('running'))
 })

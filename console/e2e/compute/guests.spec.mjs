@@ -1,56 +1,56 @@
-// The guests of a node as a whole, and what nodes and pools carry for all projects.
+// Actions on all guests of a node, and node and pool views that span projects.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, until, World } from '../support/world.mjs'
+import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
-let world
+let server
 let page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor()
-  await world.image(page)
-  await world.cli('launch', 'tiny', 'here', '--no-ssh-key')
-  await world.cli('project', 'create', 'lab')
-  await world.cli('--project', 'lab', 'vm', 'create', 'there', '--disk', '1GiB')
-  await world.cli('--project', 'lab', 'start', 'there')
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage()
+  await server.image(page)
+  await server.cli('launch', 'tiny', 'here', '--no-ssh-key')
+  await server.cli('project', 'create', 'lab')
+  await server.cli('--project', 'lab', 'vm', 'create', 'there', '--disk', '1GiB')
+  await server.cli('--project', 'lab', 'start', 'there')
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const states = async () => {
-  const ask = async (project, name) => (await world.api(page, 'GET', `/v1/projects/${project}/vms/${name}`)).status.state
-  return [await ask('default', 'here'), await ask('lab', 'there')]
+  const stateOf = async (project, name) => (await server.api(page, 'GET', `/v1/projects/${project}/vms/${name}`)).status.state
+  return [await stateOf('default', 'here'), await stateOf('lab', 'there')]
 }
 
 test('a node shows the VMs of every project, and a pool counts the volumes of every one', async () => {
-  await page.goto(`${world.base}/nodes/n1/vms`)
+  await page.goto(`${server.base}/nodes/n1/vms`)
   await page.getByRole('link', { name: 'here', exact: true }).waitFor()
   const other = page.getByRole('listitem').filter({ hasText: 'there' })
   await other.getByText('project lab').waitFor()
-  await page.goto(`${world.base}/pools`)
+  await page.goto(`${server.base}/pools`)
   await page.locator('tr[data-name=default]').waitFor()
   const titles = await page.getByRole('columnheader').allInnerTexts()
-  const cell = page.locator('tr[data-name=default] td').nth(titles.findIndex((each) => each.trim() === 'Volumes'))
+  const cell = page.locator('tr[data-name=default] td').nth(titles.findIndex((item) => item.trim() === 'Volumes'))
   await cell.filter({ hasText: /^2$/ }).waitFor()
-  // What comes to another project shows without a reload.
-  await world.cli('--project', 'lab', 'volume', 'create', 'more', '--size', '1GiB')
+  // Changes in another project appear without a reload.
+  await server.cli('--project', 'lab', 'volume', 'create', 'more', '--size', '1GiB')
   await cell.filter({ hasText: /^3$/ }).waitFor()
 })
 
-test('all guests of a node are shut down after a question, kept down, and started again', async () => {
-  await page.goto(`${world.base}/nodes/n1`)
+test('all guests of a node are shut down after confirmation, held stopped, and started again', async () => {
+  await page.goto(`${server.base}/nodes/n1`)
   await page.getByRole('button', { name: 'Stop all guests' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByText('2 VMs placed here').waitFor()
   await dialog.getByText('novacron node stop-guests n1').waitFor()
   assert.equal(await page.evaluate(() => document.activeElement?.textContent), 'Cancel')
-  await picture(page, 'stop-guests')
+  await saveScreenshot(page, 'stop-guests')
   await dialog.getByRole('button', { name: 'Shut down' }).click()
   await page.getByText(/^Guests are held stopped since/).waitFor()
   await until('both are down', async () => (await states()).every((state) => !['running', 'stopping'].includes(state)))
-  await page.goto(`${world.base}/nodes`)
+  await page.goto(`${server.base}/nodes`)
   await page.locator('tr[data-name=n1]').getByText('guests held stopped').waitFor()
-  await page.goto(`${world.base}/nodes/n1`)
+  await page.goto(`${server.base}/nodes/n1`)
   await page.getByRole('button', { name: 'Start all guests' }).click()
   await until('both run', async () => (await states()).every((state) => state === 'running'))
   await page.getByRole('button', { name: 'Stop all guests' }).waitFor()

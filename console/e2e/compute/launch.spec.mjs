@@ -1,7 +1,7 @@
-// The launch page with a catalogue of its own: from an entry to a running VM, and what a failed import says.
+// The launch page with a test catalogue: from an entry to a running VM, and failed imports.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { World } from '../support/world.mjs'
+import { TestServer } from '../support/server.mjs'
 
 const CATALOGUE = `format = 1
 [[image]]
@@ -15,55 +15,55 @@ url = "http://127.0.0.1:9/gone.qcow2"
 sha256 = "${'0'.repeat(64)}"
 `
 
-let world, page
+let server, page
 before(async () => {
-  world = await World.start({ catalogue: CATALOGUE })
-  page = await world.visitor()
+  server = await TestServer.start({ catalogue: CATALOGUE })
+  page = await server.newPage()
 })
-afterEach(() => world.checkComplaints())
-after(() => world?.end())
+afterEach(() => server.checkConsoleErrors())
+after(() => server?.end())
 
-const vm = (name) => world.api(page, 'GET', `/v1/projects/default/vms/${name}`)
+const vm = (name) => server.api(page, 'GET', `/v1/projects/default/vms/${name}`)
 
-test('a VM is launched from the catalogue, by keyboard, and its image comes with it', async () => {
-  await page.goto(`${world.base}/p/default/launch`)
+test('a VM is launched from the catalogue by keyboard, and its image is imported', async () => {
+  await page.goto(`${server.base}/p/default/launch`)
   const card = page.getByRole('radio', { name: /^tiny\/1/ })
   await card.focus()
   await page.keyboard.press('Space')
   await page.getByLabel('Name').fill('web')
   await page.getByText('novacron launch tiny/1 web').waitFor()
-  // What was chosen outlives a reload.
+  // The choice survives a reload.
   await page.reload()
   assert.ok(await page.getByRole('radio', { name: /^tiny\/1/ }).isChecked())
   await page.getByText(/^Advanced: pool/).click()
   await page.getByLabel('Firmware').selectOption('uefi')
   await page.getByLabel('OS preset').selectOption('windows')
   await page.getByLabel('TPM 2.0').check()
-  const line = (await page.getByLabel('Summary').locator('code').innerText()).replace(/\s+/g, ' ')
+  const command = (await page.getByLabel('Summary').locator('code').innerText()).replace(/\s+/g, ' ')
   await page.getByRole('button', { name: 'Launch web' }).focus()
   await page.keyboard.press('Enter')
   await page.waitForURL('**/vms/web')
   await page.getByRole('main').locator('[data-state=running]').first().waitFor()
   const { spec } = await vm('web')
   assert.deepEqual([spec.image, spec.preset, spec.firmware, spec.tpm], ['tiny-1', 'windows', 'uefi', true])
-  // The line beside the form does the same.
-  await world.cli(...line.replace('tiny/1 web', 'tiny/1 by-line').split(' ').slice(1))
+  // The CLI command next to the form creates the same VM.
+  await server.cli(...command.replace('tiny/1 web', 'tiny/1 by-line').split(' ').slice(1))
   const named = JSON.stringify((await vm('by-line')).spec).replaceAll('by-line', 'web')
   assert.deepEqual(JSON.parse(named), spec)
 })
 
 test('the page can be used while the catalogue is being read', async () => {
-  let answer
-  const held = new Promise((resolve) => (answer = resolve))
+  let release
+  const held = new Promise((resolve) => (release = resolve))
   await page.route('**/v1/catalogue', async (route) => {
     await held
     await route.continue()
   })
-  await page.goto(`${world.base}/p/default/launch`)
+  await page.goto(`${server.base}/p/default/launch`)
   await page.getByRole('group', { name: 'Image' }).getByRole('status', { name: 'Loading' }).waitFor()
   await page.getByText('Empty', { exact: true }).click()
   await page.getByLabel('Name').fill('soon')
-  answer()
+  release()
   await page.getByRole('radio', { name: /^gone\/missing/ }).waitFor()
   assert.equal(await page.getByLabel('Name').inputValue(), 'soon')
   assert.ok(await page.getByRole('radio', { name: /^Empty/ }).isChecked())
@@ -71,14 +71,14 @@ test('the page can be used while the catalogue is being read', async () => {
   await page.unroute('**/v1/catalogue')
 })
 
-test('an entry whose image is there is offered as that image alone', async () => {
-  await page.goto(`${world.base}/p/default/launch`)
+test('an imported catalogue entry is offered only as its image', async () => {
+  await page.goto(`${server.base}/p/default/launch`)
   await page.getByRole('radio', { name: /^tiny-1/ }).waitFor()
   assert.equal(await page.getByRole('radio', { name: /^tiny\/1/ }).count(), 0)
 })
 
 test('a VM whose image cannot be fetched waits and says why', async () => {
-  await page.goto(`${world.base}/p/default/launch`)
+  await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('gone/missing', { exact: true }).click()
   await page.getByLabel('Name').fill('waits')
   await page.getByRole('button', { name: 'Launch waits' }).click()
@@ -88,9 +88,9 @@ test('a VM whose image cannot be fetched waits and says why', async () => {
 })
 
 test('an image is imported from the catalogue', async () => {
-  await world.cli('delete', 'web', 'by-line', '--force', '--yes')
-  await world.cli('image', 'delete', 'tiny-1', '--yes')
-  await page.goto(`${world.base}/p/default/images`)
+  await server.cli('delete', 'web', 'by-line', '--force', '--yes')
+  await server.cli('image', 'delete', 'tiny-1', '--yes')
+  await page.goto(`${server.base}/p/default/images`)
   await page.getByRole('button', { name: 'Import from the catalogue' }).click()
   await page.getByRole('dialog').getByLabel('Image').selectOption('tiny/1')
   await page.getByRole('dialog').getByRole('button', { name: 'Import' }).click()

@@ -1,26 +1,26 @@
 // Once with a real guest: NOVACRON_GUEST_MICRO names the micro guest's bundle (`cargo xtask guest micro`).
 import { after, afterEach, before, test } from 'node:test'
 import assert from 'node:assert/strict'
-import { picture, until, World } from '../support/world.mjs'
+import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 const BOOT_MS = 180_000 // a guest without KVM on a busy machine
 const bundle = process.env.NOVACRON_GUEST_MICRO
 
-let world
+let server
 let page
 before(async () => {
   assert.ok(bundle, 'NOVACRON_GUEST_MICRO must name the micro guest')
-  world = await World.start({ hosts: 0 })
-  page = await world.visitor()
+  server = await TestServer.start({ hosts: 0 })
+  page = await server.newPage()
 })
 after(async () => {
-  if (page) await world.cli('delete', 'hello', '--force', '--yes').catch(() => undefined)
-  await world?.end()
+  if (page) await server.cli('delete', 'hello', '--force', '--yes').catch(() => undefined)
+  await server?.end()
 })
-afterEach(() => world.checkComplaints())
+afterEach(() => server.checkConsoleErrors())
 
 test('the micro guest is uploaded from this machine', async () => {
-  await page.goto(`${world.base}/p/default/images`)
+  await page.goto(`${server.base}/p/default/images`)
   await page.getByRole('button', { name: 'Upload' }).click()
   await page.getByLabel('File').setInputFiles(bundle)
   await page.getByLabel('Name').fill('micro')
@@ -29,7 +29,7 @@ test('the micro guest is uploaded from this machine', async () => {
 })
 
 test('a real guest is launched from the page and answers on its serial console', async () => {
-  await page.goto(`${world.base}/p/default/launch`)
+  await page.goto(`${server.base}/p/default/launch`)
   await page.getByText('micro', { exact: true }).first().click()
   await page.getByLabel('Name').fill('hello')
   await page.getByRole('button', { name: 'Launch hello' }).click()
@@ -44,7 +44,7 @@ test('a real guest is launched from the page and answers on its serial console',
     await page.keyboard.type('echo sum=$((40+2))\n')
     return shows('sum=42')
   }, BOOT_MS)
-  await picture(page, 'real-serial')
+  await saveScreenshot(page, 'real-serial')
 })
 
 test('its screen is shown', async () => {
@@ -52,5 +52,5 @@ test('its screen is shown', async () => {
   await page.getByText('connected', { exact: true }).waitFor()
   const canvas = page.getByRole('region', { name: 'Screen of hello' }).locator('canvas').first()
   await until('the display has a size', () => canvas.evaluate((element) => element.width >= 640 && element.height >= 400))
-  await picture(page, 'real-screen')
+  await saveScreenshot(page, 'real-screen')
 })

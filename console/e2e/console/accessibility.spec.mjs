@@ -1,10 +1,10 @@
-// Accessibility by axe-core, on every page, light and dark, wide and narrow; and the weight of the scripts.
+// Accessibility checks with axe-core on every page, light and dark, wide and narrow; and the bundle size.
 import assert from 'node:assert/strict'
 import { readdir, stat } from 'node:fs/promises'
 import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
 import { audit } from '../support/audit.mjs'
-import { picture, until, World } from '../support/world.mjs'
+import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
 const VM = '/p/default/vms/hello'
 const TABS = ['serial', 'screen', 'hardware', 'snapshots', 'placement', 'logs', 'events', 'spec'].map((tab) => `${VM}/${tab}`)
@@ -20,7 +20,7 @@ const entry = (menu, name) => async (page) => {
   await button(menu)(page)
   await page.getByRole('menuitem', { name }).click()
 }
-/** Where each dialog, menu and form in place is opened, and how; some are there at one width only. */
+/** The page and opener of each dialog, menu and inline form. Some exist at only one width. */
 const DIALOGS = [
   ['/p/default', 'keys', (page) => page.keyboard.press('?')],
   ['/p/default', 'palette', (page) => page.keyboard.press('Control+k')],
@@ -80,97 +80,97 @@ const DIALOGS = [
 ]
 const SCRIPT_BYTES_MAX = 350 << 10
 
-let world
+let server
 before(async () => {
-  world = await World.start()
-  const page = await world.visitor()
-  await world.image(page)
-  await world.cli('launch', 'tiny', 'hello', '--no-ssh-key', '--label', 'tier=web', '--port', '18090:80')
-  await world.cli('snapshot', 'create', 'hello', 'before')
-  await world.cli('volume', 'create', 'data', '--size', '1GiB')
-  await world.cli('project', 'create', 'empty')
-  await world.cli('group', 'create', 'apart', '--policy', 'anti-affinity')
-  // A change that waits for a restart, so that all of the VM's pages say it.
-  await world.cli('set', 'hello', '--cpus', '3')
-  const { items } = await world.api(page, 'GET', '/v1/projects/default/tasks')
+  server = await TestServer.start()
+  const page = await server.newPage()
+  await server.image(page)
+  await server.cli('launch', 'tiny', 'hello', '--no-ssh-key', '--label', 'tier=web', '--port', '18090:80')
+  await server.cli('snapshot', 'create', 'hello', 'before')
+  await server.cli('volume', 'create', 'data', '--size', '1GiB')
+  await server.cli('project', 'create', 'empty')
+  await server.cli('group', 'create', 'apart', '--policy', 'anti-affinity')
+  // A pending change, so that all of the VM's pages show its notice.
+  await server.cli('set', 'hello', '--cpus', '3')
+  const { items } = await server.api(page, 'GET', '/v1/projects/default/tasks')
   PAGES.push(`/p/default/tasks/${items[0].meta.name}`)
   await page.context().close()
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const PHONE = { width: 390, height: 844 }
-const LOOKS = [
+const VARIANTS = [
   ['light', { colorScheme: 'light' }],
   ['dark', { colorScheme: 'dark' }],
   ['phone-light', { colorScheme: 'light', viewport: PHONE, hasTouch: true }],
   ['phone-dark', { colorScheme: 'dark', viewport: PHONE, hasTouch: true }],
 ]
 
-for (const [look, options] of LOOKS) {
-  test(`no page has a serious fault of accessibility, or is wider than the window (${look})`, async () => {
-    world.expected = [/status of 404/]
-    const page = await world.visitor({ ...options, bypassCSP: true })
-    const faults = []
-    for (const place of PAGES) {
-      await page.goto(world.base + place)
+for (const [variant, options] of VARIANTS) {
+  test(`no page has a serious accessibility violation or overflows the window (${variant})`, async () => {
+    server.expectedErrors = [/status of 404/]
+    const page = await server.newPage({ ...options, bypassCSP: true })
+    const violations = []
+    for (const route of PAGES) {
+      await page.goto(server.base + route)
       await page.getByRole('heading', { level: 1 }).waitFor()
-      await settled(page)
-      faults.push(...(await audit(page, place)))
-      await picture(page, `${look}${place.replaceAll('/', '-')}`)
+      await waitUntilIdle(page)
+      violations.push(...(await audit(page, route)))
+      await saveScreenshot(page, `${variant}${route.replaceAll('/', '-')}`)
     }
-    assert.deepEqual(faults, [])
+    assert.deepEqual(violations, [])
     await page.context().close()
   })
 
-  test(`no dialog, menu or form has one either (${look})`, async () => {
-    const page = await world.visitor({ ...options, bypassCSP: true })
-    const faults = []
+  test(`no dialog, menu or form has a serious accessibility violation (${variant})`, async () => {
+    const page = await server.newPage({ ...options, bypassCSP: true })
+    const violations = []
     const width = options.viewport === PHONE ? 'narrow' : 'wide'
-    for (const [place, name, open, only = width] of DIALOGS) {
+    for (const [route, name, open, only = width] of DIALOGS) {
       if (only !== width) continue
-      await page.goto(world.base + place)
+      await page.goto(server.base + route)
       await page.getByRole('heading', { level: 1 }).waitFor()
-      await settled(page)
+      await waitUntilIdle(page)
       await open(page)
-      await settled(page)
-      faults.push(...(await audit(page, name)))
-      await picture(page, `${look}-dialog-${name}`)
+      await waitUntilIdle(page)
+      violations.push(...(await audit(page, name)))
+      await saveScreenshot(page, `${variant}-dialog-${name}`)
     }
-    assert.deepEqual(faults, [])
+    assert.deepEqual(violations, [])
     await page.context().close()
   })
 }
 
-/** Nothing is being loaded, and nothing moves. */
-function settled(page) {
+/** Waits until nothing is loading or animating. */
+function waitUntilIdle(page) {
   return until('the page has settled', async () => {
     const busy = page.locator('[aria-label=Loading]')
-    return (await busy.count()) === 0 && (await page.evaluate(() => document.getAnimations().every((each) => each.playState !== 'running')))
+    return (await busy.count()) === 0 && (await page.evaluate(() => document.getAnimations().every((item) => item.playState !== 'running')))
   })
 }
 
-test('the sign-in has no serious fault', async () => {
-  world.expected = [/status of 401/]
-  const page = await world.visitor({ signedIn: false, bypassCSP: true })
-  await page.goto(`${world.base}/signin`)
+test('the sign-in page has no serious accessibility violation', async () => {
+  server.expectedErrors = [/status of 401/]
+  const page = await server.newPage({ signedIn: false, bypassCSP: true })
+  await page.goto(`${server.base}/signin`)
   await page.getByRole('heading', { level: 1 }).waitFor()
   assert.deepEqual(await audit(page, 'signin'), [])
   await page.context().close()
 })
 
-test('who asked for less motion sees nothing move', async () => {
-  const page = await world.visitor({ reducedMotion: 'reduce' })
-  await page.goto(`${world.base}/p/default/vms`)
+test('the reduced motion preference disables animations', async () => {
+  const page = await server.newPage({ reducedMotion: 'reduce' })
+  await page.goto(`${server.base}/p/default/vms`)
   await page.locator('tr[data-name=hello]').waitFor()
   const durations = await page.evaluate(() =>
-    document.getAnimations().map((each) => Number(each.effect?.getComputedTiming().duration)).filter((duration) => duration > 1),
+    document.getAnimations().map((item) => Number(item.effect?.getComputedTiming().duration)).filter((duration) => duration > 1),
   )
   assert.deepEqual(durations, [])
   await page.context().close()
 })
 
-test('all scripts together are light', async () => {
+test('the scripts stay within the size budget', async () => {
   const folder = new URL('../../dist/assets', import.meta.url).pathname
   const scripts = (await readdir(folder)).filter((name) => name.endsWith('.js.br'))
   const sizes = await Promise.all(scripts.map(async (name) => (await stat(path.join(folder, name))).size))

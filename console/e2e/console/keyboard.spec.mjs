@@ -1,36 +1,36 @@
-// Work done by keyboard alone: no pointer is used in this file.
+// Keyboard-only operation. No test in this file uses the pointer.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { diskContent, focusedOn, pressTo, until, World } from '../support/world.mjs'
+import { diskContent, focusedName, pressUntilFocused, until, TestServer } from '../support/server.mjs'
 
-let world
+let server
 let page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor()
-  await world.image(page)
-  await world.cli('vm', 'create', 'web', '--image', 'tiny')
-  await world.cli('volume', 'create', 'data', '--size', '1GiB')
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage()
+  await server.image(page)
+  await server.cli('vm', 'create', 'web', '--image', 'tiny')
+  await server.cli('volume', 'create', 'data', '--size', '1GiB')
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const PROJECT = '/v1/projects/default'
-const open = async (place, row) => {
-  await page.goto(`${world.base}/p/default/${place}`)
+const open = async (route, row) => {
+  await page.goto(`${server.base}/p/default/${route}`)
   await page.locator(`tr[data-name="${row}"]`).waitFor()
 }
-const focused = () => focusedOn(page)
-const tabTo = (name) => pressTo(page, 'Tab', name)
-const downTo = (name) => pressTo(page, 'ArrowDown', name)
+const focused = () => focusedName(page)
+const tabTo = (name) => pressUntilFocused(page, 'Tab', name)
+const downTo = (name) => pressUntilFocused(page, 'ArrowDown', name)
 const closed = () => until('the dialog is closed', async () => (await page.getByRole('dialog').count()) === 0)
 
-test('keys lead to networks and pools, and search and help tell them', async () => {
+test('shortcuts open networks and pools, and search and help list them', async () => {
   await open('vms', 'web')
-  for (const [key, place] of [['w', '/p/default/networks'], ['p', '/pools']]) {
+  for (const [key, route] of [['w', '/p/default/networks'], ['p', '/pools']]) {
     await page.keyboard.press('g')
     await page.keyboard.press(key)
-    await page.waitForURL(`**${place}`)
+    await page.waitForURL(`**${route}`)
   }
   await page.keyboard.press('?')
   await page.getByRole('dialog').getByText('Go to networks').waitFor()
@@ -40,7 +40,7 @@ test('keys lead to networks and pools, and search and help tell them', async () 
   await page.getByRole('combobox', { name: 'Search' }).waitFor()
   await page.keyboard.type('networks')
   const option = page.getByRole('option').filter({ hasText: 'Networks' })
-  await until('it tells the keys', async () => (await option.locator('kbd').allTextContents()).join(' ') === 'g w')
+  await until('the shortcut is shown', async () => (await option.locator('kbd').allTextContents()).join(' ') === 'g w')
   await page.keyboard.press('Escape')
 })
 
@@ -56,7 +56,7 @@ test('a volume is attached', async () => {
   await tabTo('Attach data')
   await page.keyboard.press('Enter')
   await page.getByRole('dialog').waitFor()
-  await page.keyboard.type('web') // a select takes what is typed
+  await page.keyboard.type('web') // typing chooses an option
   await tabTo('Attach')
   await page.keyboard.press('Enter')
   await page.getByRole('button', { name: 'Detach data from web' }).waitFor()
@@ -64,7 +64,7 @@ test('a volume is attached', async () => {
 })
 
 test('a VM is cloned', async () => {
-  await world.cli('stop', 'web', '--force')
+  await server.cli('stop', 'web', '--force')
   await open('vms', 'web')
   await tabTo('More for web')
   await page.keyboard.press('Enter')
@@ -75,11 +75,11 @@ test('a VM is cloned', async () => {
   await page.keyboard.type('copy')
   await page.keyboard.press('Enter')
   await closed()
-  await until('it is a copy', async () => (await world.api(page, 'GET', `${PROJECT}/volumes/copy-root`)).status.state === 'ready')
+  await until('it is a copy', async () => (await server.api(page, 'GET', `${PROJECT}/volumes/copy-root`)).status.state === 'ready')
 })
 
 test('an image is uploaded', async () => {
-  // The browser hears a moment later that it is to tell of choosers: a key would overtake that.
+  // Subscribe early: the browser enables file chooser events asynchronously, and a key press could come first.
   const choosing = page.waitForEvent('filechooser')
   await open('images', 'tiny')
   await tabTo('Upload')
@@ -95,7 +95,7 @@ test('an image is uploaded', async () => {
   await closed()
 })
 
-test('a VM is selected and deleted; the word is typed where many go', async () => {
+test('VMs are selected and deleted after a typed confirmation', async () => {
   await open('vms', 'copy')
   await page.keyboard.press('j')
   await page.locator('tr[data-current]').waitFor()
@@ -112,5 +112,5 @@ test('a VM is selected and deleted; the word is typed where many go', async () =
   await page.keyboard.type('delete 2')
   await tabTo('Delete')
   await page.keyboard.press('Enter')
-  await until('both are gone', async () => (await world.api(page, 'GET', `${PROJECT}/vms`)).items.length === 0)
+  await until('both are gone', async () => (await server.api(page, 'GET', `${PROJECT}/vms`)).items.length === 0)
 })

@@ -1,30 +1,30 @@
-// A phone: what is done most is within reach of a thumb.
+// The most common actions on a phone.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, until, World } from '../support/world.mjs'
+import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
-let world
+let server
 let page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor({ viewport: { width: 390, height: 844 }, hasTouch: true, isMobile: true })
-  await world.image(page)
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage({ viewport: { width: 390, height: 844 }, hasTouch: true, isMobile: true })
+  await server.image(page)
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const tap = (name) => page.getByRole('button', { name, exact: true }).tap()
 const mark = (state) => page.locator(`tr[data-name=pocket] [data-state=${state}]`)
 
 test('a VM is launched', async () => {
-  await page.goto(`${world.base}/p/default`)
+  await page.goto(`${server.base}/p/default`)
   await page.getByRole('banner').getByRole('link', { name: 'Launch' }).tap()
   await page.getByText('tiny', { exact: true }).first().tap()
   await page.getByLabel('Name').fill('pocket')
   await tap('Launch pocket')
   await page.waitForURL('**/vms/pocket')
   await page.getByRole('main').locator('[data-state=running]').first().waitFor()
-  await picture(page, 'phone-vm')
+  await saveScreenshot(page, 'phone-vm')
 })
 
 test('it is stopped and started from the list, and its menu opens inside the window', async () => {
@@ -45,17 +45,17 @@ test('it is stopped and started from the list, and its menu opens inside the win
   await mark('running').waitFor()
 })
 
-test('pages that the bar has no room for are under More', async () => {
-  for (const place of ['Images', 'Nodes', 'Settings']) {
+test('pages that do not fit in the bar are under More', async () => {
+  for (const label of ['Images', 'Nodes', 'Settings']) {
     await tap('More')
-    await page.getByRole('dialog', { name: 'More' }).getByRole('link', { name: place }).tap()
-    await page.getByRole('heading', { level: 1, name: place }).waitFor()
+    await page.getByRole('dialog', { name: 'More' }).getByRole('link', { name: label }).tap()
+    await page.getByRole('heading', { level: 1, name: label }).waitFor()
     await until('More is closed', async () => (await page.getByRole('dialog').count()) === 0)
   }
 })
 
 test('a text is typed into the guest, whose screen opens no keyboard on a phone', async () => {
-  await page.goto(`${world.base}/p/default/vms/pocket/screen`)
+  await page.goto(`${server.base}/p/default/vms/pocket/screen`)
   await page.getByText('connected', { exact: true }).waitFor()
   await tap('Type text …')
   await page.getByRole('dialog').getByLabel('Text').fill('ls')

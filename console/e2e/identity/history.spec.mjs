@@ -1,24 +1,24 @@
-// Who did what: found by object, opened to what differed, and proven.
+// The audit log: search by object, change details and verification.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { navigate, picture, World } from '../support/world.mjs'
+import { navigate, saveScreenshot, TestServer } from '../support/server.mjs'
 
-let world
+let server
 let page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor()
-  await world.cli('vm', 'create', 'web', '--memory', '1GiB')
-  await world.cli('vm', 'create', 'other', '--memory', '1GiB')
-  await world.cli('set', 'web', '--memory', '2GiB')
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage()
+  await server.cli('vm', 'create', 'web', '--memory', '1GiB')
+  await server.cli('vm', 'create', 'other', '--memory', '1GiB')
+  await server.cli('set', 'web', '--memory', '2GiB')
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const main = () => page.getByRole('main')
 
-test('the audit is searched by object, and opens to what was before and after', async () => {
-  await page.goto(`${world.base}/p/default`)
+test('the audit log is searched by object and shows the values before and after', async () => {
+  await page.goto(`${server.base}/p/default`)
   await navigate(page, 'Activity', 'Audit log')
   await main().getByLabel('Object').fill('vm/web')
   await main().getByRole('button', { name: 'Find' }).click()
@@ -28,17 +28,17 @@ test('the audit is searched by object, and opens to what was before and after', 
   assert.equal(await entries.count(), 2)
   await entries.first().locator('summary').click()
   await entries.first().getByText('1073741824 → 2147483648', { exact: true }).waitFor()
-  await picture(page, 'audit')
+  await saveScreenshot(page, 'audit')
 })
 
-test('the chain is checked, and its head is a command for another day', async () => {
+test('the hash chain is verified, and its head is shown as a command for later checks', async () => {
   await main().getByRole('button', { name: 'Verify' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByText(/Verified \d+ entries/).waitFor()
   await dialog.getByText(/novacron audit verify --head/).first().waitFor()
 })
 
-test('tasks that have ended are found, too', async () => {
-  await page.goto(`${world.base}/history/tasks?object=vm%2Fother`)
+test('finished tasks can be searched', async () => {
+  await page.goto(`${server.base}/history/tasks?object=vm%2Fother`)
   await main().locator('[data-task]').filter({ hasText: 'create' }).waitFor()
 })

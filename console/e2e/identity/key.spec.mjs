@@ -1,25 +1,25 @@
-// The data key among the settings.
+// The data key on the settings page.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { auditLooks } from '../support/audit.mjs'
-import { World } from '../support/world.mjs'
+import { auditVariants } from '../support/audit.mjs'
+import { TestServer } from '../support/server.mjs'
 
-let world, page
+let server, page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor({ bypassCSP: true })
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage({ bypassCSP: true })
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
-test('a rotation is asked about, signs out, and leaves another key', async () => {
-  world.expected = [/status of 401/]
-  const { id } = await world.api(page, 'GET', '/v1/cluster/key')
+test('a rotation asks for confirmation, signs out and changes the key', async () => {
+  server.expectedErrors = [/status of 401/]
+  const { id } = await server.api(page, 'GET', '/v1/cluster/key')
   await page.getByRole('link', { name: 'Settings' }).click()
   await page.getByText(id).waitFor()
-  assert.deepEqual(await auditLooks(page, 'key'), [])
+  assert.deepEqual(await auditVariants(page, 'key'), [])
   await page.getByRole('button', { name: 'Rotate …' }).click()
   await page.getByRole('dialog').getByRole('button', { name: 'Rotate' }).click()
   await page.getByText('Your session has ended.').waitFor()
-  assert.notEqual((await world.api(await world.visitor(), 'GET', '/v1/cluster/key')).id, id)
+  assert.notEqual((await server.api(await server.newPage(), 'GET', '/v1/cluster/key')).id, id)
 })

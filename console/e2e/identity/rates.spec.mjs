@@ -1,19 +1,19 @@
-// A quota of requests, and a page that runs into it.
+// Request rate quotas, and a page that exceeds one.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { auditLooks } from '../support/audit.mjs'
-import { navigate, until, World } from '../support/world.mjs'
+import { auditVariants } from '../support/audit.mjs'
+import { navigate, until, TestServer } from '../support/server.mjs'
 
-let world, page
+let server, page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor({ bypassCSP: true })
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage({ bypassCSP: true })
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 test('requests, users and grants are limited by the form', async () => {
-  await world.cli('user', 'create', 'ana')
+  await server.cli('user', 'create', 'ana')
   await navigate(page, 'Projects and quotas')
   await page.getByRole('button', { name: 'Set a quota' }).first().click()
   const dialog = page.getByRole('dialog')
@@ -21,13 +21,13 @@ test('requests, users and grants are limited by the form', async () => {
   for (const label of ['users', 'grants', 'requests per second']) await dialog.getByLabel(label).fill('50')
   await dialog.getByRole('button', { name: 'Set', exact: true }).click()
   for (const text of ['users 1 of 50', 'grants 0 of 50', '50 requests per second']) await page.getByText(text).waitFor()
-  assert.deepEqual(await auditLooks(page, 'quotas'), [])
+  assert.deepEqual(await auditVariants(page, 'quotas'), [])
 })
 
-test('a page that has asked too often asks again by itself', async () => {
-  world.expected = [/status of 429/]
-  await world.api(page, 'POST', '/v1/quotas', { meta: { name: 'project.default' }, spec: { requests: 1 } })
-  // The page's first question is repeated until the server refuses it.
+test('a rate-limited page retries automatically', async () => {
+  server.expectedErrors = [/status of 429/]
+  await server.api(page, 'POST', '/v1/quotas', { meta: { name: 'project.default' }, spec: { requests: 1 } })
+  // Repeat the page's first request until the server refuses it.
   const exhaust = async (route) => {
     let response
     await until('the rate is used up', async () => (response = await route.fetch()).status() === 429)

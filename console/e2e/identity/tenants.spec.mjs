@@ -1,23 +1,23 @@
-// A tenant's first day: an invitation, a password, a project, a quota, and nothing of the others.
+// Tenant onboarding: invitation, password, project, quota and isolation from other tenants.
 import assert from 'node:assert/strict'
 import { after, afterEach, before, test } from 'node:test'
-import { World } from '../support/world.mjs'
+import { TestServer } from '../support/server.mjs'
 
-let world
-before(async () => (world = await World.start({ hosts: 1 })))
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+let server
+before(async () => (server = await TestServer.start({ hosts: 1 })))
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const PASSWORD = 'seven green kettles hum'
 
-test('who is invited chooses a password, works in her project and learns of no other', async () => {
-  world.expected = [/status of 401/]
-  await world.cli('project', 'create', 'team')
-  const invitation = /https?:\S+/.exec(await world.cli('user', 'create', 'ana'))?.[0]
+test('an invited user chooses a password and sees only their own project', async () => {
+  server.expectedErrors = [/status of 401/]
+  await server.cli('project', 'create', 'team')
+  const invitation = /https?:\S+/.exec(await server.cli('user', 'create', 'ana'))?.[0]
   assert.ok(invitation, '`novacron user create` printed no link')
-  await world.cli('role', 'grant', 'member', '--user', 'ana', '--project', 'team')
+  await server.cli('role', 'grant', 'member', '--user', 'ana', '--project', 'team')
 
-  const page = await world.visitor({ signedIn: false })
+  const page = await server.newPage({ signedIn: false })
   await page.goto(invitation)
   await page.getByRole('heading', { name: 'Welcome, ana' }).waitFor()
   await page.getByLabel('New password').fill(PASSWORD)
@@ -37,17 +37,17 @@ test('who is invited chooses a password, works in her project and learns of no o
   await page.context().close()
 })
 
-test('a quota is set, and shown beside what there is', async () => {
-  const page = await world.visitor()
-  await page.goto(`${world.base}/quotas`)
+test('a quota is set and shown next to the usage', async () => {
+  const page = await server.newPage()
+  await page.goto(`${server.base}/quotas`)
   await page.getByRole('button', { name: 'Set a quota' }).first().click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('For').selectOption('project.default')
   await dialog.getByLabel('networks').fill('1')
   await dialog.getByRole('button', { name: 'Set', exact: true }).click()
   await page.getByText('networks 1 of 1').waitFor()
-  const refused = await page.request.post(`${world.base}/v1/projects/default/networks`, {
-    headers: { origin: world.base }, data: { meta: { name: 'lan' }, spec: {} },
+  const refused = await page.request.post(`${server.base}/v1/projects/default/networks`, {
+    headers: { origin: server.base }, data: { meta: { name: 'lan' }, spec: {} },
   })
   assert.equal(refused.status(), 409, await refused.text())
   await page.context().close()

@@ -1,24 +1,24 @@
-// What projects have used, on its page and as a file.
+// Project usage on its page and as CSV.
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { after, afterEach, before, test } from 'node:test'
-import { auditLooks } from '../support/audit.mjs'
-import { navigate, until, World } from '../support/world.mjs'
+import { auditVariants } from '../support/audit.mjs'
+import { navigate, until, TestServer } from '../support/server.mjs'
 
-let world, page
+let server, page
 before(async () => {
-  world = await World.start({ hosts: 1 })
-  page = await world.visitor({ bypassCSP: true })
+  server = await TestServer.start({ hosts: 1 })
+  page = await server.newPage({ bypassCSP: true })
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const row = (name) => page.getByRole('row', { name }).first()
 
-test('a project is shown alone or among all, and the address keeps the choice', async () => {
-  await world.cli('project', 'create', 'team')
-  for (const project of ['default', 'team']) await world.cli('volume', 'create', 'data', '--size', '100GiB', '--project', project)
-  await until('the meters have looked', async () => (await world.api(page, 'GET', '/v1/projects/team/usage')).total.storage_gib_hours > 0.01)
+test('usage is shown for one project or all, and the URL keeps the choice', async () => {
+  await server.cli('project', 'create', 'team')
+  for (const project of ['default', 'team']) await server.cli('volume', 'create', 'data', '--size', '100GiB', '--project', project)
+  await until('usage is metered', async () => (await server.api(page, 'GET', '/v1/projects/team/usage')).total.storage_gib_hours > 0.01)
   await navigate(page, 'Projects and quotas', 'Usage')
   await row(/^\d{4}-\d\d-\d\d default/).waitFor()
   assert.equal(await row(/team/).count(), 0)
@@ -30,7 +30,7 @@ test('a project is shown alone or among all, and the address keeps the choice', 
   await page.reload()
   await row(/:00 team/).waitFor()
   await row(/^Total from 2020-01-01/).waitFor()
-  assert.deepEqual(await auditLooks(page, 'usage'), [])
+  assert.deepEqual(await auditVariants(page, 'usage'), [])
 })
 
 test('the file has what the page shows', async () => {
@@ -38,7 +38,7 @@ test('the file has what the page shows', async () => {
   assert.match(await readFile(await download.path(), 'utf8'), /^start,organization,project,.*Z,default,team,/s)
 })
 
-test('a time without use says so', async () => {
+test('a period without usage is reported as empty', async () => {
   await page.getByLabel('To', { exact: true }).fill('2020-01-01')
   await page.getByText('No usage in this period').waitFor()
 })

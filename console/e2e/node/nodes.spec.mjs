@@ -1,24 +1,24 @@
-// A node's page: its daemon's log, and what it may promise as YAML.
+// A node's page: its daemon's log and its spec as YAML.
 import assert from 'node:assert/strict'
 import { readFile } from 'node:fs/promises'
 import { after, afterEach, before, test } from 'node:test'
-import { picture, until, World } from '../support/world.mjs'
+import { saveScreenshot, until, TestServer } from '../support/server.mjs'
 
-let world
+let server
 let page
 before(async () => {
-  world = await World.start({ hosts: 2 })
-  page = await world.visitor()
+  server = await TestServer.start({ hosts: 2 })
+  page = await server.newPage()
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 const tabs = () => page.getByRole('navigation', { name: 'Node' })
 const log = () => page.getByRole('log', { name: 'Log of n1' })
 const STARTED = /INFO the agent has started/g
 
 test('every tab of a node has its URL', async () => {
-  await page.goto(`${world.base}/nodes`)
+  await page.goto(`${server.base}/nodes`)
   await page.getByRole('link', { name: 'n1', exact: true }).click()
   for (const tab of ['VMs', 'Hardware', 'Logs', 'Spec']) {
     await tabs().getByRole('link', { name: tab, exact: true }).click()
@@ -29,11 +29,11 @@ test('every tab of a node has its URL', async () => {
   await page.waitForURL('**/nodes/n1')
 })
 
-test('the log of a node is its own, is searched and downloaded', async () => {
-  await page.goto(`${world.base}/nodes/n1/logs`)
+test('a node’s log has only its own lines, and can be searched and downloaded', async () => {
+  await page.goto(`${server.base}/nodes/n1/logs`)
   await log().filter({ hasText: 'INFO ready url=' }).waitFor()
   assert.equal((await log().innerText()).match(STARTED).length, 1, 'each of two nodes has started an agent')
-  await picture(page, 'node-logs')
+  await saveScreenshot(page, 'node-logs')
   const [download] = await Promise.all([page.waitForEvent('download'), page.getByRole('link', { name: 'Download' }).click()])
   assert.equal(download.suggestedFilename(), 'n1.log')
   assert.match(await readFile(await download.path(), 'utf8'), STARTED)
@@ -45,15 +45,15 @@ test('the log of a node is its own, is searched and downloaded', async () => {
   assert.equal((await log().innerText()).includes('started'), false)
 })
 
-test('a log that is followed goes on after its daemon was started anew', async () => {
-  await page.goto(`${world.base}/nodes/n1/logs`)
+test('a followed log continues after the daemon restarts', async () => {
+  await page.goto(`${server.base}/nodes/n1/logs`)
   await log().filter({ hasText: 'INFO ready url=' }).waitFor()
   const before = await log().innerText()
-  world.expected = [/./] // what the browser says of a server that is away
-  await world.stopServer()
+  server.expectedErrors = [/./] // the browser logs errors while the server is down
+  await server.stopServer()
   await page.getByText('Cannot reach NovaCron').first().waitFor()
-  assert.ok((await log().innerText()).includes(before.trim()), 'what was read is in sight')
-  await world.startServer()
+  assert.ok((await log().innerText()).includes(before.trim()), 'the loaded lines stay visible')
+  await server.startServer()
   await until('the log is the new one', async () => {
     const now = await log().innerText()
     return now.includes('INFO ready url=') && !now.includes(before.split('\n')[0])
@@ -61,15 +61,15 @@ test('a log that is followed goes on after its daemon was started anew', async (
   assert.equal(await page.getByText('Cannot reach NovaCron').count(), 0)
 })
 
-test('what a node may promise is changed as YAML, with the difference before it is saved', async () => {
-  await page.goto(`${world.base}/nodes/n1/spec`)
+test('a node’s overcommit is changed as YAML, with a diff before saving', async () => {
+  await page.goto(`${server.base}/nodes/n1/spec`)
   const text = page.getByLabel('Spec of n1')
   await until('the spec is shown', async () => (await text.inputValue()).includes('cpu_overcommit: 4\n'))
-  const read = () => world.api(page, 'GET', '/v1/nodes/n1')
+  const read = () => server.api(page, 'GET', '/v1/nodes/n1')
   await text.fill((await text.inputValue()).replace('cpu_overcommit: 4', 'cpu_overcommit: -1').replace('labels: {}', 'labels:\n    room: east'))
   await page.getByRole('button', { name: 'Review and save' }).click()
   await page.getByRole('list', { name: 'Diff' }).getByText('room: east').waitFor()
-  world.expected = [/422/]
+  server.expectedErrors = [/422/]
   await page.getByRole('button', { name: 'Save', exact: true }).click()
   await page.getByRole('alert').filter({ hasText: /overcommit/ }).waitFor()
   assert.equal((await read()).spec.cpu_overcommit, 4)

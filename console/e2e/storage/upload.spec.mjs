@@ -1,27 +1,27 @@
-// Uploads that break off after a part has arrived go on from there. With a real host: simulated ones keep no files.
+// Interrupted uploads resume from their offset. Uses a real host, because simulated hosts keep no files.
 import assert from 'node:assert/strict'
 import { writeFile } from 'node:fs/promises'
 import path from 'node:path'
 import { after, afterEach, before, test } from 'node:test'
-import { until, World } from '../support/world.mjs'
+import { until, TestServer } from '../support/server.mjs'
 
 const SIZE = 48 << 20
-/** Slow enough to break off in the middle. */
+/** Bytes per second, slow enough to interrupt the upload. */
 const SLOW = 6 << 20
 
-let world
+let server
 let page
 let file
 before(async () => {
-  world = await World.start({ hosts: 0 })
-  page = await world.visitor()
+  server = await TestServer.start({ hosts: 0 })
+  page = await server.newPage()
   const disk = Buffer.alloc(SIZE, 0x5a)
   disk.writeUInt16LE(0xaa55, 510)
-  file = path.join(world.data, 'long.raw')
+  file = path.join(server.data, 'long.raw')
   await writeFile(file, disk)
 })
-after(() => world?.end())
-afterEach(() => world.checkComplaints())
+after(() => server?.end())
+afterEach(() => server.checkConsoleErrors())
 
 async function throttle(bytesPerSecond) {
   const session = await page.context().newCDPSession(page)
@@ -30,10 +30,10 @@ async function throttle(bytesPerSecond) {
 }
 
 const content = (name) => `/v1/projects/default/images/${name}/content`
-const arrived = async (name) => (await world.api(page, 'GET', content(name))).offset
-const someArrived = (name) => until('a part has arrived', async () => (await arrived(name)) > 1 << 20)
+const uploadedBytes = async (name) => (await server.api(page, 'GET', content(name))).offset
+const waitForPartialUpload = (name) => until('a part has arrived', async () => (await uploadedBytes(name)) > 1 << 20)
 
-/** From where each request goes on. */
+/** Records the start offset of each upload request. */
 function offsets(name) {
   const seen = []
   page.on('request', (request) => {
@@ -43,7 +43,7 @@ function offsets(name) {
 }
 
 async function send(name) {
-  await page.goto(`${world.base}/p/default/images`)
+  await page.goto(`${server.base}/p/default/images`)
   await page.getByRole('button', { name: 'Upload' }).click()
   const dialog = page.getByRole('dialog')
   await dialog.getByLabel('File').setInputFiles(file)
@@ -51,37 +51,37 @@ async function send(name) {
   await dialog.getByRole('button', { name: 'Upload' }).click()
 }
 
-async function whole(name) {
+async function assertComplete(name) {
   await page.locator(`tr[data-name=${name}] [data-state=ready]`).waitFor()
-  const { status } = await world.api(page, 'GET', `/v1/projects/default/images/${name}`)
+  const { status } = await server.api(page, 'GET', `/v1/projects/default/images/${name}`)
   assert.equal(status.content.size, SIZE)
 }
 
-test('over a server that is killed and started again', async () => {
-  world.expected = [/Failed to load resource|ERR_|status of/]
-  const begun = offsets('over-restart')
+test('an upload resumes after the server is killed and restarted', async () => {
+  server.expectedErrors = [/Failed to load resource|ERR_|status of/]
+  const startOffsets = offsets('over-restart')
   await throttle(SLOW)
   await send('over-restart')
-  await someArrived('over-restart')
-  await world.stopServer('SIGKILL')
+  await waitForPartialUpload('over-restart')
+  await server.stopServer('SIGKILL')
   await page.getByRole('dialog').getByText(/retrying automatically/).waitFor()
-  await world.startServer()
+  await server.startServer()
   await throttle(-1)
-  await whole('over-restart')
-  assert.equal(begun[0], 0)
-  assert.ok(begun.at(-1) > 0, begun.join())
+  await assertComplete('over-restart')
+  assert.equal(startOffsets[0], 0)
+  assert.ok(startOffsets.at(-1) > 0, startOffsets.join())
 })
 
-test('after a reload of the page, when the same file is chosen again', async () => {
-  world.expected = [/status of 409/]
-  const begun = offsets('over-reload')
+test('an upload resumes after a reload when the same file is chosen again', async () => {
+  server.expectedErrors = [/status of 409/]
+  const startOffsets = offsets('over-reload')
   await throttle(SLOW)
   await send('over-reload')
-  await someArrived('over-reload')
+  await waitForPartialUpload('over-reload')
   await page.reload()
   await throttle(-1)
   await send('over-reload')
-  await whole('over-reload')
-  assert.equal(begun[0], 0)
-  assert.ok(begun.at(-1) > 0, begun.join())
+  await assertComplete('over-reload')
+  assert.equal(startOffsets[0], 0)
+  assert.ok(startOffsets.at(-1) > 0, startOffsets.join())
 })

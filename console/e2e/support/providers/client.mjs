@@ -1,31 +1,31 @@
-// NovaCron as a provider's client: its registration, and a sign-in over plain HTTP, in steps that can be tampered with.
+// NovaCron as a provider's client: registration, and an HTTP sign-in in steps that tests can tamper with.
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 
 export const CLIENT = 'novacron'
-/** With what has to be encoded on its way. */
+/** Contains characters that need URL encoding. */
 export const SECRET = 'kept: 100% +safe/&'
 
-export async function register(world, { name, issuer }, ...more) {
-  const args = ['--data-dir', world.data, 'provider', 'create', name, '--issuer', issuer, '--client-id', CLIENT, '--client-secret', ...more]
-  const created = promisify(execFile)(world.bin, args)
+export async function register(server, { name, issuer }, ...more) {
+  const args = ['--data-dir', server.data, 'provider', 'create', name, '--issuer', issuer, '--client-id', CLIENT, '--client-secret', ...more]
+  const created = promisify(execFile)(server.bin, args)
   created.child.stdin.end(`${SECRET}\n`)
   assert.doesNotMatch((await created).stderr, /warning/)
 }
 
-export async function post(world, path, body) {
-  const response = await fetch(world.base + path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
+export async function post(server, path, body) {
+  const response = await fetch(server.base + path, { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(body) })
   return { ...(await response.json()), status: response.status }
 }
 
-export async function begin(world, name) {
-  const { attempt, url, detail } = await post(world, '/v1/session/attempts', { provider: name })
+export async function begin(server, name) {
+  const { attempt, url, detail } = await post(server, '/v1/session/attempts', { provider: name })
   assert.ok(attempt, detail)
   return { name, attempt, url: new URL(url) }
 }
 
-/** Goes through the provider as a browser would; gives what that would send to NovaCron. */
+/** Follows the provider's redirects like a browser, and returns the response that it would send to NovaCron. */
 export async function consent({ name, attempt, url }, login) {
   const [provider, cookies] = [url.origin, new Map()]
   while (url.origin === provider) {
@@ -39,6 +39,6 @@ export async function consent({ name, attempt, url }, login) {
   return { name, attempt, ...Object.fromEntries(url.searchParams) }
 }
 
-export const finish = (world, provider) => post(world, '/v1/session', { provider, tokens: true })
+export const finish = (server, provider) => post(server, '/v1/session', { provider, tokens: true })
 
-export const signIn = async (world, name, login) => finish(world, await consent(await begin(world, name), login))
+export const signIn = async (server, name, login) => finish(server, await consent(await begin(server, name), login))

@@ -1,4 +1,4 @@
-// A stand-in for a GitHub Enterprise Server, after its documentation: one user, who agrees to everything.
+// A mock GitHub Enterprise Server based on its documentation, with one user who always consents.
 import { createHash, randomUUID } from 'node:crypto'
 import { text } from 'node:stream/consumers'
 import { CLIENT, SECRET } from './client.mjs'

@@ -1,4 +1,4 @@
-// A web server in the test's own process. To browsers `localhost` is another site than the console's 127.0.0.1.
+// A web server in the test process. Browsers treat `localhost` as a different site from the console's 127.0.0.1.
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 

@@ -1,4 +1,4 @@
-// A real OpenID provider. Only its pages are ours, as those that it comes with fetch fonts; they ask for no password.
+// A real OpenID provider. Its pages are replaced because the built-in ones fetch fonts, and they ask for no password.
 import { generateKeyPairSync, randomUUID } from 'node:crypto'
 import Provider from 'oidc-provider'
 import { CLIENT, SECRET } from './client.mjs'
@@ -7,22 +7,22 @@ import { listen } from './loopback.mjs'
 const html = (body) => `<!doctype html><link rel="icon" href="data:,"><title>Provider</title>${body}`
 const LOGIN = '<form><label>Login <input name="login"></label><button>Agree</button><button name="deny">Deny</button></form>'
 const SCOPES = { openid: ['sub'], profile: ['preferred_username'], email: ['email'], groups: ['groups'] }
-const KEPT = ['AccessToken', 'DeviceCode', 'Grant', 'IdToken', 'Interaction', 'Session']
+const TTL_KINDS = ['AccessToken', 'DeviceCode', 'Grant', 'IdToken', 'Interaction', 'Session']
 
-/** One that a world may register as `name`. Everybody is in the group `dev` of whom its `groups` say nothing else. */
-export async function startOidc(world, name) {
-  const { server, issuer, end } = await listen()
+/** Starts a provider that can be registered as `name`. Users are in the group `dev` unless `groups` says otherwise. */
+export async function startOidc(server, name) {
+  const { server: httpServer, issuer, end } = await listen()
   const groups = {}
   const provider = new Provider(issuer, {
     clients: [{
-      client_id: CLIENT, client_secret: SECRET, redirect_uris: [`${world.base}/signin/${name}`],
+      client_id: CLIENT, client_secret: SECRET, redirect_uris: [`${server.base}/signin/${name}`],
       grant_types: ['authorization_code', 'urn:ietf:params:oauth:grant-type:device_code'],
     }],
     jwks: { keys: [generateKeyPairSync('rsa', { modulusLength: 2048 }).privateKey.export({ format: 'jwk' })] },
     cookies: { keys: [randomUUID()] },
     claims: SCOPES,
     pkce: { required: () => true },
-    ttl: Object.fromEntries(KEPT.map((what) => [what, 600])),
+    ttl: Object.fromEntries(TTL_KINDS.map((what) => [what, 600])),
     findAccount: (_, sub) => ({ accountId: sub, claims: () => ({ sub, preferred_username: sub, groups: groups[sub] ?? ['dev'] }) }),
     renderError: (context, error) => (context.body = error),
     features: {
@@ -35,8 +35,8 @@ export async function startOidc(world, name) {
       },
     },
   })
-  const own = provider.callback()
-  server.on('request', (request, response) => (request.url.startsWith('/interaction/') ? interact(provider, request, response) : own(request, response)))
+  const handleOidc = provider.callback()
+  httpServer.on('request', (request, response) => (request.url.startsWith('/interaction/') ? interact(provider, request, response) : handleOidc(request, response)))
   return { name, issuer, groups, end }
 }
 
@@ -50,7 +50,7 @@ async function interact(provider, request, response) {
   return provider.interactionFinished(request, response, { login: { accountId }, consent: { grantId: await grant.save() } })
 }
 
-/** What a user does on its page. */
+/** Signs in and consents on the provider's page. */
 export async function agree(page, login) {
   await page.getByLabel('Login').fill(login)
   await page.getByRole('button', { name: 'Agree' }).click()

@@ -1,6 +1,5 @@
-// A server of its own and a browser for each spec file: started on a port of its own with its data in a
-// temporary folder, ended by process id. Whatever the page complains about on its console, the content
-// security policy included, fails the test that is under way.
+// A server and a browser for each spec file. The server has its own port and temporary data directory, and is stopped by process
+// ID. Any error or warning on the browser console, including content security policy violations, fails the current test.
 import assert from 'node:assert/strict'
 import { spawn, execFile } from 'node:child_process'
 import { mkdtemp, rm, mkdir, open, readFile, writeFile } from 'node:fs/promises'
@@ -10,7 +9,7 @@ import { promisify } from 'node:util'
 import { chromium } from 'playwright-core'
 
 const run = promisify(execFile)
-export const PATIENCE_MS = 60_000
+export const TIMEOUT_MS = 60_000
 
 const BROWSER = process.env.CHROMIUM ?? '/usr/bin/chromium'
 const BROWSER_FLAGS = [
@@ -18,56 +17,56 @@ const BROWSER_FLAGS = [
   '--disable-component-update', '--disable-sync',
 ]
 
-export class World {
-  complaints = []
-  /** Complaints that a test brings about on purpose. */
-  expected = []
+export class TestServer {
+  consoleErrors = []
+  /** Patterns for console errors that the current test causes on purpose. */
+  expectedErrors = []
 
   /**
-   * `hosts`: how many are simulated; 0 runs real guests. `catalogue`: the text of another one. `args`: more for the
-   * server. `settings`: the text of its file.
+   * `hosts`: the number of simulated hosts; 0 runs real guests. `catalogue`: the text of a custom image catalogue.
+   * `args`: extra server arguments. `settings`: the text of the settings file.
    */
   static async start({ hosts = 3, catalogue, args = [], settings = '' } = {}) {
-    const world = new World()
-    world.bin = process.env.NOVACRON_BIN
-    assert.ok(world.bin, 'NOVACRON_BIN must name the binary')
-    world.hosts = hosts
-    world.args = args
-    world.data = await mkdtemp(path.join(os.tmpdir(), 'novacron-console-'))
+    const server = new TestServer()
+    server.bin = process.env.NOVACRON_BIN
+    assert.ok(server.bin, 'NOVACRON_BIN must name the binary')
+    server.hosts = hosts
+    server.args = args
+    server.data = await mkdtemp(path.join(os.tmpdir(), 'novacron-console-'))
     if (catalogue) {
-      const file = path.join(world.data, 'catalogue.toml')
+      const file = path.join(server.data, 'catalogue.toml')
       await writeFile(file, catalogue)
       settings += `[images]\ncatalogue = "${file}"\n`
     }
     if (settings) {
-      world.settings = path.join(world.data, 'novacron.toml')
-      await writeFile(world.settings, settings)
+      server.settings = path.join(server.data, 'novacron.toml')
+      await writeFile(server.settings, settings)
     }
-    await world.startServer()
-    return world
+    await server.startServer()
+    return server
   }
 
   async startServer() {
-    // A port of its own the first time; after that the one that the pages know.
+    // Use a free port at first, and the same one after a restart so that open pages reconnect.
     const listen = this.base ? new URL(this.base).host : '127.0.0.1:0'
     const args = ['server', '--data-dir', this.data, '--listen', listen, ...this.args]
     if (this.hosts > 0) args.push('--sim', String(this.hosts))
     if (this.settings) args.push('--config', this.settings)
     const file = path.join(this.data, 'server.log')
     const log = await open(file, 'w')
-    this.server = spawn(this.bin, args, { stdio: ['ignore', log.fd, log.fd] })
-    this.ended = new Promise((resolve) => this.server.once('exit', resolve))
+    this.process = spawn(this.bin, args, { stdio: ['ignore', log.fd, log.fd] })
+    this.ended = new Promise((resolve) => this.process.once('exit', resolve))
     await log.close()
     await until('the server is ready', async () => {
-      const said = await readFile(file, 'utf8')
-      assert.equal(this.server.exitCode, null, `the server ended: ${said}`)
-      this.base = /NovaCron is at (http:\S+)/.exec(said)?.[1] ?? this.base
+      const output = await readFile(file, 'utf8')
+      assert.equal(this.process.exitCode, null, `the server ended: ${output}`)
+      this.base = /NovaCron is at (http:\S+)/.exec(output)?.[1] ?? this.base
       return this.base !== undefined && (await fetch(`${this.base}/readyz`)).ok
     })
   }
 
   async stopServer(signal = 'SIGTERM') {
-    this.server.kill(signal)
+    this.process.kill(signal)
     await this.ended
   }
 
@@ -76,7 +75,7 @@ export class World {
     return stdout
   }
 
-  /** What the command line lists of a kind. */
+  /** Lists the objects of a kind through the CLI. */
   async list(kind) {
     return JSON.parse(await this.cli(kind, 'list', '-o', 'json'))
   }
@@ -87,16 +86,16 @@ export class World {
     return link
   }
 
-  /** A browser of its own, signed in unless said otherwise. */
-  async visitor({ signedIn = true, ...options } = {}) {
+  /** Opens a page in a new browser context, signed in by default. */
+  async newPage({ signedIn = true, ...options } = {}) {
     this.browser ??= await chromium.launch({ executablePath: BROWSER, args: BROWSER_FLAGS })
     const context = await this.browser.newContext({ viewport: { width: 1280, height: 800 }, reducedMotion: 'reduce', ...options })
-    context.setDefaultTimeout(PATIENCE_MS)
+    context.setDefaultTimeout(TIMEOUT_MS)
     const page = await context.newPage()
     page.on('console', (message) => {
-      if (['error', 'warning'].includes(message.type())) this.complaints.push(message.text())
+      if (['error', 'warning'].includes(message.type())) this.consoleErrors.push(message.text())
     })
-    page.on('pageerror', (error) => this.complaints.push(String(error)))
+    page.on('pageerror', (error) => this.consoleErrors.push(String(error)))
     if (signedIn) {
       await page.goto(await this.signInLink())
       await page.waitForURL('**/p/default')
@@ -104,7 +103,7 @@ export class World {
     return page
   }
 
-  /** Calls the API with the rights of a page's session. */
+  /** Calls the API with a page's session. */
   async api(page, method, url, body) {
     const headers = { origin: this.base }
     const response = await page.request.fetch(this.base + url, { method, headers, ...(body !== undefined && { data: body }) })
@@ -113,7 +112,7 @@ export class World {
     return text ? JSON.parse(text) : undefined
   }
 
-  /** An image that is ready, made through the API. */
+  /** Creates an image through the API and waits until it is ready. */
   async image(page, name = 'tiny') {
     const project = '/v1/projects/default'
     await this.api(page, 'POST', `${project}/images`, { meta: { name }, spec: { source: { upload: {} }, os: 'Tiny 1' } })
@@ -126,39 +125,39 @@ export class World {
     })
   }
 
-  /** Fails if a page complained of anything that no test meant it to. */
-  checkComplaints() {
-    const unexpected = this.complaints.filter((text) => !this.expected.some((pattern) => pattern.test(text)))
-    this.complaints = []
-    this.expected = []
+  /** Fails if a page logged an unexpected error or warning. */
+  checkConsoleErrors() {
+    const unexpected = this.consoleErrors.filter((text) => !this.expectedErrors.some((pattern) => pattern.test(text)))
+    this.consoleErrors = []
+    this.expectedErrors = []
     assert.deepEqual(unexpected, [])
   }
 
   async end() {
     await this.browser?.close()
-    if (this.server && this.server.exitCode === null) {
-      this.server.kill('SIGTERM')
+    if (this.process && this.process.exitCode === null) {
+      this.process.kill('SIGTERM')
       await Promise.race([this.ended, new Promise((resolve) => setTimeout(resolve, 10_000).unref())])
-      if (this.server.exitCode === null) this.server.kill('SIGKILL')
+      if (this.process.exitCode === null) this.process.kill('SIGKILL')
     }
     await rm(this.data, { recursive: true, force: true })
   }
 }
 
-/** A raw disk of one MiB with a boot sector's mark. */
+/** A raw 1 MiB disk with a boot signature. */
 export function diskContent() {
   const disk = Buffer.alloc(1 << 20)
   disk.writeUInt16LE(0xaa55, 510)
   return disk
 }
 
-/** Asks until it holds; failures of the question itself count as "not yet". */
-export async function until(what, holds, patience = PATIENCE_MS) {
-  const deadline = Date.now() + patience
+/** Polls until the condition holds. Errors other than failed assertions count as "not yet". */
+export async function until(what, condition, timeout = TIMEOUT_MS) {
+  const deadline = Date.now() + timeout
   let last
   while (Date.now() < deadline) {
     try {
-      if (await holds()) return
+      if (await condition()) return
       last = undefined
     } catch (error) {
       if (error instanceof assert.AssertionError) throw error
@@ -166,26 +165,26 @@ export async function until(what, holds, patience = PATIENCE_MS) {
     }
     await new Promise((resolve) => setTimeout(resolve, 50))
   }
-  throw new Error(`not within ${patience} ms: ${what}${last ? ` (${last.message})` : ''}`)
+  throw new Error(`not within ${timeout} ms: ${what}${last ? ` (${last.message})` : ''}`)
 }
 
-/** The name of what has the focus. */
-export async function focusedOn(page) {
+/** The accessible name of the focused element. */
+export async function focusedName(page) {
   const name = await page.evaluate(() => document.activeElement?.getAttribute('aria-label') ?? document.activeElement?.textContent)
   return name?.trim()
 }
 
-/** Presses a key until what is named so has the focus: Tab to go forward, ArrowDown in a menu. */
-export async function pressTo(page, key, name) {
+/** Presses a key until the named element has the focus: Tab to go forward, ArrowDown in a menu. */
+export async function pressUntilFocused(page, key, name) {
   for (let steps = 0; steps < 80; steps++) {
-    if ((await focusedOn(page)) === name) return
+    if ((await focusedName(page)) === name) return
     await page.keyboard.press(key)
   }
   assert.fail(`${key} does not reach “${name}”`)
 }
 
-/** Keeps a picture of the page when NOVACRON_SHOTS names a folder. */
-export async function picture(page, name) {
+/** Saves a screenshot if NOVACRON_SHOTS names a directory. */
+export async function saveScreenshot(page, name) {
   const folder = process.env.NOVACRON_SHOTS
   if (!folder) return
   await mkdir(folder, { recursive: true })
