@@ -10,25 +10,25 @@ import type {
 export type VmVerb = 'start' | 'stop' | 'restart' | 'reset' | 'pause' | 'resume'
 
 export async function vmVerb(vm: Vm, verb: VmVerb, body?: StopRequest): Promise<Task> {
-  return begin(vm, verb, body ?? {})
+  return startTask(vm, verb, body ?? {})
 }
 
 /** Restores the disks from `snapshot` (named without the VM prefix). `stop` stops a running VM first and restarts it afterwards. */
 export function restoreVm(vm: Vm, snapshot: string, stop: boolean): Promise<Task> {
-  return begin(vm, 'restore', { snapshot, stop })
+  return startTask(vm, 'restore', { snapshot, stop })
 }
 
 /** Clones the VM as `name`, from its current disks or from `snapshot` (named without the VM prefix). */
 export function cloneVm(vm: Vm, name: string, snapshot: string | undefined, start: boolean): Promise<Task> {
-  return begin(vm, 'clone', { name, snapshot, run: start ? 'running' : 'stopped' })
+  return startTask(vm, 'clone', { name, snapshot, run: start ? 'running' : 'stopped' })
 }
 
 /** Without `to`, the scheduler chooses the node. Without `pool`, disks move to pools of the same name. */
 export function migrateVm(vm: Vm, options: { to?: string; pool?: string; max_downtime_ms?: number; deadline?: number; mode?: string; bandwidth?: number }): Promise<Task> {
-  return begin(vm, 'migrate', options)
+  return startTask(vm, 'migrate', options)
 }
 
-async function begin(vm: Vm, verb: string, body: object): Promise<Task> {
+async function startTask(vm: Vm, verb: string, body: object): Promise<Task> {
   const path = `${objectPath('vm', vm.meta.project ?? '', vm.meta.name)}/${verb}`
   const task = await request<Task>('POST', path, { body })
   cacheTask(task)

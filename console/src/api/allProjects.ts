@@ -18,7 +18,7 @@ export interface AllProjects<T> {
 /** `project` is the current project. */
 export function useAllProjects<K extends KindName>(kind: K, project: string): AllProjects<Kinds[K]> {
   const projects = useList('project', '')
-  const names = projects.data?.items.map((each) => each.meta.name) ?? []
+  const names = projects.data?.items.map((item) => item.meta.name) ?? []
   const lists = useQueries({
     queries: names.map((name) => ({
       // Polled lists use their own cache key so that they never overwrite or pose as a watched list.
@@ -32,10 +32,10 @@ export function useAllProjects<K extends KindName>(kind: K, project: string): Al
 }
 
 function together<T>(results: UseQueryResult<Listing<T>>[]): AllProjects<T> {
-  const failed = results.find((each) => each.error)
+  const failed = results.find((item) => item.error)
   return {
-    data: results.every((each) => each.data) ? results.flatMap((each) => each.data?.items ?? []) : undefined,
+    data: results.every((item) => item.data) ? results.flatMap((item) => item.data?.items ?? []) : undefined,
     error: failed?.error ?? null,
-    refetch: () => Promise.all(results.map((each) => each.refetch())),
+    refetch: () => Promise.all(results.map((item) => item.refetch())),
   }
 }

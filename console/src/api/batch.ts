@@ -15,18 +15,18 @@ export async function forEachOf<T>(items: readonly T[], act: (item: T) => Promis
 
 /** Returns the results in item order; throws the first failure. */
 export async function allOf<T, U>(items: readonly T[], ask: (item: T) => Promise<U>): Promise<U[]> {
-  const answers: U[] = []
+  const results: U[] = []
   const rest = items.entries()
   let failed = false
   const worker = async () => {
     for (const [index, item] of rest) {
       if (failed) return
-      answers[index] = await ask(item).catch((error: unknown) => {
+      results[index] = await ask(item).catch((error: unknown) => {
         failed = true
         throw error
       })
     }
   }
   await Promise.all(Array.from({ length: Math.min(AT_ONCE, items.length) }, worker))
-  return answers
+  return results
 }

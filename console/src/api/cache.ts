@@ -50,7 +50,7 @@ export async function fetchList<K extends KindName>(
     unreadable.push(...(page.unreadable ?? []))
     token = kind === 'task' ? undefined : page.next_page_token
   } while (token)
-  return applyToList<Kinds[K] & AnyObject>({ items, unreadable }, ofList(log.since(mark), kind, scopeOf(kind, project)))
+  return applyToList<Kinds[K] & AnyObject>({ items, unreadable }, changesForList(log.since(mark), kind, scopeOf(kind, project)))
 }
 
 export async function fetchObject<K extends KindName>(
@@ -58,7 +58,7 @@ export async function fetchObject<K extends KindName>(
 ): Promise<Kinds[K]> {
   const mark = log.mark
   const object = await request<Kinds[K]>('GET', objectPath(kind, project, name), { signal })
-  const newer = ofList(log.since(mark), kind, scopeOf(kind, project)).findLast(
+  const newer = changesForList(log.since(mark), kind, scopeOf(kind, project)).findLast(
     (change) => change.type === 'object' && change.object.meta.name === name,
   )
   return newer?.type === 'object' ? (newer.object as Kinds[K]) : object
@@ -96,18 +96,18 @@ function applyChange(change: Change): void {
     queryClient.setQueriesData<Task>({ queryKey: ['object', 'task'] }, (task) => task && withLive(task, change.task, change.live))
   } else if (change.type === 'event') {
     for (const [key, events] of queryClient.getQueriesData<ClusterEvent[]>({ queryKey: ['events'] })) {
-      if (events && concerns(change.event, String(key[1]), String(key[2])))
+      if (events && eventBelongsTo(change.event, String(key[1]), String(key[2])))
         queryClient.setQueryData(key, applyEvent(events, change.event))
     }
   }
 }
 
-function concerns(event: ClusterEvent, project: string, object: string): boolean {
+function eventBelongsTo(event: ClusterEvent, project: string, object: string): boolean {
   if (event.object?.project && event.object.project !== project) return false
   return !object || (event.object != null && object === `${event.object.kind}/${event.object.name}`)
 }
 
-function ofList(changes: readonly Change[], kind: KindName, scope: string): Change[] {
+function changesForList(changes: readonly Change[], kind: KindName, scope: string): Change[] {
   return changes.filter((c) => (c.type === 'object' || c.type === 'gone') && c.kind === kind && c.scope === scope)
 }
 

@@ -48,7 +48,7 @@ test('progress reaches only a task that still runs', () => {
 test('events are ordered newest first, without duplicates', () => {
   const event = (sequence: number) => ({ sequence, text: '' }) as ClusterEvent
   const events = applyEvent([event(5), event(3)], event(4))
-  expect(events.map((each) => each.sequence)).toEqual([5, 4, 3])
+  expect(events.map((item) => item.sequence)).toEqual([5, 4, 3])
   expect(applyEvent(events, event(4))).toBe(events)
 })
 

@@ -50,8 +50,8 @@ export function applyToList<T extends AnyObject>(list: Listing<T>, changes: read
   }
   if (!changed) return list
   // An object that was updated or deleted is no longer unreadable.
-  const told = new Set(changes.map((change) => (change.type === 'gone' ? change.name : change.type === 'object' ? change.object.meta.name : '')))
-  return { ...list, items: [...byName.values()], unreadable: list.unreadable?.filter(({ name }) => !told.has(name)) }
+  const changedNames = new Set(changes.map((change) => (change.type === 'gone' ? change.name : change.type === 'object' ? change.object.meta.name : '')))
+  return { ...list, items: [...byName.values()], unreadable: list.unreadable?.filter(({ name }) => !changedNames.has(name)) }
 }
 
 /** Updates the task's progress if the name matches and the task is still running. */

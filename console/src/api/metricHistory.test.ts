@@ -8,9 +8,9 @@ const history = (...points: MetricSample[]): Metrics => ({ step: 15, cpus: 2, me
 
 test('new samples replace those with the same time, and old ones expire', () => {
   const merged = mergeHistory(history(point(0, 1), point(15, 2)), history(point(15, 3), point(30, 4)))
-  expect(merged.points.map((each) => each.cpu)).toEqual([1, 3, 4])
+  expect(merged.points.map((item) => item.cpu)).toEqual([1, 3, 4])
   const later = mergeHistory(merged, history(point(3615, 9)))
-  expect(later.points.map((each) => each.cpu)).toEqual([4, 9])
+  expect(later.points.map((item) => item.cpu)).toEqual([4, 9])
 })
 
 test('an empty response keeps the history while running, and clears it otherwise', () => {

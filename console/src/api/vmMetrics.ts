@@ -34,7 +34,7 @@ class VmMetricsPoller {
     if (!this.known.has(name)) {
       this.gathering ??= setTimeout(() => {
         this.gathering = undefined
-        void this.poll([...this.rows.keys()].filter((each) => !this.known.has(each)))
+        void this.poll([...this.rows.keys()].filter((item) => !this.known.has(item)))
       }, GATHER_MS)
     }
     return () => this.leave(name, row, listener)

@@ -48,7 +48,7 @@ const home = createRoute({
   beforeLoad: async () => {
     const queryFn = ({ signal }: { signal: AbortSignal }) => fetchList('project', '', signal)
     const { items } = await queryClient.query({ queryKey: keys.list('project', ''), queryFn, staleTime: 'static' })
-    const names = items.map((each) => each.meta.name).sort()
+    const names = items.map((item) => item.meta.name).sort()
     const last = lastProject()
     throw redirect({ to: '/p/$project', params: { project: names.includes(last) ? last : (names[0] ?? last) } })
   },

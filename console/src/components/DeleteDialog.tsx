@@ -47,11 +47,11 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
     gcTime: 0,
     retry: false,
   })
-  const hasUsers = first?.kind === 'provider' && preview.data?.some((each) => each.goes.some(({ kind }) => kind === 'user'))
+  const hasUsers = first?.kind === 'provider' && preview.data?.some((item) => item.goes.some(({ kind }) => kind === 'user'))
   const needsForce = hasUsers || running.length > 0
   const ready = targets.length > 0 && !preview.error && (!phrase || typed.trim() === phrase) && (!needsForce || force)
 
-  const go = async () => {
+  const confirmDelete = async () => {
     setBusy(true)
     const failures = await forEachOf(targets, (target) => remove(target, { force, unprotect }))
     const [failure] = failures
@@ -68,7 +68,7 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
           <button type="button" className="btn" data-autofocus="" onClick={onClose}>
             Cancel
           </button>
-          <button type="button" className="btn btn-danger" disabled={!ready || busy} onClick={() => void go()}>
+          <button type="button" className="btn btn-danger" disabled={!ready || busy} onClick={() => void confirmDelete()}>
             {verb}
           </button>
         </>
@@ -78,8 +78,8 @@ export function DeleteDialog({ targets, running = [], unprotect = false, kept = 
         <ProblemBox error={preview.error} compact />
       ) : preview.data ? (
         <div className="space-y-3">
-          <Refs title="Will be deleted" refs={[...(targets.length > 1 ? targets : []), ...preview.data.flatMap((each) => each.goes)]} />
-          <Refs title="Will be kept" refs={preview.data.flatMap((each) => each.stays)} />
+          <Refs title="Will be deleted" refs={[...(targets.length > 1 ? targets : []), ...preview.data.flatMap((item) => item.goes)]} />
+          <Refs title="Will be kept" refs={preview.data.flatMap((item) => item.stays)} />
           {unseen > 0 && (
             <p className="text-warn">
               Resources owned by the last {count(unseen, 'object')} will also be deleted, but are not listed.

@@ -29,7 +29,7 @@ export function Menu({ label, button, items, className = 'btn', sticky }: Props)
   // The menu's size and first item are known only after it renders.
   useLayoutEffect(() => {
     if (!open || !trigger.current || !list.current) return
-    place(list.current, trigger.current.getBoundingClientRect())
+    positionMenu(list.current, trigger.current.getBoundingClientRect())
     entries(list.current)[0]?.focus()
   }, [open])
   const onKeyDown = (event: React.KeyboardEvent) => {
@@ -88,7 +88,7 @@ function entries(list: HTMLElement): HTMLElement[] {
   return [...list.querySelectorAll<HTMLElement>('[role^=menuitem]:not(:disabled)')]
 }
 
-function place(list: HTMLElement, anchor: DOMRect): void {
+function positionMenu(list: HTMLElement, anchor: DOMRect): void {
   const box = list.getBoundingClientRect()
   const below = anchor.bottom + 4
   const top = below + box.height > window.innerHeight ? Math.max(8, anchor.top - box.height - 4) : below

@@ -40,11 +40,11 @@ function Icon({ shape }: { shape: Shape }) {
 }
 
 export function StateMark({ state, word, title }: { state: string; word?: string; title?: string | null }) {
-  const look = stateStyle(state)
+  const style = stateStyle(state)
   return (
-    <span className={`inline-flex items-center gap-1.5 whitespace-nowrap ${TONES[look.tone]}`} title={title ?? undefined} data-state={state}>
+    <span className={`inline-flex items-center gap-1.5 whitespace-nowrap ${TONES[style.tone]}`} title={title ?? undefined} data-state={state}>
       <span aria-hidden="true" className="inline-flex">
-        <Icon shape={look.shape} />
+        <Icon shape={style.shape} />
       </span>
       {word ?? words(state)}
     </span>

@@ -10,7 +10,7 @@ function watchClock(listener: () => void): () => void {
   if (!timer) now = Date.now()
   timer ??= setInterval(() => {
     now = Date.now()
-    for (const each of watchers) each()
+    for (const item of watchers) item()
   }, 5000)
   return () => {
     watchers.delete(listener)

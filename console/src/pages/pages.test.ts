@@ -63,9 +63,9 @@ test('a task’s log comes with its progress until it is stored', () => {
 })
 
 test('the remaining time follows from the rate of the current step', () => {
-  const begun = '2026-01-01T10:00:00Z'
-  const live = { step: 'downloading', number: 1, of: 3, done: 25, total: 100, log: [{ time: begun, text: 'downloading' }] }
-  const at = (seconds: number) => Date.parse(begun) + seconds * 1000
+  const started = '2026-01-01T10:00:00Z'
+  const live = { step: 'downloading', number: 1, of: 3, done: 25, total: 100, log: [{ time: started, text: 'downloading' }] }
+  const at = (seconds: number) => Date.parse(started) + seconds * 1000
   expect(timeLeft(live, at(10))).toBe(30_000)
   expect(timeLeft(live, at(1)), 'too early to tell').toBeUndefined()
   expect(timeLeft({ ...live, total: 0 }, at(10))).toBeUndefined()

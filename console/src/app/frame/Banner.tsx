@@ -10,7 +10,7 @@ import { useLiveState } from '../liveState'
 export function Banner() {
   const { data: system } = useQuery(systemQuery)
   const nodes = useList('node', '').data?.items ?? []
-  const lost = useLost()
+  const lost = useDisconnectedSince()
   const lines = [
     lost && `Disconnected since ${clock(lost)}, reconnecting`,
     system?.store_full && 'The state store’s disk is full: only deletions are accepted until you free space',
@@ -37,7 +37,7 @@ function withoutKvm(nodes: Node[]): boolean {
 const TIMEOUT_MS = 1500
 
 /** When the connection was lost. Brief interruptions are ignored. */
-function useLost(): Date | undefined {
+function useDisconnectedSince(): Date | undefined {
   const live = useLiveState()
   const since = live.state === 'lost' ? live.since : undefined
   const [shown, setShown] = useState(false)

@@ -73,13 +73,13 @@ export function Frame() {
 function useFrameKeys(project: string, setOverlay: (over: Overlay) => void, close: () => void) {
   const navigate = useNavigate()
   const pages = pagesOf(useNavigation())
-  const go = (to: string) => () => void navigate({ to })
+  const goTo = (to: string) => () => void navigate({ to })
   useKeys({
     '?': () => setOverlay('help'),
     '/': () => setOverlay('search'),
     'Ctrl-K': () => setOverlay('search'),
-    ...Object.fromEntries(pages.filter((page) => page.key).map((page) => [`g ${page.key}`, go(page.to)])),
-    c: go(`/p/${project}/launch`),
+    ...Object.fromEntries(pages.filter((page) => page.key).map((page) => [`g ${page.key}`, goTo(page.to)])),
+    c: goTo(`/p/${project}/launch`),
     f: () => document.querySelector<HTMLElement>('[data-filter]')?.focus(),
     Escape: close,
   })

@@ -10,7 +10,7 @@ function inSentence(label: string): string {
   return label === 'Overview' ? 'the overview' : label.toLowerCase()
 }
 
-const EVERYWHERE = [
+const GLOBAL_SHORTCUTS = [
   ['?', 'This help'],
   ['/', 'Search; also Ctrl-K'],
   ['f', 'Filter the list'],
@@ -30,7 +30,7 @@ export function Help({ onClose }: { onClose: () => void }) {
   return (
     <Dialog title="Keyboard shortcuts" onClose={onClose}>
       <dl className="grid grid-cols-[5rem_1fr] gap-y-1.5">
-        {[...EVERYWHERE, ...shortcuts, ...IN_LISTS].map(([key = '', text]) => (
+        {[...GLOBAL_SHORTCUTS, ...shortcuts, ...IN_LISTS].map(([key = '', text]) => (
           <div key={key} className="contents">
             <dt>
               <Kbd keys={key} />

@@ -15,9 +15,9 @@ export function ProjectSwitch({ project }: { project: string }) {
   const navigate = useNavigate()
   const [over, setOverlay] = useState<'create' | 'delete'>()
   const projects = useList('project', '').data?.items ?? []
-  const names = projects.map((each) => each.meta.name).sort()
-  const current = projects.find((each) => each.meta.name === project)
-  const go = (name: string) => void navigate({ to: '/p/$project', params: { project: name } })
+  const names = projects.map((item) => item.meta.name).sort()
+  const current = projects.find((item) => item.meta.name === project)
+  const openProject = (name: string) => void navigate({ to: '/p/$project', params: { project: name } })
   const close = () => setOverlay(undefined)
   return (
     <>
@@ -30,13 +30,13 @@ export function ProjectSwitch({ project }: { project: string }) {
           </>
         }
         items={[
-          ...(names.length > 0 ? names : [project]).map((name) => ({ label: name, checked: name === project, onSelect: () => go(name) })),
+          ...(names.length > 0 ? names : [project]).map((name) => ({ label: name, checked: name === project, onSelect: () => openProject(name) })),
           { label: 'Create a project …', icon: <Plus size={14} />, onSelect: () => setOverlay('create') },
           ...(current && project !== DEFAULT_NAME ? [{ label: `Delete ${project} …`, icon: <Trash2 size={14} />, danger: true, onSelect: () => setOverlay('delete') }] : []),
         ]}
       />
       {over === 'create' && <CreateProject onClose={close} />}
-      {over === 'delete' && current && <DeleteDialog targets={[refOf('project', current)]} onClose={close} onDone={() => go(names.find((name) => name !== project) ?? DEFAULT_NAME)} />}
+      {over === 'delete' && current && <DeleteDialog targets={[refOf('project', current)]} onClose={close} onDone={() => openProject(names.find((name) => name !== project) ?? DEFAULT_NAME)} />}
     </>
   )
 }

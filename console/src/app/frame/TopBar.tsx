@@ -62,11 +62,11 @@ const THEMES: { theme: Theme; label: string; Icon: typeof Sun }[] = [
 
 function ThemeMenu() {
   const theme = useTheme()
-  const Icon = THEMES.find((each) => each.theme === theme)?.Icon ?? Sun
+  const Icon = THEMES.find((item) => item.theme === theme)?.Icon ?? Sun
   return (
     <Menu
       label="Theme" className="btn btn-quiet btn-icon max-sm:hidden" button={<Icon size={16} aria-hidden="true" />}
-      items={THEMES.map((each) => ({ label: each.label, checked: theme === each.theme, onSelect: () => setTheme(each.theme) }))}
+      items={THEMES.map((item) => ({ label: item.label, checked: theme === item.theme, onSelect: () => setTheme(item.theme) }))}
     />
   )
 }

@@ -22,19 +22,19 @@ export interface SearchResult {
 const SHOWN = 50
 
 export function rank(hits: readonly SearchResult[], text: string): SearchResult[] {
-  const wanted = text.trim().toLowerCase().replace(/\s+/g, ' ')
-  if (!wanted) return hits.slice(0, SHOWN)
-  const words = wanted.split(' ')
-  const scored = hits.map((hit) => ({ hit, score: score(hit, wanted, words) })).filter(({ score }) => score > 0)
+  const query = text.trim().toLowerCase().replace(/\s+/g, ' ')
+  if (!query) return hits.slice(0, SHOWN)
+  const words = query.split(' ')
+  const scored = hits.map((hit) => ({ hit, score: score(hit, query, words) })).filter(({ score }) => score > 0)
   scored.sort((a, b) => b.score - a.score || a.hit.name.localeCompare(b.hit.name, 'en', { numeric: true }))
   return scored.slice(0, SHOWN).map(({ hit }) => hit)
 }
 
-function score(hit: SearchResult, wanted: string, words: readonly string[]): number {
+function score(hit: SearchResult, query: string, words: readonly string[]): number {
   const name = hit.name.toLowerCase()
-  if (name === wanted) return 4
-  if (name.startsWith(wanted)) return 3
-  if (name.includes(wanted)) return 2
+  if (name === query) return 4
+  if (name.startsWith(query)) return 3
+  if (name.includes(query)) return 2
   const all = `${hit.what} ${name}`.toLowerCase()
   if (words.every((word) => all.includes(word))) return 1
   const terms = ` ${all} ${hit.keywords ?? ''}`.toLowerCase()

@@ -67,14 +67,14 @@ function useObjects(project: string, vms: Vm[], snapshots: Snapshot[], nodes: No
   const hit = (what: string, object: { meta: { name: string; uid: string } }, to: string, state?: string): SearchResult => ({ id: object.meta.uid, what, name: object.meta.name, to, state })
   return [
     ...vms.map((vm) => hit('VM', vm, `${base}/vms/${vm.meta.name}`, vm.status.state)),
-    ...volumes.map((each) => hit('volume', each, `${base}/volumes?q=${each.meta.name}`, each.status.state)),
-    ...images.map((each) => hit('image', each, `${base}/images?q=${each.meta.name}`, each.status.state)),
-    ...networks.map((each) => hit('network', each, `${base}/networks?q=${each.meta.name}`)),
-    ...groups.map((each) => hit('group', each, `${base}/groups?q=${each.meta.name}`)),
-    ...snapshots.map((each) => hit('snapshot', each, `${base}/vms/${each.spec.vm}/snapshots`, each.status.state)),
-    ...nodes.map((each) => hit('node', each, `/nodes/${each.meta.name}`, each.status.state)),
-    ...pools.map((each) => hit('pool', each, `/pools?q=${each.meta.name}`, each.status.state)),
-    ...projects.map((each) => hit('project', each, `/p/${each.meta.name}`)),
+    ...volumes.map((item) => hit('volume', item, `${base}/volumes?q=${item.meta.name}`, item.status.state)),
+    ...images.map((item) => hit('image', item, `${base}/images?q=${item.meta.name}`, item.status.state)),
+    ...networks.map((item) => hit('network', item, `${base}/networks?q=${item.meta.name}`)),
+    ...groups.map((item) => hit('group', item, `${base}/groups?q=${item.meta.name}`)),
+    ...snapshots.map((item) => hit('snapshot', item, `${base}/vms/${item.spec.vm}/snapshots`, item.status.state)),
+    ...nodes.map((item) => hit('node', item, `/nodes/${item.meta.name}`, item.status.state)),
+    ...pools.map((item) => hit('pool', item, `/pools?q=${item.meta.name}`, item.status.state)),
+    ...projects.map((item) => hit('project', item, `/p/${item.meta.name}`)),
   ]
 }
 

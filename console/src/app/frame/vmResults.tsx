@@ -51,7 +51,7 @@ function dialogs(vm: Vm): SearchResult[] {
 }
 
 function restores(vm: Vm, snapshots: readonly Snapshot[]): SearchResult[] {
-  const ready = snapshotsOf(vm, snapshots).filter((each) => each.status.state === 'ready')
+  const ready = snapshotsOf(vm, snapshots).filter((item) => item.status.state === 'ready')
   return ready.map((snapshot) => ({
     id: `restore ${snapshot.meta.uid}`, what: 'action', name: `Restore ${vm.meta.name} to ${shortName(snapshot)}`,
     dialog: (close) => <RestoreDialog vm={vm} snapshot={snapshot} onClose={close} />,

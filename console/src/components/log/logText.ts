@@ -28,6 +28,6 @@ export function plain(line: string): string {
 
 export function shownLines(log: LogText, search: string): string[] {
   const all = log.rest ? [...log.lines, plain(log.rest)] : log.lines
-  const wanted = search.toLowerCase()
-  return wanted ? all.filter((line) => line.toLowerCase().includes(wanted)) : all
+  const needle = search.toLowerCase()
+  return needle ? all.filter((line) => line.toLowerCase().includes(needle)) : all
 }

@@ -36,7 +36,7 @@ export function useLog(object: string, source: string | undefined, follow: boole
         const problem = asProblem(error)
         // Keep showing the lines already read.
         setState((before) => ({ ...before, loading: false, problem }))
-        if (follow && isAway(problem)) timer = setTimeout(() => void read(), RETRY_MS)
+        if (follow && isUnreachable(problem)) timer = setTimeout(() => void read(), RETRY_MS)
       }
     }
     void read()
@@ -49,7 +49,7 @@ export function useLog(object: string, source: string | undefined, follow: boole
 }
 
 /** Whether the error is temporary: the server or node is unreachable. */
-function isAway({ status }: Problem): boolean {
+function isUnreachable({ status }: Problem): boolean {
   return status === 0 || status === 503
 }
 

@@ -19,13 +19,13 @@ export default function Chart({ graph, history }: { graph: Graph; history: Metri
   const dark = useDark()
 
   useEffect(() => {
-    const place = box.current
-    if (!place) return
+    const container = box.current
+    if (!container) return
     const data = () => columns(latest.current.history, latest.current.graph.lines.map((line) => line.quantity))
-    const made = new uPlot(options(latest, place.clientWidth), data(), place)
+    const made = new uPlot(options(latest, container.clientWidth), data(), container)
     plot.current = made
-    const observer = new ResizeObserver(() => made.setSize({ width: place.clientWidth, height: HEIGHT }))
-    observer.observe(place)
+    const observer = new ResizeObserver(() => made.setSize({ width: container.clientWidth, height: HEIGHT }))
+    observer.observe(container)
     return () => {
       observer.disconnect()
       made.destroy()

@@ -61,7 +61,7 @@ function ChartPanel({ graph, history, unknown }: { graph: Graph; history: Metric
     const found = extent(history, line.quantity)
     return found ? [{ ...line, ...found }] : []
   })
-  const sentence = known.map(({ name, now, most }) => `${name} ${now === undefined ? 'no current value' : `${graph.format(now)} now`}, at most ${graph.format(most)}`)
+  const description = known.map(({ name, now, most }) => `${name} ${now === undefined ? 'no current value' : `${graph.format(now)} now`}, at most ${graph.format(most)}`)
   return (
     <figure className="min-w-0">
       <figcaption className="mb-1 flex flex-wrap items-baseline gap-x-3">
@@ -76,7 +76,7 @@ function ChartPanel({ graph, history, unknown }: { graph: Graph; history: Metric
       {known.length === 0 ? (
         <p className="text-dim">{unknown ?? 'No data.'}</p>
       ) : (
-        <div className="h-36" role="img" aria-label={`${graph.title} in the last hour: ${words(sentence.join('; '))}`}>
+        <div className="h-36" role="img" aria-label={`${graph.title} in the last hour: ${words(description.join('; '))}`}>
           <Suspense>
             <Chart graph={graph} history={history} />
           </Suspense>

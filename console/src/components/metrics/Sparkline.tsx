@@ -11,7 +11,7 @@ const LEAST = 0.25
 export function CpuSparkline({ summary }: { summary: MetricSummary | undefined }) {
   const cpu = summary?.now?.cpu
   if (!summary || cpu === undefined || cpu === null || summary.cpus === 0) return <Dash />
-  const shares = summary.trend.map((each) => (each === null ? null : each / 1000 / summary.cpus))
+  const shares = summary.trend.map((item) => (item === null ? null : item / 1000 / summary.cpus))
   return (
     <span className="inline-flex items-center justify-end gap-2">
       {share(cpu, summary.cpus)}
@@ -21,7 +21,7 @@ export function CpuSparkline({ summary }: { summary: MetricSummary | undefined }
 }
 
 function Sparkline({ shares }: { shares: readonly (number | null)[] }) {
-  const most = Math.max(0, ...shares.map((each) => each ?? 0))
+  const most = Math.max(0, ...shares.map((item) => item ?? 0))
   const label = `CPU in the last 15 minutes: at most ${Math.round(most * 100)} %`
   return (
     <svg width={WIDTH} height={HEIGHT} viewBox={`0 0 ${WIDTH} ${HEIGHT}`} role="img" aria-label={label} className="shrink-0 text-accent">
@@ -35,12 +35,12 @@ export function pathOf(shares: readonly (number | null)[], top: number): string 
   const step = WIDTH / Math.max(1, shares.length - 1)
   let path = ''
   let drawn = false
-  shares.forEach((each, at) => {
-    if (each === null) {
+  shares.forEach((item, at) => {
+    if (item === null) {
       drawn = false
       return
     }
-    const y = HEIGHT - 1 - Math.min(1, each / top) * (HEIGHT - 2)
+    const y = HEIGHT - 1 - Math.min(1, item / top) * (HEIGHT - 2)
     path += `${drawn ? 'L' : 'M'}${(at * step).toFixed(1)} ${y.toFixed(1)}`
     drawn = true
   })

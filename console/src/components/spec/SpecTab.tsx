@@ -92,8 +92,8 @@ function useEdit<T extends AnyObject>(object: T) {
   const rebase = () => {
     const read = edit && readText(edit.text)
     if (!edit || !read?.ok) return
-    const mine = difference(editable(edit.base), read.value)
-    setEdit(mine === undefined ? undefined : { base: object, text: toText(patched(editable(object), mine)) })
+    const localChanges = difference(editable(edit.base), read.value)
+    setEdit(localChanges === undefined ? undefined : { base: object, text: toText(patched(editable(object), localChanges)) })
   }
   const drop = () => setEdit(undefined)
   return { edit, type, drop, rebase, saved: drop }

@@ -33,11 +33,11 @@ export function diffLines(before: string, after: string): DiffLine[] {
   return lines
 }
 
-const AROUND = 3
+const CONTEXT_LINES = 3
 
 /** Changed lines with a few around them; `undefined` stands for lines that were left out. */
 export function shownLines(lines: readonly DiffLine[]): (DiffLine | undefined)[] {
-  const near = lines.map((_, index) => lines.slice(Math.max(0, index - AROUND), index + AROUND + 1).some((line) => line.mark !== ' '))
+  const near = lines.map((_, index) => lines.slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1).some((line) => line.mark !== ' '))
   return lines.flatMap((line, index) => (near[index] ? [line] : index === 0 || near[index - 1] ? [undefined] : []))
 }
 

@@ -49,8 +49,8 @@ export function readText(text: string): Read {
   try {
     const value = parse(text)
     if (!isRecord(value)) return { ok: false, message: 'The document must be a map with the keys meta and spec' }
-    const strange = Object.keys(value).find((key) => key !== 'meta' && key !== 'spec')
-    if (strange !== undefined) return { ok: false, message: `Unknown key “${strange}”; only meta and spec are allowed` }
+    const unknownKey = Object.keys(value).find((key) => key !== 'meta' && key !== 'spec')
+    if (unknownKey !== undefined) return { ok: false, message: `Unknown key “${unknownKey}”; only meta and spec are allowed` }
     for (const part of ['meta', 'spec']) if (!isRecord(value[part])) return { ok: false, message: `${part} is missing, or not a map` }
     return { ok: true, value: value as Json }
   } catch (error) {

@@ -75,10 +75,10 @@ function UnreadableObjects({ objects }: { objects: Unreadable[] }) {
 }
 
 const NO_TEXTS = () => []
-const EACH = () => true
+const ALL_ROWS = () => true
 
 function List<T extends AnyObject>({
-  title, id, items: newest, columns, texts = NO_TEXTS, signature, where, sort = 'name', toolbar, bulk, selectable = EACH, href, keys,
+  title, id, items: newest, columns, texts = NO_TEXTS, signature, where, sort = 'name', toolbar, bulk, selectable = ALL_ROWS, href, keys,
 }: ListPageProps<T> & { items: T[] }) {
   // Defer live updates so that scrolling and typing stay responsive.
   const items = useDeferredValue(newest)
@@ -88,15 +88,15 @@ function List<T extends AnyObject>({
   const [current, setCurrent] = useState(-1)
   const [hovered, setHovered] = useState(false)
   const order = state.sort || sort
-  const asked = JSON.stringify(state)
+  const stateKey = JSON.stringify(state)
 
-  const wanted = useMemo(() => {
+  const sortedRows = useMemo(() => {
     const pass = items.filter((row) => matches(row, state.q, state.labels, texts(row)) && (where?.(row, state) ?? true))
     return sortRows(pass, columns, order)
-    // `asked` represents `state`, which is a new object on every render.
+    // `stateKey` represents `state`, which is a new object on every render.
     // eslint-disable-next-line react-hooks/exhaustive-deps
-  }, [items, columns, order, asked, texts, where])
-  const rows = useStableRows(wanted, hovered, asked)
+  }, [items, columns, order, stateKey, texts, where])
+  const rows = useStableRows(sortedRows, hovered, stateKey)
   const narrow = useNarrow()
   const drawn = useMemo(() => {
     const visible = (column: Column<T>) => !hidden.includes(column.id) && (column.narrow || !narrow)
@@ -104,7 +104,7 @@ function List<T extends AnyObject>({
   }, [columns, hidden, narrow])
   const labels = useMemo(() => labelsInUse(items), [items])
   const chosen = items.filter((row) => selected.has(row.meta.uid))
-  const matching = bulk && wanted.length < items.length ? wanted.filter(selectable) : []
+  const matching = bulk && sortedRows.length < items.length ? sortedRows.filter(selectable) : []
   const more = matching.some((row) => !selected.has(row.meta.uid))
   const selectMatching = <SelectMatching count={matching.length} onSelect={() => setSelected(new Set(matching.map((row) => row.meta.uid)))} />
 
@@ -147,15 +147,15 @@ function SelectMatching({ count, onSelect }: { count: number; onSelect: () => vo
   )
 }
 
-/** Freezes the row order while the pointer is over the table, unless the filter or sort order (`asked`) changes. */
-function useStableRows<T extends AnyObject>(wanted: T[], hovered: boolean, asked: string): Row<T>[] {
-  const screen = useRef<{ asked: string; rows: Row<T>[] }>({ asked, rows: [] })
+/** Freezes the row order while the pointer is over the table, unless the filter or sort order (`stateKey`) changes. */
+function useStableRows<T extends AnyObject>(sortedRows: T[], hovered: boolean, stateKey: string): Row<T>[] {
+  const screen = useRef<{ stateKey: string; rows: Row<T>[] }>({ stateKey, rows: [] })
   return useMemo(() => {
-    const frozen = hovered && screen.current.asked === asked
-    const rows = stableRows(screen.current.rows, wanted, frozen, (row) => row.meta.uid)
-    screen.current = { asked, rows }
+    const frozen = hovered && screen.current.stateKey === stateKey
+    const rows = stableRows(screen.current.rows, sortedRows, frozen, (row) => row.meta.uid)
+    screen.current = { stateKey, rows }
     return rows
-  }, [wanted, hovered, asked])
+  }, [sortedRows, hovered, stateKey])
 }
 
 interface RowKeys<T extends AnyObject> {
@@ -170,13 +170,13 @@ interface RowKeys<T extends AnyObject> {
 function useRowKeys<T extends AnyObject>({ rows, current, setCurrent, href, keys = {}, onToggle }: RowKeys<T>) {
   const navigate = useNavigate()
   const row = rows[current]?.item
-  const own = Object.fromEntries(Object.entries(keys).map(([key, act]) => [key, () => row && act(row)]))
+  const rowBindings = Object.fromEntries(Object.entries(keys).map(([key, act]) => [key, () => row && act(row)]))
   useKeys({
     j: () => setCurrent(Math.min(current + 1, rows.length - 1)),
     k: () => setCurrent(Math.max(current - 1, 0)),
     x: () => row && onToggle?.(row),
     Enter: () => row && href && void navigate({ to: href(row) }),
-    ...own,
+    ...rowBindings,
   })
 }
 

@@ -38,7 +38,7 @@ export function ListToolbar<T extends AnyObject>({ state, labels, columns, hidde
       {state.labels.map((label) => (
         <button
           key={label} type="button" className="chip h-6 bg-accent-soft text-accent" aria-label={`Remove label filter ${label}`}
-          onClick={() => setLabels(state.labels.filter((each) => each !== label))}
+          onClick={() => setLabels(state.labels.filter((item) => item !== label))}
         >
           <span className="truncate">{label}</span>
           <X size={12} aria-hidden="true" />

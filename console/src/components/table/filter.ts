@@ -3,11 +3,11 @@ import type { AnyObject } from '../../api/types'
 
 /** Every word must be found in the name, a label, or the texts that the page adds (state, node, image…). */
 export function matches(object: AnyObject, text: string, labels: readonly string[], more: readonly string[]): boolean {
-  const own = object.meta.labels ?? {}
-  if (!labels.every((label) => hasLabel(own, label))) return false
+  const objectLabels = object.meta.labels ?? {}
+  if (!labels.every((label) => hasLabel(objectLabels, label))) return false
   const words = text.toLowerCase().split(/\s+/).filter(Boolean)
   if (words.length === 0) return true
-  const labelTexts = Object.entries(own).map(([key, value]) => `${key}=${value}`)
+  const labelTexts = Object.entries(objectLabels).map(([key, value]) => `${key}=${value}`)
   const haystack = [object.meta.name, ...labelTexts, ...more].join('\n').toLowerCase()
   return words.every((word) => haystack.includes(word))
 }

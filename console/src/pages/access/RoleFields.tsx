@@ -11,12 +11,12 @@ interface Choice {
 }
 
 export function RoleFields({ value: { role, place }, onChange, problem }: { value: Choice; onChange: (choice: Choice) => void; problem?: Problem }) {
-  const names = (kind: 'project' | 'organization', items: { meta: { name: string } }[] = []) => items.map((each) => `${kind} ${each.meta.name}`).sort()
+  const names = (kind: 'project' | 'organization', items: { meta: { name: string } }[] = []) => items.map((item) => `${kind} ${item.meta.name}`).sort()
   const projects = names('project', useList('project', '').data?.items)
   const organizations = names('organization', useList('organization', '').data?.items)
   const roles = useList('role', '').data?.items ?? []
-  const places = [...projects, ...organizations, ...(useSystemRole() ? ['system'] : [])]
-  const described = roles.find((each) => each.meta.name === role)?.spec.description
+  const scopes = [...projects, ...organizations, ...(useSystemRole() ? ['system'] : [])]
+  const described = roles.find((item) => item.meta.name === role)?.spec.description
   return (
     <>
       <SelectField
@@ -25,7 +25,7 @@ export function RoleFields({ value: { role, place }, onChange, problem }: { valu
       />
       <SelectField
         label="Scope" value={place} error={errorAt(problem, 'spec.project')} onChange={(event) => onChange({ role, place: event.target.value })}
-        options={places.map((value) => ({ value, label: value === 'system' ? 'the whole system' : value }))}
+        options={scopes.map((value) => ({ value, label: value === 'system' ? 'the whole system' : value }))}
       />
     </>
   )

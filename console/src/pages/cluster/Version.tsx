@@ -8,7 +8,7 @@ import { notify } from '../../components/notices'
 import { sentence } from '../../components/Problem'
 
 export function Version({ version: { active, newest, behind, summary } }: { version: ClusterVersion }) {
-  const [asked, setAsked] = useState(false)
+  const [confirming, setConfirming] = useState(false)
   const submit = async () => {
     await activateVersion()
     notify({ tone: 'ok', title: `Version ${newest} is active` })
@@ -17,12 +17,12 @@ export function Version({ version: { active, newest, behind, summary } }: { vers
     <div className="mb-4 flex flex-wrap items-center gap-3">
       <p className="text-dim">{sentence(summary)}</p>
       {newest > active && (
-        <button type="button" className="btn" disabled={behind.length > 0} onClick={() => setAsked(true)}>
+        <button type="button" className="btn" disabled={behind.length > 0} onClick={() => setConfirming(true)}>
           Activate …
         </button>
       )}
-      {asked && (
-        <FormDialog title={`Activate version ${newest}?`} submit="Activate" onSubmit={submit} onClose={() => setAsked(false)}>
+      {confirming && (
+        <FormDialog title={`Activate version ${newest}?`} submit="Activate" onSubmit={submit} onClose={() => setConfirming(false)}>
           {() => (
             <>
               <p>After activation, nodes cannot be downgraded to an older release.</p>

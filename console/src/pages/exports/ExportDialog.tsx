@@ -18,7 +18,7 @@ interface Props {
 
 export function ExportDialog({ title, exportSources, holder, path, command, onClose, children }: Props) {
   const [chosen, setChosen] = useState<string>()
-  const moment = exportSources.find((each) => each.label === chosen) ?? exportSources[0]
+  const moment = exportSources.find((item) => item.label === chosen) ?? exportSources[0]
   return (
     <Dialog
       title={title} onClose={onClose}

@@ -8,8 +8,8 @@ const snapshot = (name: string, taken: string, state = 'ready') =>
 
 test('a running VM is exported from a snapshot only, the newest first', () => {
   const all = [snapshot('old', '2026-01-01T10:00:00Z'), snapshot('new', '2026-01-02T10:00:00Z'), snapshot('half', '', 'creating')]
-  expect(exportSources(vm('running'), all).map((each) => each.snapshot)).toEqual(['web.new', 'web.old'])
+  expect(exportSources(vm('running'), all).map((item) => item.snapshot)).toEqual(['web.new', 'web.old'])
   expect(exportSources(vm('running'), [])).toEqual([])
-  expect(exportSources(vm('stopped'), all).map((each) => each.label)).toEqual(['Now', 'Snapshot new', 'Snapshot old'])
+  expect(exportSources(vm('stopped'), all).map((item) => item.label)).toEqual(['Now', 'Snapshot new', 'Snapshot old'])
   expect(exportSources(undefined, [])).toEqual([{ label: 'Now' }])
 })

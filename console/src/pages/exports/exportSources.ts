@@ -10,9 +10,9 @@ export interface ExportSource {
 
 /** `vm` is the one that may be writing; the newest snapshot comes first. */
 export function exportSources(vm: Vm | undefined, snapshots: readonly Snapshot[]): ExportSource[] {
-  const rests = !vm || ['stopped', 'failed', 'pending'].includes(vm.status.state)
-  const ready = snapshots.filter((each) => each.status.state === 'ready')
+  const isStopped = !vm || ['stopped', 'failed', 'pending'].includes(vm.status.state)
+  const ready = snapshots.filter((item) => item.status.state === 'ready')
   const newest = [...ready].sort((a, b) => takenAt(b).localeCompare(takenAt(a)))
-  const past = newest.map((each) => ({ label: `Snapshot ${shortName(each)}`, snapshot: each.meta.name }))
-  return rests ? [{ label: 'Now' }, ...past] : past
+  const past = newest.map((item) => ({ label: `Snapshot ${shortName(item)}`, snapshot: item.meta.name }))
+  return isStopped ? [{ label: 'Now' }, ...past] : past
 }

@@ -9,7 +9,7 @@ const POLICIES: { value: GroupSpec['policy']; label: string }[] = [
   { value: 'anti_affinity', label: 'Anti-affinity: keep VMs apart' },
   { value: 'affinity', label: 'Affinity: keep VMs together' },
 ]
-const PLACES = [
+const FAILURE_DOMAINS = [
   { value: 'node', label: 'Node' },
   { value: 'zone', label: 'Zone' },
 ]
@@ -24,7 +24,7 @@ export function CreateGroup({ project, onClose }: { project: string; onClose: ()
         <>
           <TextField label="Name" data-autofocus="" value={name} error={errorAt(problem, 'meta.name')} onChange={(event) => setName(event.target.value)} />
           <SelectField label="Policy" value={spec.policy} options={POLICIES} onChange={(event) => set({ policy: event.target.value as GroupSpec['policy'] })} />
-          <SelectField label="Failure domain" value={spec.over} options={PLACES} onChange={(event) => set({ over: event.target.value as GroupSpec['over'] })} />
+          <SelectField label="Failure domain" value={spec.over} options={FAILURE_DOMAINS} onChange={(event) => set({ over: event.target.value as GroupSpec['over'] })} />
           <label className="flex items-center gap-2">
             <input type="checkbox" className="size-4 accent-accent" checked={spec.preferred} onChange={(event) => set({ preferred: event.target.checked })} />
             Soft rule: place a VM even if it violates the policy

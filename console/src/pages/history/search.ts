@@ -10,9 +10,9 @@ export type Field = (typeof FIELDS)[number]
 export type Search = Partial<Record<Field, string>>
 
 export function useHistorySearch() {
-  const asked = readListSearch(useSearch({ strict: false }))
+  const params = readListSearch(useSearch({ strict: false }))
   const navigate = useNavigate()
-  const search: Search = Object.fromEntries(FIELDS.flatMap((field) => (asked[field] ? [[field, asked[field]]] : [])))
+  const search: Search = Object.fromEntries(FIELDS.flatMap((field) => (params[field] ? [[field, params[field]]] : [])))
   const set = (change: Search) => void navigate({ to: '.', search: () => readListSearch({ ...search, ...change }), replace: true })
   return { search, set }
 }

@@ -42,13 +42,13 @@ function Checksum({ image }: { image: Image }) {
 function Nodes({ image }: { image: Image }) {
   const { location, copies = [] } = image.status
   if (!location) return <Dash />
-  const there = copies.filter((copy) => copy.ready).map((copy) => copy.node)
-  const coming = copies.filter((copy) => !copy.ready)
-  const why = coming.map((copy) => `${copy.node}: ${copy.error ?? 'copying'}`).join('\n')
+  const readyNodes = copies.filter((copy) => copy.ready).map((copy) => copy.node)
+  const pendingCopies = copies.filter((copy) => !copy.ready)
+  const why = pendingCopies.map((copy) => `${copy.node}: ${copy.error ?? 'copying'}`).join('\n')
   return (
     <span title={why || undefined}>
-      {[location.node, ...there].join(', ')}
-      {coming.length > 0 && <span className="text-dim"> · {coming.length} copying</span>}
+      {[location.node, ...readyNodes].join(', ')}
+      {pendingCopies.length > 0 && <span className="text-dim"> · {pendingCopies.length} copying</span>}
     </span>
   )
 }

@@ -13,7 +13,7 @@ export function ImportFromCatalogue({ project, onClose }: { project: string; onC
   const entries = catalogue.data?.items ?? []
   const [chosen, setChosen] = useState('')
   const [name, setName] = useState('')
-  const entry = entries.find((each) => each.name === chosen) ?? entries[0]
+  const entry = entries.find((item) => item.name === chosen) ?? entries[0]
   const proposed = name || nameFromEntry(entry?.name ?? '')
   const submit = () =>
     createImage(project, { meta: { name: proposed }, spec: { source: { catalogue: entry?.name ?? '' }, os: entry?.os } })
@@ -24,7 +24,7 @@ export function ImportFromCatalogue({ project, onClose }: { project: string; onC
           {catalogue.error && <ProblemBox error={catalogue.error} compact />}
           <SelectField
             label="Image" data-autofocus="" value={entry?.name ?? ''} error={errorAt(problem, 'spec.source')} hint={entry?.url}
-            options={entries.map((each) => ({ value: each.name, label: each.os ? `${each.name}: ${each.os}` : each.name }))}
+            options={entries.map((item) => ({ value: item.name, label: item.os ? `${item.name}: ${item.os}` : item.name }))}
             onChange={(event) => setChosen(event.target.value)}
           />
           <TextField label="Name" value={name} placeholder={proposed} error={errorAt(problem, 'meta.name')} onChange={(e) => setName(e.target.value)} />

@@ -7,10 +7,10 @@ import { useEffect, useRef } from 'react'
 export function Access({ form, set, errors }: PartProps) {
   // A public key is not secret, so it is remembered for the next launch.
   const [kept, keep] = useStored('ssh-key', '')
-  const begun = useRef(false)
+  const initialized = useRef(false)
   useEffect(() => {
-    if (begun.current) return
-    begun.current = true
+    if (initialized.current) return
+    initialized.current = true
     if (kept && !form.sshKey) set({ sshKey: kept })
   }, [kept, form.sshKey, set])
   return (

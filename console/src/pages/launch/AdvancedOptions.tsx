@@ -35,7 +35,7 @@ export function AdvancedOptions({ form, set, errors, iso }: PartProps & { iso: b
       <div className="mt-3 grid max-w-2xl gap-3 sm:grid-cols-2">
         <SelectField
           label="Storage pool" value={form.pool} onChange={(event) => set({ pool: event.target.value })}
-          options={[{ value: '', label: 'default' }, ...pools.filter((each) => each.meta.name !== 'default').map((each) => ({ value: each.meta.name, label: each.meta.name }))]}
+          options={[{ value: '', label: 'default' }, ...pools.filter((item) => item.meta.name !== 'default').map((item) => ({ value: item.meta.name, label: item.meta.name }))]}
         />
         <SelectField label="Restart policy" value={form.restart} options={RESTART_POLICIES} onChange={(event) => set({ restart: event.target.value as RestartPolicy })} />
         <SelectField

@@ -13,8 +13,8 @@ export function CapacityCheck({ form }: { form: LaunchForm }) {
   const memory = parseBytes(form.memory, 'GiB')
   // Tenants see no nodes.
   if (!nodes?.length || !memory || !Number.isInteger(cpus)) return null
-  const answers = nodes.map((node) => ({ name: node.meta.name, lacks: capacityShortfall(node, cpus * 1000, memory) }))
-  const fitting = answers.filter((each) => each.lacks === undefined).map((each) => each.name)
+  const results = nodes.map((node) => ({ name: node.meta.name, lacks: capacityShortfall(node, cpus * 1000, memory) }))
+  const fitting = results.filter((item) => item.lacks === undefined).map((item) => item.name)
   if (fitting.length > 0) {
     const more = fitting.length - NODES_NAMED
     return (
@@ -27,9 +27,9 @@ export function CapacityCheck({ form }: { form: LaunchForm }) {
     <div role="status">
       <StateMark state="warning" word="No node has capacity; the VM would stay pending" />
       <ul className="mt-1 text-dim">
-        {answers.slice(0, NODES_NAMED).map((each) => (
-          <li key={each.name}>
-            {each.name}: {each.lacks}
+        {results.slice(0, NODES_NAMED).map((item) => (
+          <li key={item.name}>
+            {item.name}: {item.lacks}
           </li>
         ))}
       </ul>

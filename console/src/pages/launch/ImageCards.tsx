@@ -21,8 +21,8 @@ const WHAT = { bundle: 'direct boot', disk: 'disk', iso: 'ISO with an empty disk
 
 export function ImageCards({ images, published, pending, chosen, empty, onChoose, onEmpty }: Props) {
   const isos = images.filter((image) => image.status.content?.kind === 'iso')
-  const mine = images.filter((image) => !isos.includes(image))
-  const own = (image: Image) => (
+  const diskImages = images.filter((image) => !isos.includes(image))
+  const imageCard = (image: Image) => (
     <Card
       key={image.meta.uid} icon={image.status.content?.kind === 'bundle' ? Package : Disc3} title={image.meta.name} value={image.meta.name}
       checked={image.meta.name === chosen} disabled={image.status.state !== 'ready'} onChoose={() => onChoose(image.meta.name)} text={described(image)}
@@ -31,8 +31,8 @@ export function ImageCards({ images, published, pending, chosen, empty, onChoose
   return (
     <fieldset className="space-y-3">
       <legend className="text-base font-semibold">Image</legend>
-      {mine.length > 0 && <Group title="Project images">{mine.map(own)}</Group>}
-      {isos.length > 0 && <Group title="ISO">{isos.map(own)}</Group>}
+      {diskImages.length > 0 && <Group title="Project images">{diskImages.map(imageCard)}</Group>}
+      {isos.length > 0 && <Group title="ISO">{isos.map(imageCard)}</Group>}
       {published.length > 0 && (
         <Group title="Catalogue">
           {published.map((entry) => (

@@ -38,8 +38,8 @@ export function LaunchPage() {
       <Loaded query={query}>
         {(list) => {
           const images = list.items.filter((image) => image.status.state === 'ready' || image.status.state === 'importing')
-          const there = images.map((image) => image.meta.name)
-          const published = catalogue.data?.items.filter((entry) => !there.includes(nameFromEntry(entry.name)))
+          const imageNames = images.map((image) => image.meta.name)
+          const published = catalogue.data?.items.filter((entry) => !imageNames.includes(nameFromEntry(entry.name)))
           // A slow or failed catalogue must not block the existing images.
           return <LaunchForm project={project} images={images} published={published ?? []} pending={catalogue.isPending} />
         }}
@@ -49,7 +49,7 @@ export function LaunchPage() {
 }
 
 /** Whether launching from an image makes a root disk. */
-export function bringsDisk(image: Image | undefined): boolean {
+export function includesDisk(image: Image | undefined): boolean {
   const content = image?.status.content
   return content ? content.kind === 'disk' || content.virtual_size > 0 : false
 }
@@ -69,7 +69,7 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const taken = vms.map((vm) => vm.meta.name)
   const ready = images.filter((image) => image.status.state === 'ready').map((image) => image.meta.name)
   const choices = [...ready, ...published.map((entry) => entry.name)]
-  const from = (name: string) => ({ image: name, ...machineFields(images.find((each) => each.meta.name === name)) })
+  const from = (name: string) => ({ image: name, ...machineFields(images.find((item) => item.meta.name === name)) })
   const known = (name: string) => choices.includes(name) || (pending && name.includes('/'))
   const { form, change, changed, drop } = useForm(project, known, asked, () => ({
     ...EMPTY_FORM, ...from(known(asked) ? asked : (ready[0] ?? '')),
@@ -80,10 +80,10 @@ function LaunchForm({ project, images, published, pending }: FormProps) {
   const key = useRef('')
 
   const filled = { ...form, name: form.name || proposeName(form.image, taken) }
-  const image = images.find((each) => each.meta.name === form.image)
+  const image = images.find((item) => item.meta.name === form.image)
   const iso = image?.status.content?.kind === 'iso'
   // Catalogue entries are always disk images.
-  const hasDisk = form.empty || iso || (bringsDisk(image) && !form.whole) || form.image.includes('/')
+  const hasDisk = form.empty || iso || (includesDisk(image) && !form.whole) || form.image.includes('/')
   const { draft, errors } = readForm(filled, hasDisk, iso)
   const set = (part: Partial<LaunchForm>) => {
     key.current = ''

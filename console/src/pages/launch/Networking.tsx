@@ -6,7 +6,7 @@ import type { PartProps } from './LaunchPage'
 
 export function Networking({ form, set, errors, project }: PartProps & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
-  const bridge = networks.find((each) => each.meta.name === form.network)?.spec.bridge
+  const bridge = networks.find((item) => item.meta.name === form.network)?.spec.bridge
   const nic = Object.entries(errors).find(([field]) => field.startsWith('spec.nics'))?.[1]
   return (
     <section className="space-y-4">
@@ -15,7 +15,7 @@ export function Networking({ form, set, errors, project }: PartProps & { project
         <SelectField
           label="Network" value={form.network} hint={bridge && `On bridge ${bridge}: the guest gets a LAN address by DHCP`}
           onChange={(event) => set(onBridge(networks, event.target.value) ? { network: event.target.value, ports: '' } : { network: event.target.value })}
-          options={[{ value: '', label: 'user (NAT with port forwarding)' }, ...networks.filter((each) => each.meta.name !== 'user').map((each) => ({ value: each.meta.name, label: networkLabel(each) }))]}
+          options={[{ value: '', label: 'user (NAT with port forwarding)' }, ...networks.filter((item) => item.meta.name !== 'user').map((item) => ({ value: item.meta.name, label: networkLabel(item) }))]}
         />
         <TextField
           label="Ports" value={form.ports} placeholder="8080:80 2222:22" error={nic} disabled={bridge !== undefined}
@@ -33,5 +33,5 @@ function networkLabel(network: Network): string {
 }
 
 function onBridge(networks: Network[], name: string): boolean {
-  return networks.some((each) => each.meta.name === name && each.spec.kind === 'bridge')
+  return networks.some((item) => item.meta.name === name && item.spec.kind === 'bridge')
 }

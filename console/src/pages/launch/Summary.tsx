@@ -14,7 +14,7 @@ export function Summary({ form, image, hasDisk }: { form: LaunchForm; image: Ima
   const iso = image?.status.content?.kind === 'iso'
   const disk = form.whole ? machineDisks(image) : form.empty || iso ? (form.disk.trim() ? `${size(form.disk)}, empty` : 'none') : hasDisk ? size(form.disk) : 'none (boots from memory)'
   const access = [form.sshKey.trim() && 'ssh key', form.password && 'password', form.userData.trim() && 'cloud-init'].filter(Boolean).join(', ')
-  const machine = [words(form.preset), FIRMWARES.find((each) => each.value === form.firmware)?.label, form.tpm && 'TPM'].filter(Boolean).join(', ')
+  const machine = [words(form.preset), FIRMWARES.find((item) => item.value === form.firmware)?.label, form.tpm && 'TPM'].filter(Boolean).join(', ')
   return (
     <>
       <h2 className="truncate text-base font-semibold">{form.name}</h2>

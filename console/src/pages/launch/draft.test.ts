@@ -3,7 +3,7 @@ import { cliLine, EMPTY_FORM, proposeName, readForm, readPorts } from './draft'
 
 const form = { ...EMPTY_FORM, image: 'debian-12', name: 'web' }
 
-test('the command line says the same as the form', () => {
+test('the CLI command matches the form', () => {
   const full = { ...form, cpus: '4', memory: '4 GiB', disk: '20', ports: '8080:80, 53:53/udp', restart: 'always' as const, labels: 'tier=web' }
   expect(cliLine(full, true)).toBe(
     'novacron launch debian-12 web --cpus 4 --memory 4GiB --disk 20GiB --port 8080:80 --port 53:53/udp --restart always --label tier=web --no-ssh-key',
@@ -25,8 +25,8 @@ test('NUMA policy and pinning are sent only when not the default', () => {
   const strict = { ...form, numa: 'strict' as const, pinned: true }
   expect(cliLine(strict, true)).toContain('--numa strict --pinned')
   expect(readForm(strict, true).draft.spec).toMatchObject({ numa: 'strict', pinned: true })
-  const usual = readForm(form, true).draft.spec
-  expect([usual.numa, usual.pinned]).toEqual([undefined, undefined])
+  const defaults = readForm(form, true).draft.spec
+  expect([defaults.numa, defaults.pinned]).toEqual([undefined, undefined])
 })
 
 test('an image without a disk gets none', () => {
@@ -108,8 +108,8 @@ test('machine settings are sent only when not the default', () => {
   const { spec } = readForm(windows, true, true).draft
   expect(spec).toMatchObject({ preset: 'windows', firmware: 'uefi_secure', cpu_model: 'host', tpm: true, boot: ['cd0', 'root'] })
   expect(cliLine(windows, true, true)).toContain('--preset windows --firmware uefi-secure --cpu-model host --tpm=true --boot cd0,root')
-  const usual = readForm(form, true).draft.spec
-  expect([usual.preset, usual.firmware, usual.tpm, usual.boot]).toEqual([undefined, undefined, undefined, undefined])
+  const defaults = readForm(form, true).draft.spec
+  expect([defaults.preset, defaults.firmware, defaults.tpm, defaults.boot]).toEqual([undefined, undefined, undefined, undefined])
   // There is nothing to order without a CD-ROM drive.
   expect(readForm({ ...form, boot: 'cdrom' }, true).draft.spec.boot).toBeUndefined()
 })

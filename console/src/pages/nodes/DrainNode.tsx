@@ -12,7 +12,7 @@ export function DrainNode({ node, onClose }: { node: Node; onClose: () => void }
   const [stop, setStop] = useState(false)
   const dryRun = usePlacementDryRun(node, 'drained')
   const { name } = node.meta
-  const stuck = dryRun.data?.vms.some((each) => !each.node)
+  const stuck = dryRun.data?.vms.some((item) => !item.node)
   return (
     <FormDialog title={`Drain ${name}?`} submit="Drain" danger onSubmit={() => drainNode(node, { stop })} onClose={onClose}>
       {() => (

@@ -10,12 +10,12 @@ import { holdOf } from './hold'
 import { StopGuests } from './StopGuests'
 
 export function NodeActions({ node }: { node: Node }) {
-  const [asked, setAsked] = useState<'drain' | 'fence' | 'stop'>()
-  const close = () => setAsked(undefined)
+  const [openDialog, setOpenDialog] = useState<'drain' | 'fence' | 'stop'>()
+  const close = () => setOpenDialog(undefined)
   return (
     <>
       {node.status.state === 'lost' && (
-        <button type="button" className="btn" onClick={() => setAsked('fence')}>
+        <button type="button" className="btn" onClick={() => setOpenDialog('fence')}>
           <PowerOff size={14} aria-hidden="true" /> Fence …
         </button>
       )}
@@ -24,7 +24,7 @@ export function NodeActions({ node }: { node: Node }) {
           <LogIn size={14} aria-hidden="true" /> End maintenance
         </button>
       )}
-      <button type="button" className="btn" disabled={!node.status.report} onClick={() => setAsked('drain')}>
+      <button type="button" className="btn" disabled={!node.status.report} onClick={() => setOpenDialog('drain')}>
         <LogOut size={14} aria-hidden="true" /> Drain …
       </button>
       {holdOf(node) ? (
@@ -32,13 +32,13 @@ export function NodeActions({ node }: { node: Node }) {
           <Play size={14} aria-hidden="true" /> Start all guests
         </button>
       ) : (
-        <button type="button" className="btn" disabled={!node.status.report} onClick={() => setAsked('stop')}>
+        <button type="button" className="btn" disabled={!node.status.report} onClick={() => setOpenDialog('stop')}>
           <Power size={14} aria-hidden="true" /> Stop all guests …
         </button>
       )}
-      {asked === 'drain' && <DrainNode node={node} onClose={close} />}
-      {asked === 'fence' && <FenceNode node={node} onClose={close} />}
-      {asked === 'stop' && <StopGuests node={node} onClose={close} />}
+      {openDialog === 'drain' && <DrainNode node={node} onClose={close} />}
+      {openDialog === 'fence' && <FenceNode node={node} onClose={close} />}
+      {openDialog === 'stop' && <StopGuests node={node} onClose={close} />}
     </>
   )
 }

@@ -16,7 +16,7 @@ export function NodeCells({ node }: { node: Node }) {
 }
 
 function CellPanel({ node, cell, vms }: { node: Node; cell: Cell; vms: Vm[] }) {
-  const used = node.status.cells.find((each) => each.cell === cell.cell)
+  const used = node.status.cells.find((item) => item.cell === cell.cell)
   const lines = vms.flatMap((vm) => (vm.status.placement?.cells ?? []).filter((share) => share.cell === cell.cell).map((share) => ({ vm, share })))
   return (
     <Panel title={`NUMA cell ${cell.cell}`}>
@@ -47,10 +47,10 @@ function CellPanel({ node, cell, vms }: { node: Node; cell: Cell; vms: Vm[] }) {
 /** The relative distance to the other cells, if there are any. */
 function distanceText(node: Node, cell: Cell): string {
   const cells = node.status.report?.cells ?? []
-  const own = cell.distances[cells.indexOf(cell)]
+  const localDistance = cell.distances[cells.indexOf(cell)]
   const far = cells.flatMap((other, index) => {
     const distance = cell.distances[index]
-    return other.cell === cell.cell || !own || !distance ? [] : [`memory of cell ${other.cell} is ${distance / own} times as far away`]
+    return other.cell === cell.cell || !localDistance || !distance ? [] : [`memory of cell ${other.cell} is ${distance / localDistance} times as far away`]
   })
   return far.length > 0 ? `; ${far.join(', ')}` : ''
 }

@@ -22,14 +22,14 @@ const TABS: [string, string][] = [
   ['overview', 'Overview'], ['vms', 'VMs'], ['hardware', 'Hardware'], ['without', 'Failure impact'], ['logs', 'Logs'], ['spec', 'Spec'],
 ]
 /** Tabs that fill the window's height. */
-const FILLING = ['logs', 'spec']
+const FULL_HEIGHT_TABS = ['logs', 'spec']
 
 export function NodePage() {
   const { name = '', tab = 'overview' } = useParams({ strict: false })
   const query = useObject('node', '', name)
   return (
     <Page
-      title={name} fill={FILLING.includes(tab)} extra={query.data && <StateMark state={query.data.status.state} />}
+      title={name} fill={FULL_HEIGHT_TABS.includes(tab)} extra={query.data && <StateMark state={query.data.status.state} />}
       actions={query.data && <NodeActions node={query.data} />}
     >
       <Loaded query={query}>

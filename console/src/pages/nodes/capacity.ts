@@ -53,9 +53,9 @@ export function capacityShortfall(node: Node, cpu: number, memory: number): stri
   return undefined
 }
 
-const SPELLED: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation' }
+const ACCELERATOR_LABELS: Record<string, string> = { kvm: 'KVM', tcg: 'TCG', sim: 'simulation' }
 
 export function acceleratorOf(node: Node): string {
   const drivers = node.status.report?.hypervisors ?? []
-  return drivers.map((driver) => SPELLED[driver.accelerator] ?? driver.accelerator).join(', ')
+  return drivers.map((driver) => ACCELERATOR_LABELS[driver.accelerator] ?? driver.accelerator).join(', ')
 }

@@ -21,12 +21,12 @@ function columns(projects: string[]): Column<Organization>[] {
     { id: 'description', title: 'Description', width: '24rem', choice: 'shown', cell: ({ spec }) => spec.description || <Dash /> },
     { id: 'projects', title: 'Projects', width: '6rem', right: true, narrow: true, sort: count, cell: count },
     ageColumn(),
-    { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (each) => !isFirst(each) && <RowDelete target={refOf('organization', each)} /> },
+    { id: 'actions', title: '', width: '3.5rem', narrow: true, right: true, cell: (item) => !isFirst(item) && <RowDelete target={refOf('organization', item)} /> },
   ]
 }
 
 export function OrganizationsPage() {
-  const projects = (useList('project', '').data?.items ?? []).map((each) => each.meta.name)
+  const projects = (useList('project', '').data?.items ?? []).map((item) => item.meta.name)
   const system = useSystemRole()
   const [creating, setCreating] = useState(false)
   const create = system && (
@@ -38,7 +38,7 @@ export function OrganizationsPage() {
     <>
       <ListPage
         title="Organizations" id="organizations" query={useList('organization', '')} columns={columns(projects)} actions={create}
-        selectable={(each) => !isFirst(each)} bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('organization', row))} onDone={clear} />}
+        selectable={(item) => !isFirst(item)} bulk={(rows, clear) => <BulkDelete targets={rows.map((row) => refOf('organization', row))} onDone={clear} />}
         empty={<Empty text="You have roles in projects only, not in an organization." command={<CommandLine text="novacron organization create acme" />} />}
       />
       {creating && <CreateOrganization onClose={() => setCreating(false)} />}

@@ -7,8 +7,8 @@ const meta = (name: string) => ({ name, project: 'default', uid: name, created: 
 const vm = (name: string, state: string, reason?: string, run = 'running') => ({ meta: meta(name), spec: { run }, status: { state, reason } }) as unknown as Vm
 
 function items(parts: { vms?: Vm[]; tasks?: unknown[]; pools?: unknown[]; nodes?: unknown[] }): string[] {
-  const world = { project: 'default', now, vms: parts.vms ?? [], tasks: (parts.tasks ?? []) as Task[], pools: (parts.pools ?? []) as Pool[], nodes: (parts.nodes ?? []) as Node[] }
-  return needsAttention(world).map((item) => item.what)
+  const input = { project: 'default', now, vms: parts.vms ?? [], tasks: (parts.tasks ?? []) as Task[], pools: (parts.pools ?? []) as Pool[], nodes: (parts.nodes ?? []) as Node[] }
+  return needsAttention(input).map((item) => item.what)
 }
 
 test('running and stopped VMs need no attention', () => {

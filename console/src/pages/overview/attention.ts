@@ -10,7 +10,7 @@ export interface AttentionItem {
   to: string
 }
 
-interface World {
+interface AttentionInput {
   project: string
   vms: Vm[]
   tasks: Task[]
@@ -24,19 +24,19 @@ const NEARLY_FULL = 0.9
 /** A new VM is expected to be pending for this long. */
 const PENDING_MS = 10_000
 
-export function needsAttention(world: World): AttentionItem[] {
-  return [...ofVms(world), ...ofNodes(world.nodes), ...ofPools(world.pools), ...ofTasks(world)]
+export function needsAttention(input: AttentionInput): AttentionItem[] {
+  return [...vmItems(input), ...nodeItems(input.nodes), ...poolItems(input.pools), ...taskItems(input)]
 }
 
-function ofVms({ vms, project, now }: World): AttentionItem[] {
-  const wrong = vms.filter((vm) => {
+function vmItems({ vms, project, now }: AttentionInput): AttentionItem[] {
+  const unhealthy = vms.filter((vm) => {
     const { state, reason } = vm.status
     if (state === 'failed') return true
     // A pause requested by a user has no reason; one caused by a full disk does.
     if (state === 'paused') return reason !== undefined && vm.spec.run !== 'paused'
     return state === 'pending' && now - Date.parse(vm.meta.created) > PENDING_MS
   })
-  return wrong.map((vm) => ({
+  return unhealthy.map((vm) => ({
     id: vm.meta.uid,
     state: vm.status.state,
     what: `VM ${vm.meta.name}`,
@@ -45,7 +45,7 @@ function ofVms({ vms, project, now }: World): AttentionItem[] {
   }))
 }
 
-function ofTasks({ tasks, project, now }: World): AttentionItem[] {
+function taskItems({ tasks, project, now }: AttentionInput): AttentionItem[] {
   const failed = tasks.filter(
     (task) => task.status.state === 'failed' && now - Date.parse(task.status.outcome?.finished ?? task.meta.created) < DAY_MS,
   )
@@ -58,7 +58,7 @@ function ofTasks({ tasks, project, now }: World): AttentionItem[] {
   }))
 }
 
-function ofPools(pools: Pool[]): AttentionItem[] {
+function poolItems(pools: Pool[]): AttentionItem[] {
   return pools.flatMap((pool) => {
     const base = { id: pool.meta.uid, what: `Pool ${pool.meta.name}`, to: '/pools' }
     if (pool.status.state === 'failed') return [{ ...base, state: 'failed', text: pool.status.reason ?? 'cannot be used' }]
@@ -79,7 +79,7 @@ const NODE_PROBLEMS = {
   fenced: 'was confirmed as powered off',
 }
 
-function ofNodes(nodes: Node[]): AttentionItem[] {
+function nodeItems(nodes: Node[]): AttentionItem[] {
   return nodes
     .filter((node) => NODE_PROBLEMS[node.status.state] !== '')
     .map((node) => ({ id: node.meta.uid, state: node.status.state, what: `Node ${node.meta.name}`, text: NODE_PROBLEMS[node.status.state], to: `/nodes/${node.meta.name}` }))

@@ -36,11 +36,11 @@ function Usage({ pool }: { pool: Pool }) {
 }
 
 /** How many reporting nodes can access the pool, with the errors of the others. */
-function Reached({ pool }: { pool: Pool }) {
+function Reachability({ pool }: { pool: Pool }) {
   const nodes = pool.status.nodes
-  const lost = nodes.filter((each) => each.usage.error)
+  const lost = nodes.filter((item) => item.usage.error)
   return (
-    <span title={lost.map((each) => `${each.node}: ${each.usage.error}`).join('\n') || undefined}>
+    <span title={lost.map((item) => `${item.node}: ${item.usage.error}`).join('\n') || undefined}>
       {nodes.length - lost.length} of {nodes.length}
       {pool.spec.shared && ', shared'}
     </span>
@@ -61,7 +61,7 @@ function columns(volumes: Volume[] | undefined): Column<Pool>[] {
     },
     { id: 'usage', title: 'Used', width: '13rem', sort: (pool) => (pool.status.usage ? 1 - pool.status.usage.free / pool.status.usage.total : 0), cell: (pool) => <Usage pool={pool} /> },
     { id: 'provisioned', title: 'Provisioned', width: '7rem', right: true, sort: provisioned, cell: (pool) => (volumes ? bytes(provisioned(pool)) : <Dash />) },
-    { id: 'nodes', title: 'Nodes', width: '7.5rem', choice: 'shown', cell: (pool) => <Reached pool={pool} /> },
+    { id: 'nodes', title: 'Nodes', width: '7.5rem', choice: 'shown', cell: (pool) => <Reachability pool={pool} /> },
     { id: 'volumes', title: 'Volumes', width: '5rem', right: true, narrow: true, sort: count, cell: (pool) => (volumes ? count(pool) : <Dash />) },
     ageColumn(),
     {

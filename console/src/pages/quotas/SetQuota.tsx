@@ -10,8 +10,8 @@ const GIB = 1024 ** 3
 
 /** Empty fields are skipped. */
 function read(limits: Record<string, string>): Record<string, number> {
-  const said = Object.entries(limits).filter(([, limit]) => limit.trim() !== '')
-  return Object.fromEntries(said.map(([what, limit]) => [what, Math.round(Number(limit) * (isBytes(what) ? GIB : 1))]))
+  const entered = Object.entries(limits).filter(([, limit]) => limit.trim() !== '')
+  return Object.fromEntries(entered.map(([what, limit]) => [what, Math.round(Number(limit) * (isBytes(what) ? GIB : 1))]))
 }
 
 export function SetQuota({ onClose }: { onClose: () => void }) {
@@ -26,11 +26,11 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
   const quotas = useList('quota', '').data?.items ?? []
   const [holder, setHolder] = useState('project.default')
   const [limits, setLimits] = useState<Record<string, string>>({})
-  const said = read(limits)
-  const { requests, ...hard } = said
-  const wrong = Object.entries(said).find(([, limit]) => !(limit >= 0))?.[0]
+  const entered = read(limits)
+  const { requests, ...hard } = entered
+  const invalidKey = Object.entries(entered).find(([, limit]) => !(limit >= 0))?.[0]
   return (
-    <FormDialog title="Set a quota" submit="Set" onSubmit={() => setQuota(holder, { hard, requests }, quotas.some(({ meta }) => meta.name === holder))} onClose={onClose} disabled={Object.keys(said).length === 0 || wrong !== undefined}>
+    <FormDialog title="Set a quota" submit="Set" onSubmit={() => setQuota(holder, { hard, requests }, quotas.some(({ meta }) => meta.name === holder))} onClose={onClose} disabled={Object.keys(entered).length === 0 || invalidKey !== undefined}>
       {(problem) => (
         <>
           <SelectField label="For" data-autofocus="" value={holder} options={holders} error={errorAt(problem, 'meta.name')} onChange={(event) => setHolder(event.target.value)} />
@@ -39,7 +39,7 @@ export function SetQuota({ onClose }: { onClose: () => void }) {
             {[...QUOTA_RESOURCES, 'requests'].map((what) => (
               <TextField
                 key={what} label={isBytes(what) ? `${what} (GiB)` : what === 'requests' ? 'requests per second' : what} inputMode="numeric" value={limits[what] ?? ''}
-                error={what === wrong ? 'Enter a number' : errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
+                error={what === invalidKey ? 'Enter a number' : errorAt(problem, `spec.hard.${what}`, `spec.${what}`)}
                 onChange={(event) => setLimits((before) => ({ ...before, [what]: event.target.value }))}
               />
             ))}

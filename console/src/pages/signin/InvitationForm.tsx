@@ -11,14 +11,14 @@ export function InvitationForm({ user, code, enter }: { user: string; code: stri
   const [factor, setFactor] = useState<string>()
   const { problem, busy, submit } = useSubmit(() => enter({ code, password, ...(factor && { second_factor: factor }) }))
   if (problem?.field === 'second_factor' && factor === undefined) setFactor('')
-  const wrong = errorAt(problem, 'password')
+  const passwordError = errorAt(problem, 'password')
   return (
     <form className="space-y-4" onSubmit={submit}>
       <p className="text-dim">Choose a password of at least 12 characters. Several unrelated words make a good one.</p>
-      {problem && !wrong && <ProblemBox error={problem} compact />}
+      {problem && !passwordError && <ProblemBox error={problem} compact />}
       <input type="text" name="username" autoComplete="username" value={user} readOnly hidden />
       <TextField
-        label="New password" type="password" autoComplete="new-password" required error={wrong} value={password}
+        label="New password" type="password" autoComplete="new-password" required error={passwordError} value={password}
         onChange={(event) => setPassword(event.target.value)}
       />
       {factor !== undefined && (

@@ -11,11 +11,11 @@ export function PasswordForm({ enter }: { enter: (how: SignIn) => Promise<void> 
   const [code, setCode] = useState('')
   const [factor, setFactor] = useState(false)
   const { problem, busy, submit } = useSubmit(() => enter({ user, password, ...(factor && { second_factor: code }) }))
-  const asks = problem?.field === 'second_factor'
-  if (asks && !factor) setFactor(true)
+  const needsSecondFactor = problem?.field === 'second_factor'
+  if (needsSecondFactor && !factor) setFactor(true)
   return (
     <form className="space-y-4" onSubmit={submit}>
-      {problem && !(asks && !code) && <ProblemBox error={problem} compact />}
+      {problem && !(needsSecondFactor && !code) && <ProblemBox error={problem} compact />}
       <TextField label="Name" autoComplete="username" autoCapitalize="none" required value={user} onChange={(event) => setUser(event.target.value)} />
       <TextField label="Password" type="password" autoComplete="current-password" required value={password} onChange={(event) => setPassword(event.target.value)} />
       {factor && (

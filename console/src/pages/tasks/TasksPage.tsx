@@ -19,7 +19,7 @@ function Kind({ task }: { task: Task }) {
   )
 }
 
-function Took({ task }: { task: Task }) {
+function TaskDuration({ task }: { task: Task }) {
   return <>{took(task, useNow())}</>
 }
 
@@ -40,7 +40,7 @@ const COLUMNS: Column<Task>[] = [
   { id: 'result', title: 'Step or error', cell: (task) => <Result task={task} /> },
   { id: 'by', title: 'User', width: '6.5rem', choice: 'shown', sort: (task) => task.meta.owner, cell: (task) => task.meta.owner },
   { id: 'created', title: 'Started', width: '10.5rem', choice: 'shown', sort: (task) => Date.parse(task.meta.created), cell: (task) => dateTime(task.meta.created) },
-  { id: 'took', title: 'Duration', width: '5.5rem', right: true, choice: 'shown', cell: (task) => <Took task={task} /> },
+  { id: 'took', title: 'Duration', width: '5.5rem', right: true, choice: 'shown', cell: (task) => <TaskDuration task={task} /> },
   { id: 'actions', title: '', width: '5.5rem', right: true, cell: (task) => <CancelTask task={task} /> },
 ]
 

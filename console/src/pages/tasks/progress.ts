@@ -20,16 +20,16 @@ export function taskLog(task: Task): LogLine[] {
 
 /** `182 MiB in 2.1 s, downtime 41 ms`. The downtime is omitted for an offline migration. */
 export function formatMigrationStats({ bytes: sent, total_ms, downtime_ms }: MigrationStats): string {
-  const took = `${bytes(sent)} in ${(Math.ceil(total_ms / 100) / 10).toFixed(1)} s`
-  return downtime_ms > 0 ? `${took}, downtime ${downtime_ms} ms` : took
+  const transferred = `${bytes(sent)} in ${(Math.ceil(total_ms / 100) / 10).toFixed(1)} s`
+  return downtime_ms > 0 ? `${transferred}, downtime ${downtime_ms} ms` : transferred
 }
 
 const TRUSTED_AFTER = 3_000
 
 /** Estimated milliseconds left in the current step at its average rate, or `undefined` if it is too early to estimate. */
 export function timeLeft(live: Live, now: number): number | undefined {
-  const begun = live.log.findLast((line) => line.text === live.step)
-  if (!begun || live.done <= 0 || live.total <= live.done) return undefined
-  const spent = now - Date.parse(begun.time)
-  return spent < TRUSTED_AFTER ? undefined : (spent * (live.total - live.done)) / live.done
+  const stepStart = live.log.findLast((line) => line.text === live.step)
+  if (!stepStart || live.done <= 0 || live.total <= live.done) return undefined
+  const elapsed = now - Date.parse(stepStart.time)
+  return elapsed < TRUSTED_AFTER ? undefined : (elapsed * (live.total - live.done)) / live.done
 }

@@ -89,9 +89,9 @@ function useScreen(vm: Vm, box: React.RefObject<HTMLDivElement | null>) {
         if (closed || !box.current) return
         // noVNC does not expose the server's close reason.
         const socket = new WebSocket(url)
-        let words = ''
+        let reason = ''
         socket.addEventListener('close', (event) => {
-          words = event.reason
+          reason = event.reason
         })
         const next = new RFB(box.current, socket)
         current = next
@@ -102,7 +102,7 @@ function useScreen(vm: Vm, box: React.RefObject<HTMLDivElement | null>) {
           setRfb(next)
           next.focus()
         })
-        next.addEventListener('disconnect', () => retry(words || 'the connection was closed'))
+        next.addEventListener('disconnect', () => retry(reason || 'the connection was closed'))
       } catch (error) {
         retry(asProblem(error).message)
       }

@@ -28,7 +28,7 @@ export function VmActions({ vm, onDeleted }: { vm: Vm; onDeleted: () => void }) 
 
 /** The main power action for the current state, with the others in a menu. */
 function PowerButton({ vm }: { vm: Vm }) {
-  const [asked, setAsked] = useState<ForceAction>()
+  const [confirming, setConfirming] = useState<ForceAction>()
   const verbs = verbsFor(vm)
   const run = (verb: 'start' | 'resume' | 'stop') => () => void runVerb([vm], verb)
   const main = 'btn rounded-r-none'
@@ -47,9 +47,9 @@ function PowerButton({ vm }: { vm: Vm }) {
       <Menu
         label={`Power actions for ${vm.meta.name}`} className={`btn rounded-l-none px-1.5 ${up ? 'btn-primary border-l-on-accent/40' : '-ml-px'}`}
         button={<ChevronDown size={14} aria-hidden="true" />}
-        items={powerItems(vm, setAsked)}
+        items={powerItems(vm, setConfirming)}
       />
-      {asked && <ForcePowerDialog vm={vm} verb={asked} onClose={() => setAsked(undefined)} />}
+      {confirming && <ForcePowerDialog vm={vm} verb={confirming} onClose={() => setConfirming(undefined)} />}
     </span>
   )
 }

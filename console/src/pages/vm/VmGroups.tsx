@@ -10,7 +10,7 @@ import { ruleOf } from '../groups/rule'
 export function VmGroups({ vm }: { vm: Vm }) {
   const [open, setOpen] = useState(false)
   const groups = useList('group', vm.meta.project ?? 'default').data?.items ?? []
-  const own = groups.filter((group) => vm.spec.groups.includes(group.meta.name))
+  const memberOf = groups.filter((group) => vm.spec.groups.includes(group.meta.name))
   const change = (
     <button type="button" className="btn" disabled={groups.length === 0} onClick={() => setOpen(true)}>
       Change
@@ -18,9 +18,9 @@ export function VmGroups({ vm }: { vm: Vm }) {
   )
   return (
     <Panel title="Placement groups" actions={change}>
-      {own.length === 0 && <p className="text-dim">This VM is in no placement group.</p>}
+      {memberOf.length === 0 && <p className="text-dim">This VM is in no placement group.</p>}
       <ul className="space-y-1">
-        {own.map((group) => (
+        {memberOf.map((group) => (
           <li key={group.meta.uid}>
             {group.meta.name} <span className="text-dim">{ruleOf(group)}</span>
           </li>
@@ -33,14 +33,14 @@ export function VmGroups({ vm }: { vm: Vm }) {
 
 function GroupsDialog({ vm, names, onClose }: { vm: Vm; names: string[]; onClose: () => void }) {
   const [chosen, setChosen] = useState(vm.spec.groups)
-  const turn = (name: string, on: boolean) => setChosen((before) => (on ? [...before, name] : before.filter((each) => each !== name)))
+  const toggle = (name: string, on: boolean) => setChosen((before) => (on ? [...before, name] : before.filter((item) => item !== name)))
   return (
     <FormDialog title={`Placement groups of ${vm.meta.name}`} submit="Save" onSubmit={() => patchVm(vm, { spec: { groups: chosen } })} onClose={onClose}>
       {() => (
         <>
           {names.map((name) => (
             <label key={name} className="flex items-center gap-2">
-              <input type="checkbox" className="size-4 accent-accent" checked={chosen.includes(name)} onChange={(event) => turn(name, event.target.checked)} />
+              <input type="checkbox" className="size-4 accent-accent" checked={chosen.includes(name)} onChange={(event) => toggle(name, event.target.checked)} />
               {name}
             </label>
           ))}

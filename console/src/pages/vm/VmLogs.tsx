@@ -14,12 +14,12 @@ export function VmLogs({ vm }: { vm: Vm }) {
   return (
     <LogView object={objectPath('vm', project ?? 'default', name)} name={name} source={source} command={command}>
       <div role="radiogroup" aria-label="Log source" className="flex">
-        {(Object.keys(SOURCES) as (keyof typeof SOURCES)[]).map((each) => (
+        {(Object.keys(SOURCES) as (keyof typeof SOURCES)[]).map((item) => (
           <button
-            key={each} type="button" role="radio" aria-checked={source === each} onClick={() => set({ source: each === 'serial' ? '' : each })}
-            className={`btn first:rounded-r-none last:-ml-px last:rounded-l-none ${source === each ? 'bg-accent-soft text-accent' : ''}`}
+            key={item} type="button" role="radio" aria-checked={source === item} onClick={() => set({ source: item === 'serial' ? '' : item })}
+            className={`btn first:rounded-r-none last:-ml-px last:rounded-l-none ${source === item ? 'bg-accent-soft text-accent' : ''}`}
           >
-            {SOURCES[each]}
+            {SOURCES[item]}
           </button>
         ))}
       </div>

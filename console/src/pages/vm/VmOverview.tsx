@@ -80,7 +80,7 @@ function Disks({ vm }: { vm: Vm }) {
     <Panel title="Disks and networks">
       <ul className="space-y-1.5">
         {disks.map((disk) => {
-          const volume = volumes.find((each) => each.meta.name === disk.volume)
+          const volume = volumes.find((item) => item.meta.name === disk.volume)
           return (
             <li key={disk.name} className="flex flex-wrap items-center gap-x-3">
               <span className="w-16 text-dim">{disk.name}</span>

@@ -30,7 +30,7 @@ const TABS: [string, string][] = [
   ['placement', 'Placement'], ['logs', 'Logs'], ['events', 'Events'], ['spec', 'Spec'],
 ]
 /** Tabs that fill the window's height. */
-const FILLING = ['serial', 'screen', 'logs', 'spec']
+const FULL_HEIGHT_TABS = ['serial', 'screen', 'logs', 'spec']
 
 export function VmPage() {
   const { project = 'default', name = '', tab = 'overview' } = useParams({ strict: false })
@@ -41,7 +41,7 @@ export function VmPage() {
   const vm = missing ? undefined : query.data
   return (
     <Page
-      title={name} fill={FILLING.includes(tab)} extra={vm && <Head vm={vm} />}
+      title={name} fill={FULL_HEIGHT_TABS.includes(tab)} extra={vm && <Head vm={vm} />}
       actions={vm && <VmActions vm={vm} onDeleted={() => void navigate({ to: '/p/$project/vms', params: { project } })} />}
     >
       {missing && (
@@ -122,6 +122,6 @@ function Head({ vm }: { vm: Vm }) {
 
 function Reason({ vm }: { vm: Vm }) {
   if (!vm.status.reason) return null
-  const bad = vm.status.state === 'failed'
-  return <p className={`mb-3 rounded-md px-3 py-2 ${bad ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(vm.status.reason)}</p>
+  const failed = vm.status.state === 'failed'
+  return <p className={`mb-3 rounded-md px-3 py-2 ${failed ? 'bg-bad-soft text-bad' : 'bg-warn-soft text-warn'}`}>{sentence(vm.status.reason)}</p>
 }

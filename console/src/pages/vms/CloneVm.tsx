@@ -28,7 +28,7 @@ export function CloneVm({ vm, onClose }: { vm: Vm; onClose: () => void }) {
           <SelectField
             label="Disks" value={snapshot} error={errorAt(problem, 'snapshot')} onChange={(e) => setSnapshot(e.target.value)}
             hint={off || snapshot ? undefined : `${vm.meta.name} is not stopped: the clone uses a temporary snapshot`}
-            options={[{ value: '', label: 'Current state' }, ...snapshots.map((each) => ({ value: each, label: `Snapshot ${each}` }))]}
+            options={[{ value: '', label: 'Current state' }, ...snapshots.map((item) => ({ value: item, label: `Snapshot ${item}` }))]}
           />
           <label className="flex items-center gap-2">
             <input type="checkbox" className="size-4 accent-accent" checked={start} onChange={(e) => setStart(e.target.checked)} /> Start it

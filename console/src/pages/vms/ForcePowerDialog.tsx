@@ -7,7 +7,7 @@ import { runVerb } from './actions'
 
 export type ForceAction = 'reset' | 'cut'
 
-const WORDS: Record<ForceAction, { button: string; title: (name: string) => string; text: string; command: (name: string) => string }> = {
+const LABELS: Record<ForceAction, { button: string; title: (name: string) => string; text: string; command: (name: string) => string }> = {
   reset: {
     button: 'Reset', title: (name) => `Reset ${name}?`, command: (name) => `novacron reset ${name}`,
     text: 'This is a hard reset: the guest restarts without shutting down.',
@@ -26,12 +26,12 @@ interface Props {
 
 export function ForcePowerDialog({ vm, verb, onClose }: Props) {
   const [busy, setBusy] = useState(false)
-  const { button, title, text, command } = WORDS[verb]
+  const { button, title, text, command } = LABELS[verb]
   const { name } = vm.meta
-  const go = () => {
+  const confirmAction = () => {
     setBusy(true)
-    const asked = verb === 'reset' ? runVerb([vm], 'reset') : runVerb([vm], 'stop', { force: true, timeout: 0 })
-    void asked.finally(onClose)
+    const request = verb === 'reset' ? runVerb([vm], 'reset') : runVerb([vm], 'stop', { force: true, timeout: 0 })
+    void request.finally(onClose)
   }
   return (
     <Dialog
@@ -41,7 +41,7 @@ export function ForcePowerDialog({ vm, verb, onClose }: Props) {
           <button type="button" className="btn" data-autofocus="" onClick={onClose}>
             Cancel
           </button>
-          <button type="button" className="btn btn-danger" disabled={busy} onClick={go}>
+          <button type="button" className="btn btn-danger" disabled={busy} onClick={confirmAction}>
             {button}
           </button>
         </>

@@ -32,7 +32,7 @@ export function VmsPage() {
   )
   const start = (row: Vm) => {
     const list = cache.getQueryData<Listing<Vm>>(cacheKeys.list('vm', project))
-    const vm = list?.items.find((each) => each.meta.uid === row.meta.uid)
+    const vm = list?.items.find((item) => item.meta.uid === row.meta.uid)
     if (vm && verbsFor(vm).start) void runVerb([vm], 'start')
   }
   return (
@@ -50,8 +50,8 @@ export function VmsPage() {
         toolbar={(state) => (
           <select className="input w-auto" aria-label="Filter by state" value={state.state} onChange={(event) => state.set({ state: event.target.value })}>
             <option value="">Any state</option>
-            {STATES.map((each) => (
-              <option key={each}>{each}</option>
+            {STATES.map((item) => (
+              <option key={item}>{item}</option>
             ))}
           </select>
         )}

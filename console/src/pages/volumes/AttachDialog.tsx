@@ -27,9 +27,9 @@ export function AttachDialog({ volume, onClose }: { volume: Volume; onClose: () 
           <>
             <SelectField
               label="VM" data-autofocus="" value={vm} hint="The disk is hot-plugged into a running VM, except on SATA"
-              onChange={(event) => setChosen(event.target.value)} options={near.map((each) => ({ value: each.meta.name, label: each.meta.name }))}
+              onChange={(event) => setChosen(event.target.value)} options={near.map((item) => ({ value: item.meta.name, label: item.meta.name }))}
             />
-            <BusField vm={near.find((each) => each.meta.name === vm)} value={bus} onChange={setBus} />
+            <BusField vm={near.find((item) => item.meta.name === vm)} value={bus} onChange={setBus} />
           </>
         )
       }

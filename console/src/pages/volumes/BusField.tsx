@@ -9,14 +9,14 @@ interface Props {
 }
 
 export function BusField({ vm, value, onChange }: Props) {
-  const usual = vm?.spec.preset === 'windows' ? 'sata' : 'virtio'
+  const defaultBus = vm?.spec.preset === 'windows' ? 'sata' : 'virtio'
   const live = vm !== undefined && !['stopped', 'failed', 'pending', 'creating'].includes(vm.status.state)
-  const later = live && (value || usual) === 'sata'
+  const later = live && (value || defaultBus) === 'sata'
   return (
     <SelectField
       label="Bus" value={value} hint={later ? 'A SATA disk is attached at the VM’s next start' : 'virtio needs a driver in the guest, which Linux has'}
       options={[
-        { value: '', label: `Preset default (${usual})` },
+        { value: '', label: `Preset default (${defaultBus})` },
         { value: 'virtio', label: 'virtio' },
         { value: 'sata', label: 'SATA' },
       ]}

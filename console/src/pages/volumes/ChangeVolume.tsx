@@ -28,9 +28,9 @@ function ChangeDialog({ volume, onClose }: { volume: Volume; onClose: () => void
   const [iops, setIops] = useState(limits?.iops ? String(limits.iops) : '')
   const [bandwidth, setBandwidth] = useState(limits?.bandwidth ? bytesFlag(limits.bandwidth) : '')
   const submit = async () => {
-    const wanted = parse('spec.size', size, (text) => parseBytes(text, 'GiB'))
+    const newSize = parse('spec.size', size, (text) => parseBytes(text, 'GiB'))
     await patchVolume(volume, {
-      size: wanted === had ? undefined : (wanted ?? undefined),
+      size: newSize === had ? undefined : (newSize ?? undefined),
       limits: {
         iops: parse('spec.limits.iops', iops, (text) => (/^\d+$/.test(text) ? Number(text) : undefined)),
         bandwidth: parse('spec.limits.bandwidth', bandwidth, (text) => parseBytes(text, 'MiB')),

@@ -41,7 +41,7 @@ function CloneDialog({ volume, onClose }: { volume: Volume; onClose: () => void 
             <SelectField
               label="Content" value={snapshot} error={errorAt(problem, 'spec.source')} onChange={(e) => setSnapshot(e.target.value)}
               hint={vm && `Cloning the current state requires ${vm} to be stopped`}
-              options={[{ value: '', label: 'Current state' }, ...snapshots.map((each) => ({ value: each, label: `Snapshot ${each}` }))]}
+              options={[{ value: '', label: 'Current state' }, ...snapshots.map((item) => ({ value: item, label: `Snapshot ${item}` }))]}
             />
           )}
         </>

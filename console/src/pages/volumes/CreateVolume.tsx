@@ -40,8 +40,8 @@ export function CreateVolume({ project, onClose }: { project: string; onClose: (
             options={[
               { value: '', label: 'Empty' },
               ...images
-                .filter((each) => each.status.state === 'ready' && (each.status.content?.virtual_size ?? 0) > 0)
-                .map((each) => ({ value: each.meta.name, label: `Image ${each.meta.name}` })),
+                .filter((item) => item.status.state === 'ready' && (item.status.content?.virtual_size ?? 0) > 0)
+                .map((item) => ({ value: item.meta.name, label: `Image ${item.meta.name}` })),
             ]}
           />
         </>

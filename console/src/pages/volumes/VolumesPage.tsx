@@ -70,13 +70,13 @@ function Actions({ volume }: { volume: Volume }) {
   const project = volume.meta.project ?? 'default'
   const vm = volume.status.attachment?.vm
   const button = 'btn btn-quiet btn-icon h-7 w-7'
-  const away = (from: string) => {
+  const detachFrom = (from: string) => {
     detach(project, from, name).catch((error: unknown) => notifyError(`Cannot detach ${name} from ${from}`, error))
   }
   return (
     <span className="flex justify-end">
       {vm ? (
-        <button type="button" className={button} aria-label={`Detach ${name} from ${vm}`} title={`Detach from ${vm}`} onClick={() => away(vm)}>
+        <button type="button" className={button} aria-label={`Detach ${name} from ${vm}`} title={`Detach from ${vm}`} onClick={() => detachFrom(vm)}>
           <Unlink size={14} aria-hidden="true" />
         </button>
       ) : (

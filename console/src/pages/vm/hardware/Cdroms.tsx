@@ -16,7 +16,7 @@ export function Cdroms({ vm }: { vm: Vm }) {
   const { cdroms } = vm.spec
   return (
     <Section
-      title="CD-ROM" vm={vm} begin={begin} read={(form: CdromsForm) => ({ spec: { cdroms: form.drives.map(toDrive) } })}
+      title="CD-ROM" vm={vm} begin={initialForm} read={(form: CdromsForm) => ({ spec: { cdroms: form.drives.map(toDrive) } })}
       fields={(props) => <Fields {...props} vm={vm} />}
     >
       <ul className="space-y-1.5">
@@ -32,7 +32,7 @@ export function Cdroms({ vm }: { vm: Vm }) {
   )
 }
 
-const begin = (vm: Vm): CdromsForm => ({ drives: vm.spec.cdroms.map(({ name, image }) => ({ name, image: image ?? '' })) })
+const initialForm = (vm: Vm): CdromsForm => ({ drives: vm.spec.cdroms.map(({ name, image }) => ({ name, image: image ?? '' })) })
 
 function toDrive({ name, image }: CdromsForm['drives'][number]): Cdrom {
   return image ? { name, image } : { name }
@@ -55,7 +55,7 @@ function Fields({ form, set, problem, vm }: FormProps<CdromsForm> & { vm: Vm }) 
             <SelectField
               label={`ISO in ${drive.name}`} value={drive.image} error={errorAt(problem, `spec.cdroms.${index}`, `spec.cdroms[${index}]`)}
               options={[{ value: '', label: 'Empty' }, ...[...new Set([...isos, drive.image])].filter(Boolean).map((name) => ({ value: name, label: name }))]}
-              onChange={(event) => set({ drives: form.drives.map((each, at) => (at === index ? { ...each, image: event.target.value } : each)) })}
+              onChange={(event) => set({ drives: form.drives.map((item, at) => (at === index ? { ...item, image: event.target.value } : item)) })}
             />
           </div>
           <button type="button" className="btn btn-icon" aria-label={`Remove drive ${drive.name}`} title="Remove" onClick={() => set({ drives: form.drives.filter((_, at) => at !== index) })}>

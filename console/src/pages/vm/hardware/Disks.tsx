@@ -29,7 +29,7 @@ export function Disks({ vm }: { vm: Vm }) {
     >
       <ul className="space-y-1">
         {disks.map((disk) => (
-          <DiskLine key={disk.name} vm={vm} disk={disk} volume={volumes.find((each) => each.meta.name === disk.volume)} />
+          <DiskLine key={disk.name} vm={vm} disk={disk} volume={volumes.find((item) => item.meta.name === disk.volume)} />
         ))}
         {disks.length === 0 && <li className="text-dim">None.</li>}
       </ul>
@@ -41,7 +41,7 @@ export function Disks({ vm }: { vm: Vm }) {
 function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][number]; volume: Volume | undefined }) {
   const project = vm.meta.project ?? 'default'
   const name = disk.volume
-  const away = () => {
+  const detachDisk = () => {
     if (name) detach(project, vm.meta.name, name).catch((error: unknown) => notifyError(`Cannot detach ${name}`, error))
   }
   return (
@@ -63,7 +63,7 @@ function DiskLine({ vm, disk, volume }: { vm: Vm; disk: Vm['spec']['disks'][numb
       {disk.owned && <span className="chip">deleted with the VM</span>}
       <span className="ml-auto">{volume && <ChangeButton volume={volume} />}</span>
       {name && (
-        <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Detach ${name}`} title="Detach" onClick={away}>
+        <button type="button" className="btn btn-quiet btn-icon h-7 w-7" aria-label={`Detach ${name}`} title="Detach" onClick={detachDisk}>
           <Unlink size={14} aria-hidden="true" />
         </button>
       )}
@@ -93,7 +93,7 @@ function AttachVolume({ vm, volumes, onClose }: { vm: Vm; volumes: Volume[]; onC
           <>
             <SelectField
               label="Volume" data-autofocus="" value={name} error={errorAt(problem, 'volume')} hint="It becomes the last disk"
-              options={free.map((each) => ({ value: each.meta.name, label: `${each.meta.name}, ${bytes(each.spec.size)}` }))}
+              options={free.map((item) => ({ value: item.meta.name, label: `${item.meta.name}, ${bytes(item.spec.size)}` }))}
               onChange={(event) => setChosen(event.target.value)}
             />
             <BusField vm={vm} value={bus} onChange={setBus} />

@@ -38,9 +38,9 @@ export function Machine({ vm }: { vm: Vm }) {
     >
       <DetailList
         details={[
-          ['OS preset', PRESETS.find((each) => each.value === preset)?.label ?? preset],
-          ['Firmware', FIRMWARES.find((each) => each.value === firmware)?.label ?? firmware],
-          ['CPU', CPU_MODELS.find((each) => each.value === cpu_model)?.label ?? cpu_model],
+          ['OS preset', PRESETS.find((item) => item.value === preset)?.label ?? preset],
+          ['Firmware', FIRMWARES.find((item) => item.value === firmware)?.label ?? firmware],
+          ['CPU', CPU_MODELS.find((item) => item.value === cpu_model)?.label ?? cpu_model],
           ...(cpu ? [['Guest CPU', [`x86-64-v${cpu.level}`, ...cpu.features].join(' ')] as [string, string]] : []),
           ['TPM', tpm ? 'TPM 2.0' : 'none'],
         ]}

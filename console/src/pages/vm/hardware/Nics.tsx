@@ -26,7 +26,7 @@ const DEFAULT_NAME = 'user'
 export function Nics({ vm }: { vm: Vm }) {
   const nics = vm.spec.nics ?? []
   return (
-    <Section title="Network" vm={vm} begin={begin} read={read} fields={(props) => <Fields {...props} project={vm.meta.project ?? 'default'} />}>
+    <Section title="Network" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} project={vm.meta.project ?? 'default'} />}>
       <ul className="space-y-2">
         {nics.map((nic, index) => (
           <li key={index} className="flex flex-wrap gap-x-3">
@@ -42,7 +42,7 @@ export function Nics({ vm }: { vm: Vm }) {
   )
 }
 
-function begin(vm: Vm): NicsForm {
+function initialForm(vm: Vm): NicsForm {
   return { nics: (vm.spec.nics ?? []).map((was) => ({ network: was.network ?? DEFAULT_NAME, ports: was.ports.map(portText).join(' '), was })) }
 }
 
@@ -58,8 +58,8 @@ function read(form: NicsForm) {
 
 function Fields({ form, set, problem, project }: FormProps<NicsForm> & { project: string }) {
   const networks = useList('network', project).data?.items ?? []
-  const names = [...new Set([DEFAULT_NAME, ...networks.map((each) => each.meta.name), ...form.nics.map((nic) => nic.network)])]
-  const bridge = (name: string) => networks.find((each) => each.meta.name === name)?.spec.bridge
+  const names = [...new Set([DEFAULT_NAME, ...networks.map((item) => item.meta.name), ...form.nics.map((nic) => nic.network)])]
+  const bridge = (name: string) => networks.find((item) => item.meta.name === name)?.spec.bridge
   const label = (name: string) => (bridge(name) ? `${name} (bridge ${bridge(name)})` : name)
   const change = (index: number, part: Partial<NicForm>) => set({ nics: form.nics.map((nic, at) => (at === index ? { ...nic, ...part } : nic)) })
   return (

@@ -28,7 +28,7 @@ export function Numa({ vm }: { vm: Vm }) {
     >
       <DetailList
         details={[
-          ['Policy', NUMA_POLICIES.find((each) => each.value === numa)?.label ?? numa],
+          ['Policy', NUMA_POLICIES.find((item) => item.value === numa)?.label ?? numa],
           ['CPUs', pinned ? 'pinned to physical CPUs' : 'shared with other VMs'],
           ...(vm.status.placement?.cells ?? []).map((share): [string, string] => [`Cell ${share.cell}`, shareText(share)]),
         ]}

@@ -17,18 +17,18 @@ interface RestartForm {
 export function Restart({ vm }: { vm: Vm }) {
   const { restart, ha, restart_order: order } = vm.spec
   const details: [string, React.ReactNode][] = [
-    ['Restart policy', RESTART_POLICIES.find((each) => each.value === restart)?.label ?? restart],
-    ['High availability', HA_OPTIONS.find((each) => each.value === ha)?.label ?? ha],
+    ['Restart policy', RESTART_POLICIES.find((item) => item.value === restart)?.label ?? restart],
+    ['High availability', HA_OPTIONS.find((item) => item.value === ha)?.label ?? ha],
   ]
   if (ha === 'restart') details.push(['Restart order', order])
   return (
-    <Section title="Restart" vm={vm} begin={begin} read={read} fields={(props) => <Fields {...props} />}>
+    <Section title="Restart" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} />}>
       <DetailList details={details} />
     </Section>
   )
 }
 
-function begin({ spec }: Vm): RestartForm {
+function initialForm({ spec }: Vm): RestartForm {
   const ports = (spec.nics ?? []).some((nic) => nic.ports.length > 0)
   return { restart: spec.restart, ha: spec.ha, order: String(spec.restart_order), ports }
 }

@@ -13,13 +13,13 @@ interface SizeForm {
 
 export function Size({ vm }: { vm: Vm }) {
   return (
-    <Section title="CPU and memory" vm={vm} begin={begin} read={read} fields={(props) => <Fields {...props} />}>
+    <Section title="CPU and memory" vm={vm} begin={initialForm} read={read} fields={(props) => <Fields {...props} />}>
       <DetailList details={[['CPUs', vm.spec.cpus], ['Memory', bytes(vm.spec.memory)]]} />
     </Section>
   )
 }
 
-const begin = (vm: Vm): SizeForm => ({ cpus: String(vm.spec.cpus), memory: bytesFlag(vm.spec.memory) })
+const initialForm = (vm: Vm): SizeForm => ({ cpus: String(vm.spec.cpus), memory: bytesFlag(vm.spec.memory) })
 
 function read(form: SizeForm) {
   const cpus = Number(form.cpus)

@@ -5,7 +5,7 @@ import { pressesOf } from './presses'
 import { typePresses } from './typeText'
 
 const IDS = Object.keys(LAYOUTS) as LayoutId[]
-const words = (text: string, id: LayoutId) =>
+const keyNames = (text: string, id: LayoutId) =>
   pressesOf(text, id).presses.map(({ code, shift, altgr }) => [shift && 'Shift', altgr && 'AltGr', code].filter(Boolean).join('+'))
 
 test('every layout row matches its row of physical keys', () => {
@@ -22,24 +22,24 @@ test('whatever a command line needs can be typed on every layout', () => {
 })
 
 test('the same text is other keys on another layout', () => {
-  expect(words('z/@', 'us')).toEqual(['KeyZ', 'Slash', 'Shift+Digit2'])
-  expect(words('z/@', 'de')).toEqual(['KeyY', 'Shift+Digit7', 'AltGr+KeyQ'])
-  expect(words('a1m', 'fr')).toEqual(['KeyQ', 'Shift+Digit1', 'Semicolon'])
-  expect(words('#"\\', 'gb')).toEqual(['Backslash', 'Shift+Digit2', 'IntlBackslash'])
-  expect(words('{ñ', 'es')).toEqual(['AltGr+Quote', 'Semicolon'])
-  expect(words('{@', 'it')).toEqual(['Shift+AltGr+BracketLeft', 'AltGr+Semicolon'])
+  expect(keyNames('z/@', 'us')).toEqual(['KeyZ', 'Slash', 'Shift+Digit2'])
+  expect(keyNames('z/@', 'de')).toEqual(['KeyY', 'Shift+Digit7', 'AltGr+KeyQ'])
+  expect(keyNames('a1m', 'fr')).toEqual(['KeyQ', 'Shift+Digit1', 'Semicolon'])
+  expect(keyNames('#"\\', 'gb')).toEqual(['Backslash', 'Shift+Digit2', 'IntlBackslash'])
+  expect(keyNames('{ñ', 'es')).toEqual(['AltGr+Quote', 'Semicolon'])
+  expect(keyNames('{@', 'it')).toEqual(['Shift+AltGr+BracketLeft', 'AltGr+Semicolon'])
 })
 
 test('a dead key is followed by a space or by its base letter', () => {
-  expect(words('^', 'de')).toEqual(['Backquote', 'Space'])
-  expect(words('é', 'de')).toEqual(['Equal', 'KeyE'])
-  expect(words('é', 'fr')).toEqual(['Digit2'])
-  expect(words('ê', 'fr')).toEqual(['BracketLeft', 'KeyE'])
-  expect(words('É', 'es')).toEqual(['Quote', 'Shift+KeyE'])
+  expect(keyNames('^', 'de')).toEqual(['Backquote', 'Space'])
+  expect(keyNames('é', 'de')).toEqual(['Equal', 'KeyE'])
+  expect(keyNames('é', 'fr')).toEqual(['Digit2'])
+  expect(keyNames('ê', 'fr')).toEqual(['BracketLeft', 'KeyE'])
+  expect(keyNames('É', 'es')).toEqual(['Quote', 'Shift+KeyE'])
 })
 
 test('any line ending becomes Enter, and untypable characters are reported', () => {
-  expect(words('a\r\nb', 'us')).toEqual(['KeyA', 'Enter', 'KeyB'])
+  expect(keyNames('a\r\nb', 'us')).toEqual(['KeyA', 'Enter', 'KeyB'])
   expect(pressesOf('naïve €', 'us').missing).toEqual(['ï', '€'])
   expect(pressesOf('€', 'de').presses[0]?.keysym).toBe(0x010020ac)
 })

@@ -23,7 +23,7 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
   const [busy, setBusy] = useState(false)
   const [problem, setProblem] = useState<Problem>()
   const name = shortName(snapshot)
-  const go = () => {
+  const confirmRestore = () => {
     setBusy(true)
     setProblem(undefined)
     restoreVm(vm, name, stop).then(onClose, (error: unknown) => {
@@ -39,7 +39,7 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
           <button type="button" className="btn" data-autofocus="" onClick={onClose}>
             Cancel
           </button>
-          <button type="button" className="btn btn-danger" disabled={busy || (up && !stop)} onClick={go}>
+          <button type="button" className="btn btn-danger" disabled={busy || (up && !stop)} onClick={confirmRestore}>
             {up ? 'Stop and restore' : 'Restore'}
           </button>
         </>
@@ -47,7 +47,7 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
     >
       <div className="space-y-3">
         {problem && <ProblemBox error={problem} compact />}
-        <Loss vm={vm} snapshot={snapshot} />
+        <DataLossWarning vm={vm} snapshot={snapshot} />
         {up && <Tick checked={stop} onChange={setStop} text={`${vm.meta.name} is ${vm.status.state}: stop it first, and start it again afterwards`} />}
         <CommandLine text={`novacron snapshot restore ${vm.meta.name} ${name}${up ? ' --stop' : ''}`} stacked />
       </div>
@@ -55,7 +55,7 @@ export function RestoreDialog({ vm, snapshot, onClose }: Props) {
   )
 }
 
-function Loss({ vm, snapshot }: { vm: Vm; snapshot: Snapshot }) {
+function DataLossWarning({ vm, snapshot }: { vm: Vm; snapshot: Snapshot }) {
   const now = useNow()
   const volumes = snapshot.status.data?.volumes ?? []
   const taken = takenAt(snapshot)

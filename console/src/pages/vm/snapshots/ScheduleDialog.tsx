@@ -14,10 +14,10 @@ const WHEN: Record<Cadence, string> = {
 export function ScheduleDialog({ vm, onClose }: { vm: Vm; onClose: () => void }) {
   const [fields, setFields] = useState(() => fieldsOf(vm.spec.snapshots))
   const schedule = scheduleOf(fields)
-  const wrong = invalidField(fields)
+  const invalid = invalidField(fields)
   const set = (name: keyof typeof fields, text: string) => setFields({ ...fields, [name]: text })
   return (
-    <FormDialog title={`Snapshot schedule for ${vm.meta.name}`} submit="Save" disabled={wrong !== undefined} onSubmit={() => patchVm(vm, { spec: { snapshots: schedule } })} onClose={onClose}>
+    <FormDialog title={`Snapshot schedule for ${vm.meta.name}`} submit="Save" disabled={invalid !== undefined} onSubmit={() => patchVm(vm, { spec: { snapshots: schedule } })} onClose={onClose}>
       {(problem) => (
         <>
           <p className="text-dim">How many snapshots to keep for each interval. A new one replaces the oldest. Manual snapshots are never deleted.</p>
@@ -26,7 +26,7 @@ export function ScheduleDialog({ vm, onClose }: { vm: Vm; onClose: () => void })
               <TextField
                 key={cadence} label={`Keep ${cadence}`} inputMode="numeric" value={fields[cadence]} placeholder="none" hint={WHEN[cadence]}
                 data-autofocus={index === 0 ? '' : undefined}
-                error={wrong === cadence ? 'a number up to 1000' : errorAt(problem, `spec.snapshots.${cadence}`)}
+                error={invalid === cadence ? 'a number up to 1000' : errorAt(problem, `spec.snapshots.${cadence}`)}
                 onChange={(event) => set(cadence, event.target.value)}
               />
             ))}

@@ -12,8 +12,8 @@ export function takenAt(snapshot: Snapshot): string {
 
 /** Newest first. */
 export function snapshotsOf(vm: Vm, all: readonly Snapshot[]): Snapshot[] {
-  const own = all.filter((snapshot) => snapshot.spec.vm === vm.meta.name)
-  return own.sort((a, b) => takenAt(b).localeCompare(takenAt(a)) || b.meta.name.localeCompare(a.meta.name))
+  const ofVm = all.filter((snapshot) => snapshot.spec.vm === vm.meta.name)
+  return ofVm.sort((a, b) => takenAt(b).localeCompare(takenAt(a)) || b.meta.name.localeCompare(a.meta.name))
 }
 
 /** Short names of the snapshots that can be restored or cloned, newest first. */

@@ -25,14 +25,14 @@ export function invalidField(fields: Fields): Cadence | undefined {
 }
 
 /** `7 daily and 4 weekly`. */
-export function inWords(schedule: Schedule): string {
+export function describeSchedule(schedule: Schedule): string {
   const kept = CADENCES.filter((cadence) => schedule[cadence] > 0).map((cadence) => `${schedule[cadence]} ${cadence}`)
   const last = kept.pop() ?? 'no'
   return kept.length > 0 ? `${kept.join(', ')} and ${last}` : last
 }
 
 /** `at 02:00 UTC`. */
-export function whenInWords(schedule: Schedule): string {
+export function describeScheduleTime(schedule: Schedule): string {
   const hourly = CADENCES.every((cadence) => cadence === 'hourly' || schedule[cadence] === 0)
   return hourly ? `at minute ${schedule.at.slice(3)} of every hour` : `at ${schedule.at} UTC`
 }

@@ -32,6 +32,6 @@ export function treeOf(snapshots: readonly Snapshot[]): Branch[] {
 /** The snapshot that the disks are based on: the newest, unless another was restored since. */
 export function currentOf(vm: Vm, snapshots: readonly Snapshot[]): string | undefined {
   const { restore_at: at, restore_from: from } = vm.status.orders
-  const newest = snapshots.reduce<Snapshot | undefined>((last, each) => (last && last.meta.created > each.meta.created ? last : each), undefined)
+  const newest = snapshots.reduce<Snapshot | undefined>((last, item) => (last && last.meta.created > item.meta.created ? last : item), undefined)
   return newest && (!at || at < newest.meta.created) ? newest.meta.name : (from ?? undefined)
 }
