@@ -1,4 +1,4 @@
-//! Registry of running actors: one slot (`ActorSlot`) per object that has an actor. An idle object has
+//! Registry of running actors: one [`ActorSlot`] per object that has an actor. An idle object has
 //! none.
 //!
 //! A wake-up is only a hint, but it is never lost: an actor that is woken while it works must
@@ -14,7 +14,7 @@ use uuid::Uuid;
 /// All actor slots of an agent.
 #[derive(Debug, Default)]
 pub(crate) struct Actors {
-    seats: Mutex<ActorSlots>,
+    slots: Mutex<ActorSlots>,
     /// Maps a guest's uid to the key of the object whose actor receives its events.
     guests: Mutex<HashMap<Uuid, Key>>,
 }
@@ -29,36 +29,36 @@ struct SlotState {
 
 impl Actors {
     /// Wakes the object's actor; returns `true` if it has one.
-    pub fn wake(&self, family: &Key) -> bool {
-        let mut seats = lock(&self.seats);
-        let Some(place) = seats.get_mut(family) else { return false };
-        place.woken = true;
-        place.wake.notify_one();
+    pub fn wake(&self, key: &Key) -> bool {
+        let mut slots = lock(&self.slots);
+        let Some(entry) = slots.get_mut(key) else { return false };
+        entry.woken = true;
+        entry.wake.notify_one();
         true
     }
 
     /// Acquires the object's slot for a new actor; `None` if the slot is taken.
-    pub fn acquire_slot(self: &Arc<Self>, family: &Key) -> Option<ActorSlot> {
-        let mut seats = lock(&self.seats);
-        if seats.contains_key(family) {
+    pub fn acquire_slot(self: &Arc<Self>, key: &Key) -> Option<ActorSlot> {
+        let mut slots = lock(&self.slots);
+        if slots.contains_key(key) {
             return None;
         }
         let wake = Arc::new(Notify::new());
-        seats.insert(family.clone(), SlotState { wake: wake.clone(), woken: false });
+        slots.insert(key.clone(), SlotState { wake: wake.clone(), woken: false });
         Some(ActorSlot {
             actors: self.clone(),
-            family: family.clone(),
+            key: key.clone(),
             wake,
             guest: None,
-            left: false,
+            released: false,
         })
     }
 
     /// Wakes the actor of the guest with this uid.
     pub fn wake_guest(&self, uid: Uuid) {
-        let family = lock(&self.guests).get(&uid).cloned();
-        if let Some(family) = family {
-            self.wake(&family);
+        let key = lock(&self.guests).get(&uid).cloned();
+        if let Some(key) = key {
+            self.wake(&key);
         }
     }
 
@@ -68,8 +68,8 @@ impl Actors {
     }
 
     /// Keys of all objects that currently have an actor.
-    pub fn seated(&self) -> Vec<Key> {
-        lock(&self.seats).keys().cloned().collect()
+    pub fn active_keys(&self) -> Vec<Key> {
+        lock(&self.slots).keys().cloned().collect()
     }
 }
 
@@ -82,30 +82,30 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Debug)]
 pub(crate) struct ActorSlot {
     actors: Arc<Actors>,
-    family: Key,
+    key: Key,
     wake: Arc<Notify>,
     guest: Option<Uuid>,
-    left: bool,
+    released: bool,
 }
 
 impl ActorSlot {
     pub fn object_key(&self) -> &Key {
-        &self.family
+        &self.key
     }
 
     /// Events of this guest wake the actor from now on.
     pub fn register_guest(&mut self, uid: Uuid) {
         let mut guests = lock(&self.actors.guests);
-        if let Some(former) = self.guest.replace(uid) {
-            guests.remove(&former);
+        if let Some(previous) = self.guest.replace(uid) {
+            guests.remove(&previous);
         }
-        guests.insert(uid, self.family.clone());
+        guests.insert(uid, self.key.clone());
     }
 
     /// Marks all wake-ups so far as handled. Call it before reading the state.
-    pub fn look(&self) {
-        if let Some(place) = lock(&self.actors.seats).get_mut(&self.family) {
-            place.woken = false;
+    pub fn clear_wakeup(&self) {
+        if let Some(entry) = lock(&self.actors.slots).get_mut(&self.key) {
+            entry.woken = false;
         }
     }
 
@@ -114,31 +114,32 @@ impl ActorSlot {
         self.wake.notified().await;
     }
 
-    /// Releases the slot; returns `false` and keeps it if a wake-up arrived since the last `look`.
-    pub fn leave(&mut self) -> bool {
-        let mut seats = lock(&self.actors.seats);
-        if seats.get(&self.family).is_some_and(|place| place.woken) {
+    /// Releases the slot; returns `false` and keeps it if a wake-up arrived since the last
+    /// `clear_wakeup`.
+    pub fn try_release(&mut self) -> bool {
+        let mut slots = lock(&self.actors.slots);
+        if slots.get(&self.key).is_some_and(|entry| entry.woken) {
             return false;
         }
-        self.free(&mut seats);
-        drop(seats);
-        self.left = true;
+        self.remove_from(&mut slots);
+        drop(slots);
+        self.released = true;
         true
     }
 
     /// Runs with the slots locked, so that it cannot remove the guest entry of a successor actor.
-    fn free(&self, seats: &mut ActorSlots) {
+    fn remove_from(&self, slots: &mut ActorSlots) {
         if let Some(guest) = self.guest {
             lock(&self.actors.guests).remove(&guest);
         }
-        seats.remove(&self.family);
+        slots.remove(&self.key);
     }
 }
 
 impl Drop for ActorSlot {
     fn drop(&mut self) {
-        if !self.left {
-            self.free(&mut lock(&self.actors.seats));
+        if !self.released {
+            self.remove_from(&mut lock(&self.actors.slots));
         }
     }
 }
@@ -148,31 +149,31 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hint_that_comes_late_keeps_the_actor() {
+    fn late_wakeup_keeps_the_slot() {
         let actors = Arc::new(Actors::default());
-        let family = Key::new("vm/p/web");
-        let mut seat = actors.acquire_slot(&family).unwrap();
-        assert!(actors.acquire_slot(&family).is_none(), "one actor for each object");
-        seat.look();
-        assert!(actors.wake(&family));
-        assert!(!seat.leave());
-        seat.look();
-        assert!(seat.leave());
-        assert!(!actors.wake(&family));
-        drop(seat);
-        assert!(actors.acquire_slot(&family).is_some());
+        let key = Key::new("vm/p/web");
+        let mut slot = actors.acquire_slot(&key).unwrap();
+        assert!(actors.acquire_slot(&key).is_none(), "one actor for each object");
+        slot.clear_wakeup();
+        assert!(actors.wake(&key));
+        assert!(!slot.try_release());
+        slot.clear_wakeup();
+        assert!(slot.try_release());
+        assert!(!actors.wake(&key));
+        drop(slot);
+        assert!(actors.acquire_slot(&key).is_some());
     }
 
     #[test]
-    fn a_seat_is_free_again_after_a_panic() {
+    fn slot_is_released_after_a_panic() {
         let actors = Arc::new(Actors::default());
-        let family = Key::new("vm/p/web");
-        let seat = actors.acquire_slot(&family);
+        let key = Key::new("vm/p/web");
+        let slot = actors.acquire_slot(&key);
         let thread = std::thread::spawn(move || {
-            let _seat = seat;
-            panic!("planted");
+            let _slot = slot;
+            panic!("injected");
         });
         assert!(thread.join().is_err());
-        assert!(actors.acquire_slot(&family).is_some());
+        assert!(actors.acquire_slot(&key).is_some());
     }
 }

@@ -1,7 +1,7 @@
 //! Nodes, cluster membership and leases.
 
-pub(crate) mod hold;
 pub(crate) mod host_report;
 pub mod lease;
 pub(crate) mod rejoin;
 pub(crate) mod rpc;
+pub(crate) mod stop_guests;

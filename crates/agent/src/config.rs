@@ -23,7 +23,7 @@ pub struct AgentConfig {
     pub node: Name,
     pub hypervisor: Arc<dyn Hypervisor>,
     pub pools: Arc<dyn Pools>,
-    pub neighbours: Arc<dyn PeerClient>,
+    pub peers: Arc<dyn PeerClient>,
     pub cidata: Arc<dyn Cidata>,
     pub secrets: Arc<dyn Secrets>,
     pub clock: Arc<dyn Clock>,
@@ -58,8 +58,8 @@ pub trait PeerClient: Send + Sync + 'static {
     /// [`crate::AgentHandle::ship`].
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream>;
 
-    /// Opens a connection to another node. Its agent [handles](crate::AgentHandle::hear) it and
-    /// knows the caller's identity.
+    /// Opens a connection to another node. Its agent [handles](crate::AgentHandle::accept_peer) it
+    /// and knows the caller's identity.
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>>;
 
     /// Like `call`, for bulk data. The connection may never detect an unresponsive peer.

@@ -55,7 +55,7 @@ impl Agent {
         node.spawn(assignments::run(node.clone()));
         node.spawn(assignments::forward_guest_events(node.clone()));
         node.spawn(cluster::host_report::run(node.clone()));
-        node.spawn(cluster::hold::follow(node.clone()));
+        node.spawn(cluster::stop_guests::watch_hold(node.clone()));
         node.spawn(cluster::lease::run(node.clone()));
         node.spawn(monitoring::metrics::run(node.clone()));
         node.spawn(network::run(node.clone()));
@@ -73,7 +73,7 @@ pub struct AgentHandle {
 impl AgentHandle {
     /// Stops the agent after its current work. Guests keep running.
     pub async fn shutdown(&self) {
-        self.node.end().await;
+        self.node.shut_down().await;
     }
 
     /// Stops the agent immediately, as a crash would. Guests keep running.
@@ -88,13 +88,13 @@ impl AgentHandle {
 
     /// Handles a connection that another node opened through [`PeerClient`]. `from` must be that
     /// node's authenticated name.
-    pub fn hear(&self, from: Name, line: Box<dyn Duplex>) {
-        self.node.spawn(cluster::rpc::handle_connection(self.node.clone(), from, line));
+    pub fn accept_peer(&self, from: Name, connection: Box<dyn Duplex>) {
+        self.node.spawn(cluster::rpc::handle_connection(self.node.clone(), from, connection));
     }
 
     /// The progress of running work, by object uid.
     pub fn live(&self, target: Uuid) -> Option<Live> {
-        self.node.board.get(target)
+        self.node.progress.get(target)
     }
 
     /// The progress of work on another node; available shortly after the first call.
@@ -104,7 +104,7 @@ impl AgentHandle {
 
     /// A counter that is incremented whenever any progress changes.
     pub fn live_changes(&self) -> watch::Receiver<u64> {
-        self.node.board.changes()
+        self.node.progress.changes()
     }
 
     /// Receives the content of an image whose source is `upload`. Returns once all bytes have
@@ -158,13 +158,13 @@ impl AgentHandle {
     }
 
     /// The files of a ready image in one of this node's pools, for another node.
-    pub async fn ship(&self, pool: &str, image: Uuid) -> Result<ByteStream> {
-        let at = self.node.store.snapshot();
-        self.node.pool(&at, pool).await?.ship(image).await
+    pub async fn send_image(&self, pool: &str, image: Uuid) -> Result<ByteStream> {
+        let state = self.node.store.snapshot();
+        self.node.pool(&state, pool).await?.send_image(image).await
     }
 
     /// The number of objects that have an actor. Idle VMs have none.
-    pub fn busy(&self) -> usize {
-        self.node.actors.seated().len()
+    pub fn active_actors(&self) -> usize {
+        self.node.actors.active_keys().len()
     }
 }

@@ -15,7 +15,7 @@ use crate::compute::vm::bridges;
 use crate::node::Node;
 use crate::report;
 
-const PAUSE_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
 
 pub(crate) async fn run(node: Arc<Node>) {
     let mut networks = watch(&node);
@@ -24,17 +24,17 @@ pub(crate) async fn run(node: Arc<Node>) {
         Some(bridges) => bridges.changes(),
         None => Box::pin(futures::stream::pending()),
     };
-    let mut pause = PAUSE_MIN;
-    while !node.ending.is_cancelled() {
+    let mut backoff = BACKOFF_MIN;
+    while !node.shutdown.is_cancelled() {
         let next = if reconcile(&node).await {
-            pause = PAUSE_MIN;
+            backoff = BACKOFF_MIN;
             node.config.timing.usage
         } else {
-            pause = (pause * 2).min(node.config.timing.usage);
-            pause
+            backoff = (backoff * 2).min(node.config.timing.usage);
+            backoff
         };
         tokio::select! {
-            () = node.ending.cancelled() => return,
+            () = node.shutdown.cancelled() => return,
             () = sleep(next) => {}
             changes = networks.next() => match changes {
                 // The store has shut down.
@@ -53,56 +53,59 @@ fn watch(node: &Node) -> Watch {
 }
 
 fn wake_guests(node: &Node) {
-    for family in node.actors.guests() {
-        node.actors.wake(&family);
+    for key in node.actors.guests() {
+        node.actors.wake(&key);
     }
 }
 
 /// Reports changes; returns `false` if a report failed.
 async fn reconcile(node: &Node) -> bool {
-    let at = node.store.snapshot();
-    let mut told = true;
-    for family in object_keys(&at) {
-        let done = match object::by_key::<Network>(&at, family.as_str()) {
-            Ok(Some(network)) => report(node, &at, &family, &network).await,
+    let state = node.store.snapshot();
+    let mut all_reported = true;
+    for key in object_keys(&state) {
+        let result = match object::by_key::<Network>(&state, key.as_str()) {
+            Ok(Some(network)) => report(node, &state, &key, &network).await,
             Ok(None) => Ok(()),
             Err(error) => Err(error),
         };
-        if let Err(error) = done {
-            tracing::warn!(%family, %error, "network not reported");
-            told = false;
+        if let Err(error) = result {
+            tracing::warn!(%key, %error, "network not reported");
+            all_reported = false;
         }
     }
-    told
+    all_reported
 }
 
-fn object_keys(at: &Snapshot) -> Vec<Key> {
+fn object_keys(state: &Snapshot) -> Vec<Key> {
     let prefix = key::prefix::<Network>(None);
-    let records = at.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
+    let records = state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none());
     records.map(|record| record.key.clone()).collect()
 }
 
-async fn report(node: &Node, at: &Snapshot, family: &Key, network: &Object<Network>) -> Result<()> {
+async fn report(node: &Node, state: &Snapshot, key: &Key, network: &Object<Network>) -> Result<()> {
     let (NetworkKind::Bridge, Some(bridge)) = (network.spec.kind, &network.spec.bridge) else {
         return Ok(());
     };
     let reason = bridges::check(node, bridge).await.err().map(|error| error.message);
-    let now = NetworkNode { node: node.config.node.clone(), ready: reason.is_none(), reason };
+    let current = NetworkNode { node: node.config.node.clone(), ready: reason.is_none(), reason };
     let before = network.status.on(node.name());
-    if before == Some(&now) {
+    if before == Some(&current) {
         return Ok(());
     }
     let section = format!("{}/{}", network::NODES, node.name());
-    let mut txn = report::section(at, family, &section, &now)?;
-    let (level, kind) =
-        if now.ready { (Level::Info, "network.ready") } else { (Level::Warning, "network.failed") };
-    let text = match &now.reason {
+    let mut txn = report::section(state, key, &section, &current)?;
+    let (level, kind) = if current.ready {
+        (Level::Info, "network.ready")
+    } else {
+        (Level::Warning, "network.failed")
+    };
+    let text = match &current.reason {
         Some(reason) => format!("network \"{}\": {reason}", network.name()),
         None => format!("network \"{}\" is ready on node \"{}\"", network.name(), node.name()),
     };
     report::add_event(&mut txn, node, network, level, kind, text)?;
     if let Err(error) = node.commit(txn).await {
-        report::warn(family, &error);
+        report::warn(key, &error);
     }
     Ok(())
 }

@@ -42,22 +42,22 @@ type OpenedOnce = Arc<OnceCell<Arc<dyn Pool>>>;
 pub(crate) struct Node {
     pub config: AgentConfig,
     pub store: Arc<dyn Store>,
-    pub board: ProgressTracker,
-    pub others: RemoteProgress,
+    pub progress: ProgressTracker,
+    pub remote_progress: RemoteProgress,
     pub vm_logs: VmLogs,
     pub actors: Arc<Actors>,
     pub uploads: Uploads,
-    pub meter: MetricsCollector,
-    pub turns: VolumeLocks,
-    pub standings: LeaseStates,
-    pub carriers: Arc<Transfers>,
+    pub metrics: MetricsCollector,
+    pub volume_locks: VolumeLocks,
+    pub leases: LeaseStates,
+    pub transfers: Arc<Transfers>,
     pub starts: Semaphore,
     pub exports: Arc<Semaphore>,
     /// By uid.
     pools: Mutex<HashMap<Uuid, OpenedOnce>>,
     tasks: TaskTracker,
     /// Cancelled on graceful shutdown: actors finish their current step, then exit.
-    pub ending: CancellationToken,
+    pub shutdown: CancellationToken,
     /// Cancelled when the agent must stop immediately.
     killed: CancellationToken,
     span: Span,
@@ -65,28 +65,28 @@ pub(crate) struct Node {
 
 impl Node {
     pub fn new(config: AgentConfig, store: Arc<dyn Store>) -> Arc<Self> {
-        let board = ProgressTracker::new(config.clock.clone());
+        let progress = ProgressTracker::new(config.clock.clone());
         let vm_logs = VmLogs::new(config.clock.clone());
         // The span has error level, so that every log line that passes the filter names its node.
         let span = tracing::error_span!(parent: None, NODE_SPAN, name = config.node.as_str());
-        let standings = LeaseStates::new(config.leasing.clone());
+        let leases = LeaseStates::new(config.leasing.clone());
         Arc::new(Self {
             config,
             store,
-            board,
+            progress,
             vm_logs,
             actors: Arc::default(),
             uploads: Uploads::default(),
-            meter: MetricsCollector::default(),
-            turns: VolumeLocks::default(),
-            standings,
-            others: RemoteProgress::default(),
-            carriers: Arc::default(),
+            metrics: MetricsCollector::default(),
+            volume_locks: VolumeLocks::default(),
+            leases,
+            remote_progress: RemoteProgress::default(),
+            transfers: Arc::default(),
             starts: Semaphore::new(STARTS),
             exports: Arc::new(Semaphore::new(EXPORTS)),
             pools: Mutex::default(),
             tasks: TaskTracker::new(),
-            ending: CancellationToken::new(),
+            shutdown: CancellationToken::new(),
             killed: CancellationToken::new(),
             span,
         })
@@ -118,8 +118,8 @@ impl Node {
     }
 
     /// Signals all tasks to shut down and waits for them.
-    pub async fn end(&self) {
-        self.ending.cancel();
+    pub async fn shut_down(&self) {
+        self.shutdown.cancel();
         self.tasks.close();
         self.tasks.wait().await;
     }
@@ -127,7 +127,7 @@ impl Node {
     /// Cancels all tasks immediately.
     pub async fn kill(&self) {
         self.killed.cancel();
-        self.end().await;
+        self.shut_down().await;
     }
 
     /// Whether the agent was killed, in which case no shutdown work runs.
@@ -136,20 +136,20 @@ impl Node {
     }
 
     /// The pool of this name, opened on first use.
-    pub async fn pool(&self, at: &Snapshot, name: &str) -> Result<Arc<dyn Pool>> {
-        let wanted = object::expect::<PoolKind>(at, None, name)?;
+    pub async fn pool(&self, state: &Snapshot, name: &str) -> Result<Arc<dyn Pool>> {
+        let wanted = object::expect::<PoolKind>(state, None, name)?;
         let slot = self.pools.lock().await.entry(wanted.meta.uid).or_default().clone();
         slot.get_or_try_init(|| opening::open(self, &wanted)).await.cloned()
     }
 
     /// Closes pools that were deleted.
-    pub async fn close_pools(&self, there: &[Object<PoolKind>]) {
-        let is_there = |uid: &Uuid| there.iter().any(|pool| pool.meta.uid == *uid);
-        let gone: Vec<OpenedOnce> = {
+    pub async fn close_pools(&self, existing: &[Object<PoolKind>]) {
+        let exists = |uid: &Uuid| existing.iter().any(|pool| pool.meta.uid == *uid);
+        let deleted: Vec<OpenedOnce> = {
             let mut pools = self.pools.lock().await;
-            pools.extract_if(|uid, _| !is_there(uid)).map(|(_, slot)| slot).collect()
+            pools.extract_if(|uid, _| !exists(uid)).map(|(_, slot)| slot).collect()
         };
-        for pool in gone.iter().filter_map(|slot| slot.get()) {
+        for pool in deleted.iter().filter_map(|slot| slot.get()) {
             if let Err(error) = pool.release_pool().await {
                 tracing::warn!(%error, "cannot release the directory of a deleted pool");
             }
@@ -158,15 +158,15 @@ impl Node {
 }
 
 /// The store key of an object given in its API form.
-pub(crate) fn object_key_of<K: Kind>(at: &Snapshot, object: &Object<K>) -> Result<Key> {
+pub(crate) fn object_key_of<K: Kind>(state: &Snapshot, object: &Object<K>) -> Result<Key> {
     let project = object.meta.project.as_ref().map(ProjectName::as_str).unwrap_or_default();
-    let project = object::expect::<Project>(at, None, project)?;
+    let project = object::expect::<Project>(state, None, project)?;
     Ok(Key::from(key::object::<K>(Some(project.meta.uid), object.name())))
 }
 
 /// The project uid in an object key.
-pub(crate) fn project_of(family: &Key) -> Result<uuid::Uuid> {
-    let project = family.as_str().split('/').nth(1).unwrap_or_default();
+pub(crate) fn project_of(key: &Key) -> Result<uuid::Uuid> {
+    let project = key.as_str().split('/').nth(1).unwrap_or_default();
     uuid::Uuid::parse_str(project)
-        .map_err(|_| Error::internal(format!("key {family} names no project")))
+        .map_err(|_| Error::internal(format!("key {key} names no project")))
 }

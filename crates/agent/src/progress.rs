@@ -1,5 +1,5 @@
-//! The progress tracker (`ProgressTracker`): the current progress and step log of running work, by object
-//! uid. It lives in memory; when the work ends, the final status report stores the log.
+//! The progress tracker: the current progress and step log of running work, by object uid. It lives
+//! in memory; when the work ends, the final status report stores the log.
 
 pub(crate) mod remote;
 
@@ -29,7 +29,7 @@ struct Entry {
 }
 
 impl Entry {
-    fn shown(&self) -> Option<Live> {
+    fn with_log(&self) -> Option<Live> {
         self.live.clone().map(|live| Live { log: self.log.clone(), ..live })
     }
 
@@ -48,7 +48,7 @@ impl ProgressTracker {
 
     /// The current progress, with the log so far.
     pub fn get(&self, target: Uuid) -> Option<Live> {
-        self.lock().get(&target)?.shown()
+        self.lock().get(&target)?.with_log()
     }
 
     /// A counter that is incremented on every change.
@@ -68,7 +68,7 @@ impl ProgressTracker {
         entry.live = Some(live);
         drop(entries);
         if changed {
-            self.announce();
+            self.notify_changed();
         }
     }
 
@@ -86,7 +86,7 @@ impl ProgressTracker {
         let shown = entry.live.is_some();
         drop(entries);
         if shown {
-            self.announce();
+            self.notify_changed();
         }
     }
 
@@ -94,7 +94,7 @@ impl ProgressTracker {
     pub(crate) fn pause(&self, target: Uuid) {
         let paused = self.lock().get_mut(&target).and_then(|entry| entry.live.take());
         if paused.is_some() {
-            self.announce();
+            self.notify_changed();
         }
     }
 
@@ -106,15 +106,15 @@ impl ProgressTracker {
     /// Removes the entry once the work has ended and was reported.
     pub(crate) fn clear(&self, target: Uuid) {
         if self.lock().remove(&target).is_some() {
-            self.announce();
+            self.notify_changed();
         }
     }
 
     fn all(&self) -> HashMap<Uuid, Live> {
-        self.lock().iter().filter_map(|(uid, entry)| Some((*uid, entry.shown()?))).collect()
+        self.lock().iter().filter_map(|(uid, entry)| Some((*uid, entry.with_log()?))).collect()
     }
 
-    fn announce(&self) {
+    fn notify_changed(&self) {
         self.changes.send_modify(|count| *count += 1);
     }
 
@@ -134,42 +134,42 @@ mod tests {
 
     #[test]
     fn only_changes_are_announced() {
-        let board = ProgressTracker::new(Arc::new(FixedClock));
-        let changes = board.changes();
+        let progress = ProgressTracker::new(Arc::new(FixedClock));
+        let changes = progress.changes();
         let uid = Uuid::from_u128(7);
-        board.step(uid, "downloading");
-        board.step(uid, "downloading");
+        progress.step(uid, "downloading");
+        progress.step(uid, "downloading");
         assert_eq!(*changes.borrow(), 1);
-        assert_eq!(board.get(uid).map(|live| live.step), Some("downloading".into()));
-        board.clear(uid);
-        board.clear(uid);
-        assert_eq!((*changes.borrow(), board.get(uid)), (2, None));
+        assert_eq!(progress.get(uid).map(|live| live.step), Some("downloading".into()));
+        progress.clear(uid);
+        progress.clear(uid);
+        assert_eq!((*changes.borrow(), progress.get(uid)), (2, None));
     }
 
     #[test]
     fn the_log_has_a_line_for_each_step_and_outlives_a_pause() {
-        let board = ProgressTracker::new(Arc::new(FixedClock));
+        let progress = ProgressTracker::new(Arc::new(FixedClock));
         let uid = Uuid::from_u128(7);
-        board.set(uid, Live::at("downloading", 1, 9));
-        board.set(uid, Live::at("downloading", 2, 9));
-        board.pause(uid);
-        assert_eq!(board.get(uid), None);
-        board.write(uid, "the server has gone".to_owned());
-        board.step(uid, "downloading");
-        let log = board.get(uid).map(|live| live.log).unwrap_or_default();
+        progress.set(uid, Live::at("downloading", 1, 9));
+        progress.set(uid, Live::at("downloading", 2, 9));
+        progress.pause(uid);
+        assert_eq!(progress.get(uid), None);
+        progress.write(uid, "the server has gone".to_owned());
+        progress.step(uid, "downloading");
+        let log = progress.get(uid).map(|live| live.log).unwrap_or_default();
         assert_eq!(texts(&log), ["downloading", "the server has gone", "downloading"]);
-        assert_eq!(board.log(uid), log);
-        board.clear(uid);
-        assert!(board.log(uid).is_empty());
+        assert_eq!(progress.log(uid), log);
+        progress.clear(uid);
+        assert!(progress.log(uid).is_empty());
     }
 
     #[test]
     fn the_log_is_bounded() {
-        let board = ProgressTracker::new(Arc::new(FixedClock));
+        let progress = ProgressTracker::new(Arc::new(FixedClock));
         let uid = Uuid::from_u128(7);
-        board.step(uid, "downloading");
-        (0..LOG_LINES).for_each(|number| board.write(uid, number.to_string()));
-        let log = board.log(uid);
+        progress.step(uid, "downloading");
+        (0..LOG_LINES).for_each(|number| progress.write(uid, number.to_string()));
+        let log = progress.log(uid);
         assert_eq!((log.len(), log[0].text.as_str()), (LOG_LINES, "0"));
     }
 }

@@ -15,19 +15,19 @@ use crate::node::Node;
 
 /// A transaction that writes one section of an object.
 pub(crate) fn section<T: Serialize + DeserializeOwned>(
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     name: &str,
     value: &T,
 ) -> Result<Txn> {
-    let mut txn = Txn::new().require(Precondition::Present(family.clone()));
-    object::put_section(&mut txn, at, family.as_str(), name, value, Vec::new())?;
+    let mut txn = Txn::new().require(Precondition::Present(key.clone()));
+    object::put_section(&mut txn, state, key.as_str(), name, value, Vec::new())?;
     Ok(txn)
 }
 
-/// A precondition that a record has not changed since `at`.
-pub(crate) fn unchanged(at: &Snapshot, key: &str) -> Precondition {
-    match at.get(key) {
+/// A precondition that a record has not changed since `state`.
+pub(crate) fn unchanged(state: &Snapshot, key: &str) -> Precondition {
+    match state.get(key) {
         Some(record) => Precondition::At(record.key.clone(), record.revision),
         None => Precondition::Absent(Key::new(key)),
     }
@@ -36,24 +36,24 @@ pub(crate) fn unchanged(at: &Snapshot, key: &str) -> Precondition {
 /// A transaction that reports a deleted object as cleaned up on this node.
 pub(crate) fn cleaned(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     target: Uuid,
     own_section: &str,
 ) -> Result<Txn> {
-    let mut txn = section(at, family, key::CLEANED, &serde_json::json!({}))?;
+    let mut txn = section(state, key, key::CLEANED, &serde_json::json!({}))?;
     txn.frees = true;
-    let own = key::section(family.as_str(), own_section);
-    if at.get(&own).is_some() {
+    let own = key::section(key.as_str(), own_section);
+    if state.get(&own).is_some() {
         txn = txn.delete(own);
     }
-    add_log(&mut txn, node, at, family, target)?;
+    add_log(&mut txn, node, state, key, target)?;
     Ok(txn)
 }
 
 /// Whether [`cleaned`] has already been committed.
-pub(crate) fn is_cleaned(at: &Snapshot, family: &Key) -> bool {
-    at.get(&key::section(family.as_str(), key::CLEANED)).is_some()
+pub(crate) fn is_cleaned(state: &Snapshot, key: &Key) -> bool {
+    state.get(&key::section(key.as_str(), key::CLEANED)).is_some()
 }
 
 /// Adds an event about `object`.
@@ -82,34 +82,36 @@ pub(crate) fn add_event<K: Kind>(
 pub(crate) fn add_log(
     txn: &mut Txn,
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     target: Uuid,
 ) -> Result<()> {
-    let log = node.board.log(target);
+    let log = node.progress.log(target);
     if log.is_empty() {
         return Ok(());
     }
-    for waiting in at.indexed(key::WAITS_ON, family.as_str(), "") {
+    for waiting in state.indexed(key::WAITS_ON, key.as_str(), "") {
         let task = Key::new(waiting.object_key());
-        let Some(open) = object::by_key::<Task>(at, task.as_str()).ok().flatten() else { continue };
+        let Some(open) = object::by_key::<Task>(state, task.as_str()).ok().flatten() else {
+            continue;
+        };
         if open.spec.target.uid == target {
             let mut lines = open.status.log;
             // Lines from before the task was created belong to another task.
             lines.extend(log.iter().filter(|line| line.time >= open.meta.created).cloned());
             lines.drain(..lines.len().saturating_sub(LOG_LINES));
             txn.preconditions.push(Precondition::Present(task.clone()));
-            object::put_section(txn, at, task.as_str(), "log", &lines, Vec::new())?;
+            object::put_section(txn, state, task.as_str(), "log", &lines, Vec::new())?;
         }
     }
     Ok(())
 }
 
 /// Logs why a report was rejected. A failed precondition is routine and logged at debug level.
-pub(crate) fn warn(family: &Key, error: &CommitError) {
+pub(crate) fn warn(key: &Key, error: &CommitError) {
     if matches!(error, CommitError::Precondition { .. }) {
-        tracing::debug!(%family, %error, "report was stale");
+        tracing::debug!(%key, %error, "report was stale");
     } else {
-        tracing::warn!(%family, %error, "report not stored; trying again");
+        tracing::warn!(%key, %error, "report not stored; trying again");
     }
 }

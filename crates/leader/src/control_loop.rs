@@ -25,13 +25,13 @@ use tracing::warn;
 /// Maximum number of objects reconciled against one snapshot.
 const ROUND: usize = 1024;
 /// Delay before a plan that could not be committed is retried.
-const PAUSE_MS: i64 = 1000;
+const RETRY_DELAY_MS: i64 = 1000;
 
 /// Runs until `end` is cancelled. Reconciles every object first, then those that change.
 pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
     let mut driver = Driver {
         store,
-        rung: clock.now(),
+        last_timer_check: clock.now(),
         clock,
         planners: Planners::default(),
         queue: BTreeSet::new(),
@@ -52,15 +52,15 @@ struct Driver {
     /// Objects to reconcile again at a given time.
     timers: BTreeMap<Time, BTreeSet<Key>>,
     /// When the timers were last checked.
-    rung: Time,
+    last_timer_check: Time,
 }
 
 impl Driver {
     async fn drive(&mut self) {
         loop {
-            let at = self.store.snapshot();
-            let mut watch = self.store.watch(Selection::Prefix(String::new()), at.revision());
-            self.queue.extend(control::object_keys(&at));
+            let state = self.store.snapshot();
+            let mut watch = self.store.watch(Selection::Prefix(String::new()), state.revision());
+            self.queue.extend(control::object_keys(&state));
             let mut audit = self.clock.now();
             loop {
                 audit = self.audit(audit).await;
@@ -96,17 +96,17 @@ impl Driver {
     }
 
     fn on_changes(&mut self, changes: &[Change]) {
-        let at = self.store.snapshot();
+        let state = self.store.snapshot();
         for change in changes {
-            if let Change::Family { family, .. } | Change::Gone { family, .. } = change {
-                self.enqueue(&at, family);
+            if let Change::Family { family: key, .. } | Change::Gone { family: key, .. } = change {
+                self.enqueue(&state, key);
             }
         }
     }
 
-    fn enqueue(&mut self, at: &Snapshot, family: &Key) {
-        self.queue.extend(control::related(at, family));
-        self.queue.insert(family.clone());
+    fn enqueue(&mut self, state: &Snapshot, key: &Key) {
+        self.queue.extend(control::related(state, key));
+        self.queue.insert(key.clone());
     }
 
     /// Runs one round of planning and commits the plans.
@@ -117,28 +117,28 @@ impl Driver {
         let round: Vec<Key> = self.sweep.drain(..ROUND.min(self.sweep.len())).collect();
         let plans = self.planners.round(&self.store.snapshot(), &round, self.clock.now());
         let mut commits = Vec::new();
-        for (family, plan) in round.iter().zip(plans) {
+        for (key, plan) in round.iter().zip(plans) {
             if let Some(wake) = plan.wake {
-                self.timers.entry(wake).or_default().insert(family.clone());
+                self.timers.entry(wake).or_default().insert(key.clone());
             }
             let store = &self.store;
-            commits.extend(plan.txn.map(|txn| async move { (family, store.commit(txn).await) }));
+            commits.extend(plan.txn.map(|txn| async move { (key, store.commit(txn).await) }));
         }
         let outcomes = join_all(commits).await;
-        self.settle(&round, outcomes);
+        self.requeue(&round, outcomes);
     }
 
     /// Requeues the objects that may need another step. If a plan was not committed, requeues the
     /// whole round, because the other plans assumed that it would be.
-    fn settle(&mut self, round: &[Key], outcomes: Vec<(&Key, Result<Revision, CommitError>)>) {
+    fn requeue(&mut self, round: &[Key], outcomes: Vec<(&Key, Result<Revision, CommitError>)>) {
         let (mut refused, mut failed) = (false, false);
-        for (family, outcome) in outcomes {
+        for (key, outcome) in outcomes {
             match outcome {
                 // A plan is one step and may not have changed its own object, so requeue it.
-                Ok(_) => drop(self.queue.insert(family.clone())),
+                Ok(_) => drop(self.queue.insert(key.clone())),
                 Err(CommitError::Precondition { .. } | CommitError::Limit { .. }) => refused = true,
                 Err(error) => {
-                    warn!(%family, %error, "cannot commit a plan");
+                    warn!(%key, %error, "cannot commit a plan");
                     failed = true;
                 }
             }
@@ -146,7 +146,7 @@ impl Driver {
         if refused {
             self.queue.extend(round.iter().cloned());
         } else if failed {
-            let later = Time(self.clock.now().0 + PAUSE_MS);
+            let later = Time(self.clock.now().0 + RETRY_DELAY_MS);
             self.timers.entry(later).or_default().extend(round.iter().cloned());
         }
     }
@@ -162,7 +162,7 @@ impl Driver {
     fn fire_timers(&mut self) {
         let now = self.clock.now();
         // Fire all timers if the clock was set back, or they would be late by that amount.
-        if now < std::mem::replace(&mut self.rung, now) {
+        if now < std::mem::replace(&mut self.last_timer_check, now) {
             self.queue.extend(std::mem::take(&mut self.timers).into_values().flatten());
         }
         while let Some(entry) = self.timers.first_entry().filter(|entry| *entry.key() <= now) {

@@ -38,23 +38,23 @@ pub trait Clocks: Clock {
 /// One member's side of the lease protocol.
 pub struct Leases {
     /// The name of this node.
-    own: Name,
+    node_name: Name,
     pub(crate) clocks: Arc<dyn Clocks>,
     /// The lease state of all nodes; `None` unless this member is the leader.
-    roster: Mutex<Option<LeaseTable>>,
+    table: Mutex<Option<LeaseTable>>,
 }
 
 impl Leases {
-    pub fn new(own: Name, clocks: Arc<dyn Clocks>) -> Arc<Self> {
-        Arc::new(Self { own, clocks, roster: Mutex::default() })
+    pub fn new(node_name: Name, clocks: Arc<dyn Clocks>) -> Arc<Self> {
+        Arc::new(Self { node_name, clocks, table: Mutex::default() })
     }
 
-    /// Renews this node's lease. If another member is the leader, `ask` calls [`Leases::answer`] on
-    /// that member.
+    /// Renews this node's lease. If another member is the leader, `call_leader` calls
+    /// [`Leases::handle_renewal`] on that member.
     pub async fn renew<F: Future<Output = Option<LeaseResponse>>>(
         &self,
         store: &RaftStore,
-        ask: impl FnOnce(Peer) -> F,
+        call_leader: impl FnOnce(Peer) -> F,
     ) -> RenewResponse {
         let members = store.known_members();
         if members.len() <= 1 {
@@ -62,48 +62,50 @@ impl Leases {
         }
         let mut leader = store.leader();
         let Some(number) = *leader.borrow_and_update() else { return RenewResponse::Refused };
-        let asked = async {
+        let request = async {
             if number == store.number() {
-                return Some(self.answer(store, self.own.as_str()).await);
+                return Some(self.handle_renewal(store, self.node_name.as_str()).await);
             }
-            ask(members.into_iter().find(|peer| peer.number == number)?).await
+            call_leader(members.into_iter().find(|peer| peer.number == number)?).await
         };
-        let told = tokio::select! {
-            told = asked => told,
+        let response = tokio::select! {
+            response = request => response,
             // The previous leader may never respond.
             _ = leader.changed() => None,
         };
-        told.and_then(|told| told.granted).map_or(RenewResponse::Refused, RenewResponse::Granted)
+        response
+            .and_then(|response| response.granted)
+            .map_or(RenewResponse::Refused, RenewResponse::Granted)
     }
 
     fn lock(&self) -> MutexGuard<'_, Option<LeaseTable>> {
-        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Handles a renewal request as the leader. Confirms leadership with a quorum first, so a
     /// deposed leader grants nothing.
-    pub async fn answer(&self, store: &RaftStore, node: &str) -> LeaseResponse {
+    pub async fn handle_renewal(&self, store: &RaftStore, node: &str) -> LeaseResponse {
         let leader = *store.leader().borrow();
-        let nothing = LeaseResponse { granted: None, leader };
-        let begun = self.lock().is_some();
-        if !begun || !store.confirm_leading().await {
-            return nothing;
+        let denied = LeaseResponse { granted: None, leader };
+        let started = self.lock().is_some();
+        if !started || !store.confirm_leading().await {
+            return denied;
         }
         // Read the store under the lock, so that the node cannot be declared lost in between.
-        let mut roster = self.lock();
-        let Some(roster) = roster.as_mut() else { return nothing };
+        let mut table = self.lock();
+        let Some(table) = table.as_mut() else { return denied };
         LeaseResponse {
-            granted: roster.ask(&store.snapshot(), node, self.clocks.monotonic()),
+            granted: table.ask(&store.snapshot(), node, self.clocks.monotonic()),
             leader,
         }
     }
 
-    fn judge(&self, store: &RaftStore) -> Vec<HealthChange> {
-        let mut roster = self.lock();
-        let Some(roster) = roster.as_mut() else { return Vec::new() };
-        roster.judge(
+    fn health_changes(&self, store: &RaftStore) -> Vec<HealthChange> {
+        let mut table = self.lock();
+        let Some(table) = table.as_mut() else { return Vec::new() };
+        table.judge(
             &store.snapshot(),
-            self.own.as_str(),
+            self.node_name.as_str(),
             self.clocks.monotonic(),
             self.clocks.now(),
         )
@@ -111,8 +113,8 @@ impl Leases {
 
     /// Whether the in-memory lease state belongs to the latest leader tenure.
     fn is_current(&self, store: &RaftStore) -> bool {
-        let roster = self.lock();
-        roster.as_ref().is_some_and(|it| health::is_current(&store.snapshot(), it.tenure()))
+        let table = self.lock();
+        table.as_ref().is_some_and(|it| health::is_current(&store.snapshot(), it.tenure()))
     }
 }
 
@@ -127,37 +129,40 @@ async fn monitor_leases(leases: &Leases, store: &RaftStore) {
         if leases.is_current(store) {
             check_leases(leases, store).await;
         } else {
-            let begun = begin(leases, store).await;
-            *leases.lock() = begun.map(|tenure| LeaseTable::new(tenure, leases.clocks.monotonic()));
+            let started = begin_tenure(leases, store).await;
+            *leases.lock() =
+                started.map(|tenure| LeaseTable::new(tenure, leases.clocks.monotonic()));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
 async fn check_leases(leases: &Leases, store: &RaftStore) {
-    let verdicts = leases.judge(store);
-    let commits = verdicts.iter().map(|verdict| store.commit_leading(verdict.txn.clone()));
-    for (verdict, outcome) in verdicts.iter().zip(join_all(commits).await) {
+    let changes = leases.health_changes(store);
+    let commits = changes.iter().map(|change| store.commit_leading(change.txn.clone()));
+    for (change, outcome) in changes.iter().zip(join_all(commits).await) {
         match outcome {
             Some(Ok(_)) => {
-                if let Some(roster) = leases.lock().as_mut() {
-                    roster.stored(verdict);
+                if let Some(table) = leases.lock().as_mut() {
+                    table.stored(change);
                 }
             }
             // The next check decides again.
             None | Some(Err(CommitError::Precondition { .. })) => {}
             Some(Err(error)) => {
-                warn!(%error, node = verdict.node, "cannot store a node's health state");
+                warn!(%error, node = change.node, "cannot store a node's health state");
             }
         }
     }
 }
 
-async fn begin(leases: &Leases, store: &RaftStore) -> Option<Revision> {
-    let txn = health::begin(leases.own.as_str(), leases.clocks.now());
+async fn begin_tenure(leases: &Leases, store: &RaftStore) -> Option<Revision> {
+    let txn = health::begin(leases.node_name.as_str(), leases.clocks.now());
     let txn = txn
         .inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure"))
         .ok()?;
-    let begun = store.commit_leading(txn).await?;
-    begun.inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure")).ok()
+    let started = store.commit_leading(txn).await?;
+    started
+        .inspect_err(|error| warn!(%error, "cannot record the start of the leader's tenure"))
+        .ok()
 }

@@ -4,7 +4,7 @@
 //!  lead ─▶ for each term ─┬─▶ control_loop: commits the planners' plans
 //!                         ├─▶ leases: grants node leases and records node health
 //!                         ├─▶ meters: records the resource usage of projects
-//!                         └─▶ steward: reconciles Raft members and voters
+//!                         └─▶ membership: reconciles Raft members and voters
 //! ```
 //!
 //! The `control` crate makes the decisions. Clocks and the transport to the leader are injected, so

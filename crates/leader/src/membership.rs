@@ -8,7 +8,7 @@ use std::time::Duration;
 use novacron_control::cluster::member::{Candidate, add_learner, voters, was_given};
 use novacron_control::commit_error;
 use novacron_model::{Member, Name, Node, Object, Result, Time};
-use novacron_raft::{DesiredMembership, Member as Seen, RaftStore};
+use novacron_raft::{DesiredMembership, Member as RaftMember, RaftStore};
 use novacron_store::{Snapshot, Store, object};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -27,9 +27,9 @@ pub fn accepts_raft_from(store: &RaftStore, number: u64) -> bool {
     if store.may_be_member(number) {
         return true;
     }
-    let at = store.snapshot();
-    let is_it = |member: &Object<Member>| member.spec.number == number;
-    !was_given(&at, number) || object::list::<Member>(&at, None).iter().any(is_it)
+    let state = store.snapshot();
+    let has_number = |member: &Object<Member>| member.spec.number == number;
+    !was_given(&state, number) || object::list::<Member>(&state, None).iter().any(has_number)
 }
 
 /// Reconciles Raft members and voters, one step at a time.
@@ -42,7 +42,7 @@ pub async fn reconcile_membership(
         let step = tokio::time::timeout(CHANGE_TIMEOUT, step(&store, clocks.now()));
         match term.run_until_cancelled(step).await {
             None | Some(Ok(Ok(_))) => {}
-            Some(Ok(Err(why))) => warn!(%why, "cannot change the Raft membership"),
+            Some(Ok(Err(error))) => warn!(%error, "cannot change the Raft membership"),
             Some(Err(_)) => {
                 warn!("membership change timed out; check that a quorum is reachable");
             }
@@ -51,40 +51,45 @@ pub async fn reconcile_membership(
 }
 
 async fn step(store: &RaftStore, now: Time) -> std::result::Result<bool, String> {
-    let seen = store.members().await;
-    let at = store.snapshot();
-    let members = object::list::<Member>(&at, None);
-    match add_missing_learner(store, &at, now, &members).await {
+    let observed = store.members().await;
+    let state = store.snapshot();
+    let members = object::list::<Member>(&state, None);
+    match add_missing_learner(store, &state, now, &members).await {
         Ok(true) => return Ok(true),
         Ok(false) => {}
         Err(error) => warn!(%error, "cannot add a future voter as a replica"),
     }
-    store.step_towards(&wanted(&at, &seen, members)).await
+    store.step_towards(&desired_membership(&state, &observed, members)).await
 }
 
 /// Makes one future voter a replica, if any needs it. Returns whether it did.
 async fn add_missing_learner(
     store: &RaftStore,
-    at: &Snapshot,
+    state: &Snapshot,
     now: Time,
     members: &[Object<Member>],
 ) -> Result<bool> {
-    let txn = add_learner(at, now, members)?;
+    let txn = add_learner(state, now, members)?;
     if txn.is_empty() {
         return Ok(false);
     }
     store.commit_leading(txn).await.transpose().map(|_| true).map_err(|error| commit_error(&error))
 }
 
-fn wanted(at: &Snapshot, seen: &[Seen], mut members: Vec<Object<Member>>) -> DesiredMembership {
+fn desired_membership(
+    state: &Snapshot,
+    observed: &[RaftMember],
+    mut members: Vec<Object<Member>>,
+) -> DesiredMembership {
     // Members without a replica have no Raft log.
     members.retain(|member| member.spec.replica);
     let current: BTreeSet<u64> =
-        seen.iter().filter(|member| member.voter).map(|member| member.number).collect();
-    let zones: Vec<Option<Name>> = members.iter().map(|member| zone(at, member)).collect();
+        observed.iter().filter(|member| member.voter).map(|member| member.number).collect();
+    let zones: Vec<Option<Name>> = members.iter().map(|member| zone(state, member)).collect();
     let candidates = members.iter().zip(&zones).map(|(member, zone)| {
         let number = member.spec.number;
-        let reachable = seen.iter().any(|seen| seen.number == number && seen.reachable);
+        let reachable =
+            observed.iter().any(|observed| observed.number == number && observed.reachable);
         Candidate {
             number,
             role: member.spec.role,
@@ -97,7 +102,7 @@ fn wanted(at: &Snapshot, seen: &[Seen], mut members: Vec<Object<Member>>) -> Des
     DesiredMembership { members: members.iter().map(address).collect(), voters }
 }
 
-fn zone(at: &Snapshot, member: &Object<Member>) -> Option<Name> {
-    let node = object::get::<Node>(at, None, member.name()).ok().flatten()?;
+fn zone(state: &Snapshot, member: &Object<Member>) -> Option<Name> {
+    let node = object::get::<Node>(state, None, member.name()).ok().flatten()?;
     node.spec.zone
 }

@@ -12,18 +12,18 @@ use tokio_util::sync::CancellationToken;
 
 /// Runs until `end` is cancelled. If an update fails, the next one catches up.
 pub async fn run(store: Arc<dyn Store>, clock: Arc<dyn Clock>, end: CancellationToken) {
-    let looks = async {
-        let mut fails = false;
+    let updates = async {
+        let mut failing = false;
         loop {
             tokio::time::sleep(Duration::from_secs(metering::LOOK_EVERY.0)).await;
-            let looked = update_meters(&*store, &*clock).await;
-            if let (Err(error), false) = (&looked, fails) {
+            let result = update_meters(&*store, &*clock).await;
+            if let (Err(error), false) = (&result, failing) {
                 tracing::warn!(%error, "cannot update the usage meters");
             }
-            fails = looked.is_err();
+            failing = result.is_err();
         }
     };
-    end.run_until_cancelled(looks).await;
+    end.run_until_cancelled(updates).await;
 }
 
 async fn update_meters(store: &dyn Store, clock: &dyn Clock) -> Result<()> {

@@ -32,10 +32,10 @@ pub async fn lead(
         let shared: Arc<dyn Store> = store.clone();
         let planning = control_loop::run(shared, leases.clocks.clone(), term.clone());
         let mut planning = tokio::spawn(planning);
-        let tending =
+        let membership =
             tokio::spawn(reconcile_membership(store.clone(), leases.clocks.clone(), term.clone()));
-        let watching = watch_nodes(leases.clone(), store.clone(), term.clone());
-        let watching = tokio::spawn(watching);
+        let health = watch_nodes(leases.clone(), store.clone(), term.clone());
+        let health = tokio::spawn(health);
         let metering =
             tokio::spawn(meters::run(store.clone(), leases.clocks.clone(), term.clone()));
         let ended = tokio::select! {
@@ -44,8 +44,8 @@ pub async fn lead(
             () = end.cancelled() => None,
         };
         term.cancel();
-        tending.await.map_err(failed("the membership reconciler failed"))?;
-        watching.await.map_err(failed("the node health monitor failed"))?;
+        membership.await.map_err(failed("the membership reconciler failed"))?;
+        health.await.map_err(failed("the node health monitor failed"))?;
         metering.await.map_err(failed("metering has failed"))?;
         match ended {
             None => planning.await.map_err(failed("the control loop failed"))?,

@@ -46,7 +46,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     };
     let one = median_of(measured.iter().map(|rates| rates.one_writer / rates.fdatasync));
     let many = median_of(measured.iter().map(|rates| rates.writers_64 / rates.one_writer));
-    let mut line = shown(&median);
+    let mut line = to_json(&median);
     line["rounds"] = json!(rounds);
     line["one_writer_to_fdatasync"] = json!(one);
     line["writers_64_to_one_writer"] = json!(many);
@@ -69,7 +69,7 @@ async fn measure(dir: &Path, rounds: usize) -> Result<Vec<Rates>, Box<dyn Error>
             one_writer: commits(&store, 1).await?,
             writers_64: commits(&store, 64).await?,
         };
-        println!("{}", shown(&rates));
+        println!("{}", to_json(&rates));
         measured.push(rates);
     }
     store.shutdown().await;
@@ -81,8 +81,8 @@ fn syncs(file: &File) -> std::io::Result<f64> {
     let (start, mut count) = (Instant::now(), 0_u32);
     let bytes = [b'x'; WRITE_BYTES];
     while start.elapsed() < SLICE {
-        let at = u64::from(count) * WRITE_BYTES as u64 % CALIBRATION_BYTES;
-        file.write_all_at(&bytes, at)?;
+        let offset = u64::from(count) * WRITE_BYTES as u64 % CALIBRATION_BYTES;
+        file.write_all_at(&bytes, offset)?;
         file.sync_data()?;
         count += 1;
     }
@@ -126,7 +126,7 @@ fn rate(count: u32, start: Instant) -> f64 {
     f64::from(count) / start.elapsed().as_secs_f64()
 }
 
-fn shown(rates: &Rates) -> serde_json::Value {
+fn to_json(rates: &Rates) -> serde_json::Value {
     json!({
         "fdatasync_per_second": rates.fdatasync.round(),
         "commits_per_second_1_writer": rates.one_writer.round(),

@@ -26,10 +26,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     if what == "fill" {
         fill(&store).await?;
     }
-    let at = store.snapshot();
+    let state = store.snapshot();
     let line = json!({
         "open_ms": opened.as_secs_f64() * 1e3,
-        "records": at.scan("", "").count(),
+        "records": state.scan("", "").count(),
         "resident_kib": resident_kib()?,
     });
     println!("{line}");

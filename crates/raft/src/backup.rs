@@ -30,7 +30,7 @@ pub const FORMAT: u32 = 1;
 /// Added to the revision on restore, to skip all revisions issued after the backup was made. A
 /// client that watches from such a revision, or holds one as an `ETag`, is then not treated as up
 /// to date.
-pub(crate) const LEAP: u64 = 1_000_000_000;
+pub(crate) const REVISION_JUMP: u64 = 1_000_000_000;
 
 /// A backup's header.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -58,8 +58,8 @@ struct Version {
 pub enum BackupError {
     #[error("{file} is not a backup of NovaCron's state")]
     Foreign { file: String },
-    #[error("the backup {file} is damaged at byte {at} ({why}); use another one")]
-    Damaged { file: String, at: u64, why: String },
+    #[error("the backup {file} is damaged at byte {offset} ({why}); use another one")]
+    Damaged { file: String, offset: u64, why: String },
     #[error(
         "the backup {file} was made by NovaCron {version} in format {found}; this version knows \
          formats up to {FORMAT}: restore it with NovaCron {version} or a newer one"
@@ -71,7 +71,7 @@ pub enum BackupError {
 
 /// Writes a backup of the snapshot to `sink`, chunk by chunk.
 pub fn write(
-    at: &Snapshot,
+    state: &Snapshot,
     node: &str,
     created: Time,
     files: BTreeMap<String, Vec<u8>>,
@@ -82,11 +82,11 @@ pub fn write(
         version: env!("CARGO_PKG_VERSION").to_owned(),
         created,
         node: node.to_owned(),
-        revision: at.revision(),
+        revision: state.revision(),
         files,
     };
     sink(MAGIC)?;
-    chunks::write(&head, at.state(), sink)
+    chunks::write(&head, state.state(), sink)
 }
 
 /// A backup that was fully read and validated.
@@ -97,26 +97,28 @@ pub struct Backup {
 
 impl Backup {
     pub fn read(path: &Path) -> Result<Self, BackupError> {
-        let shown = || path.display().to_string();
-        let unread = |source| BackupError::Io { file: shown(), source };
+        let display_path = || path.display().to_string();
+        let unread = |source| BackupError::Io { file: display_path(), source };
         let refused = |fault| match fault {
-            Fault::Damaged { at, why } => BackupError::Damaged { file: shown(), at, why },
+            Fault::Damaged { offset, why } => {
+                BackupError::Damaged { file: display_path(), offset, why }
+            }
             Fault::Io(source) => unread(source),
         };
         let file = open_to_read(path).map_err(unread)?;
         let mut magic = [0; MAGIC.len()];
         let read = file.read_at(&mut magic, 0).map_err(unread)?;
         if magic[..read] != *MAGIC {
-            return Err(BackupError::Foreign { file: shown() });
+            return Err(BackupError::Foreign { file: display_path() });
         }
         let mut reader = Reader::new(&*file, MAGIC.len() as u64).map_err(refused)?;
         let head = reader.head().map_err(refused)?;
         let Version { format, version } = reader.parse(&head).map_err(refused)?;
         if format > FORMAT {
-            return Err(BackupError::Newer { file: shown(), found: format, version });
+            return Err(BackupError::Newer { file: display_path(), found: format, version });
         }
         let head: Head = reader.parse(&head).map_err(refused)?;
-        let state = reader.state(head.revision + LEAP).map_err(refused)?;
+        let state = reader.state(head.revision + REVISION_JUMP).map_err(refused)?;
         Ok(Self { head, state })
     }
 

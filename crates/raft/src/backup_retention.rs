@@ -47,9 +47,9 @@ impl BackupDir {
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> io::Result<PathBuf> {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.dir)?;
-        self.sweep()?;
+        self.remove_partial_files()?;
         let path = self.dir.join(name(now));
-        write_whole(&path, write)?;
+        write_atomically(&path, write)?;
         File::open(&self.dir)?.sync_all()?;
         for old in surplus(self.times(), now, self.keep) {
             fs::remove_file(self.dir.join(name(old)))?;
@@ -72,11 +72,11 @@ impl BackupDir {
     }
 
     /// Removes partial files left by a daemon that crashed while writing.
-    fn sweep(&self) -> io::Result<()> {
+    fn remove_partial_files(&self) -> io::Result<()> {
         for entry in fs::read_dir(&self.dir)?.flatten() {
             let name = entry.file_name();
-            let whole = name.to_str().and_then(|name| name.strip_suffix(PART));
-            if whole.and_then(time).is_some() {
+            let final_name = name.to_str().and_then(|name| name.strip_suffix(PART));
+            if final_name.and_then(time).is_some() {
                 fs::remove_file(entry.path())?;
             }
         }
@@ -85,7 +85,10 @@ impl BackupDir {
 }
 
 /// Writes a file with mode 0600, durably and atomically.
-pub fn write_whole(path: &Path, write: impl FnOnce(&mut File) -> io::Result<()>) -> io::Result<()> {
+pub fn write_atomically(
+    path: &Path,
+    write: impl FnOnce(&mut File) -> io::Result<()>,
+) -> io::Result<()> {
     let mut part = path.as_os_str().to_owned();
     part.push(PART);
     let part = PathBuf::from(part);
@@ -145,7 +148,7 @@ mod tests {
     const HOUR_MS: i64 = 3_600_000;
 
     #[test]
-    fn a_name_tells_when() {
+    fn file_name_encodes_the_time() {
         let now: Time = "2026-01-31T12:34:56.789Z".parse().unwrap();
         assert_eq!(name(now), "state-20260131T123456Z.backup");
         assert_eq!(time(&name(now)), Some(Time(now.0 - 789)));
@@ -156,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn one_a_day_whatever_the_clock_does() {
+    fn one_backup_per_day_despite_clock_changes() {
         let at = |hours: i64| Time(hours * HOUR_MS);
         let due = |hours: &[i64], now| is_due(hours.iter().map(|hour| at(*hour)), at(now));
         assert!(due(&[], 0));
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_go_and_those_from_the_future_before_them() {
+    fn future_backups_are_removed_before_the_oldest() {
         let at = |hours: i64| Time(hours * HOUR_MS);
         let times = |hours: &[i64]| hours.iter().map(|hour| at(*hour)).collect::<Vec<_>>();
         assert_eq!(surplus(times(&[3, 1, 2]), at(9), 2), times(&[1]));
@@ -175,18 +178,18 @@ mod tests {
     }
 
     #[test]
-    fn what_fails_leaves_nothing() {
+    fn failed_backup_leaves_no_file() {
         let dir = tempfile::tempdir().unwrap();
-        let copies = BackupDir::new(dir.path().join("backups"), 2);
+        let backups = BackupDir::new(dir.path().join("backups"), 2);
         let now = Time(1_000_000);
-        let error = copies.add(now, |file| {
+        let error = backups.add(now, |file| {
             file.write_all(b"half")?;
             Err(io::ErrorKind::StorageFull.into())
         });
         assert_eq!(error.unwrap_err().kind(), io::ErrorKind::StorageFull);
         assert_eq!(fs::read_dir(dir.path().join("backups")).unwrap().count(), 0);
-        assert!(copies.is_due(now));
-        copies.add(now, |file| file.write_all(b"whole")).unwrap();
-        assert!(!copies.is_due(now));
+        assert!(backups.is_due(now));
+        backups.add(now, |file| file.write_all(b"whole")).unwrap();
+        assert!(!backups.is_due(now));
     }
 }

@@ -2,7 +2,7 @@
 //! next entry, so one fdatasync serves all waiting writers.
 //!
 //! ```text
-//!  commit ──▶ queue ──propose──▶ openraft ──applied──▶ settle ─▶ each writer's answer
+//!  commit ──▶ queue ──propose──▶ openraft ──applied──▶ result ─▶ each writer
 //!                ▲                                       │
 //!                └───────────── next batch ──────────────┘
 //! ```
@@ -34,7 +34,7 @@ const MAX_BATCH: usize = 1024;
 /// How often a leader that waits for its quorum checks that it is still the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// A leader without quorum contact for this long reports that to its writers.
-const CUT_OFF: Duration = Duration::from_secs(5);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The result of a proposed transaction.
 pub enum CommitResult {
@@ -64,7 +64,7 @@ struct Queue {
 
 struct Pending {
     proposal: Proposal,
-    answer: oneshot::Sender<CommitResult>,
+    reply: oneshot::Sender<CommitResult>,
 }
 
 impl Pipeline {
@@ -83,20 +83,20 @@ impl Pipeline {
         if bytes > MAX_TXN_BYTES {
             return CommitResult::Done(Err(CommitError::TooLarge { bytes, max: MAX_TXN_BYTES }));
         }
-        let (answer, answered) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let first = {
             let mut queue = self.lock();
             if let Some(why) = &queue.closed {
                 return unknown(why.clone());
             }
-            queue.waiting.push_back(Pending { proposal, answer });
+            queue.waiting.push_back(Pending { proposal, reply });
             self.idle.send_replace(false);
             !std::mem::replace(&mut queue.proposing, true)
         };
         if first {
             self.propose();
         }
-        answered.await.unwrap_or_else(|_| unknown(self.failure().unwrap_or_default()))
+        receiver.await.unwrap_or_else(|_| unknown(self.failure().unwrap_or_default()))
     }
 
     /// Stops accepting transactions and waits until all accepted ones have a result.
@@ -114,18 +114,18 @@ impl Pipeline {
             self.empty(&mut queue)
         };
         for pending in waiting {
-            let _ = pending.answer.send(unknown(why.to_owned()));
+            let _ = pending.reply.send(unknown(why.to_owned()));
         }
     }
 
     /// Returns queued transactions to their writers, because this node is not the leader.
-    fn give_back(&self) {
+    fn reject_not_leader(&self) {
         let waiting = {
             let mut queue = self.lock();
             self.empty(&mut queue)
         };
         for pending in waiting {
-            let _ = pending.answer.send(CommitResult::NotLeader(pending.proposal));
+            let _ = pending.reply.send(CommitResult::NotLeader(pending.proposal));
         }
     }
 
@@ -144,47 +144,47 @@ impl Pipeline {
         let Some(raft) = self.raft.get() else {
             return self.fail("the store has not started");
         };
-        if cut_off(raft, Duration::ZERO).is_some() {
-            return self.give_back();
+        if leadership_lost(raft, Duration::ZERO).is_some() {
+            return self.reject_not_leader();
         }
-        let Some((batch, answers)) = self.next_batch() else { return };
+        let Some((batch, replies)) = self.next_batch() else { return };
         // This awaits only the send into openraft's queue, which is unbounded.
         let Some(Ok(proposed)) = raft.client_write_ff(batch).now_or_never() else {
             return self.fail(STOPPED);
         };
-        tokio::spawn(self.clone().settle(raft.clone(), proposed, answers));
+        tokio::spawn(self.clone().complete_batch(raft.clone(), proposed, replies));
     }
 
     fn next_batch(&self) -> Option<(Batch, Vec<oneshot::Sender<CommitResult>>)> {
         let mut queue = self.lock();
-        let (mut txns, mut answers, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let (mut txns, mut replies, mut bytes) = (Vec::new(), Vec::new(), 0);
         while txns.len() < MAX_BATCH && bytes < MAX_BATCH_BYTES {
             let Some(pending) = queue.waiting.pop_front() else { break };
             bytes += pending.proposal.bytes();
             txns.push(pending.proposal);
-            answers.push(pending.answer);
+            replies.push(pending.reply);
         }
         queue.proposing = !txns.is_empty();
         self.idle.send_replace(!queue.proposing);
-        (!txns.is_empty()).then(|| (Batch { txns: txns.into() }, answers))
+        (!txns.is_empty()).then(|| (Batch { txns: txns.into() }, replies))
     }
 
     /// Delivers the results of one batch to its writers and proposes the next batch.
-    async fn settle(
+    async fn complete_batch(
         self: Arc<Self>,
         raft: Raft,
         proposed: Proposed,
-        answers: Vec<oneshot::Sender<CommitResult>>,
+        replies: Vec<oneshot::Sender<CommitResult>>,
     ) {
         match outcome(&raft, proposed).await {
             Outcome::Written(outcomes) => {
-                for (answer, outcome) in answers.into_iter().zip(outcomes) {
-                    let _ = answer.send(CommitResult::Done(outcome));
+                for (reply, outcome) in replies.into_iter().zip(outcomes) {
+                    let _ = reply.send(CommitResult::Done(outcome));
                 }
             }
             Outcome::Unknown(why) => {
-                for answer in answers {
-                    let _ = answer.send(unknown(why.clone()));
+                for reply in replies {
+                    let _ = reply.send(unknown(why.clone()));
                 }
             }
             Outcome::Stopped => {
@@ -210,9 +210,9 @@ enum Outcome {
 
 /// Waits for a batch's outcome while this node is the leader and has quorum contact.
 async fn outcome(raft: &Raft, mut proposed: Proposed) -> Outcome {
-    let mut look = tokio::time::interval(POLL_INTERVAL);
-    look.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    look.reset();
+    let mut ticks = tokio::time::interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks.reset();
     let since = Instant::now();
     loop {
         tokio::select! {
@@ -222,7 +222,7 @@ async fn outcome(raft: &Raft, mut proposed: Proposed) -> Outcome {
                 Ok(Err(error)) => Outcome::Unknown(error.to_string()),
                 Err(_) => Outcome::Stopped,
             },
-            _ = look.tick() => if let Some(why) = cut_off(raft, since.elapsed()) {
+            _ = ticks.tick() => if let Some(why) = leadership_lost(raft, since.elapsed()) {
                 return Outcome::Unknown(why);
             },
         }
@@ -230,15 +230,16 @@ async fn outcome(raft: &Raft, mut proposed: Proposed) -> Outcome {
 }
 
 /// The reason, if any, to stop waiting for a commit after `waited`.
-fn cut_off(raft: &Raft, waited: Duration) -> Option<String> {
+fn leadership_lost(raft: &Raft, waited: Duration) -> Option<String> {
     let metrics = raft.metrics();
-    let now = metrics.borrow();
-    if now.state != ServerState::Leader {
+    let current = metrics.borrow();
+    if current.state != ServerState::Leader {
         return Some("this node is no longer the leader".to_owned());
     }
     // A leader that was partitioned right after its election has no quorum acknowledgement.
-    let silent = now.millis_since_quorum_ack.map_or(waited, Duration::from_millis) > CUT_OFF;
-    let alone = now.membership_config.membership().voter_ids().count() == 1;
+    let silent =
+        current.millis_since_quorum_ack.map_or(waited, Duration::from_millis) > QUORUM_TIMEOUT;
+    let alone = current.membership_config.membership().voter_ids().count() == 1;
     (silent && !alone).then(|| "this node cannot reach a quorum of voters".to_owned())
 }
 

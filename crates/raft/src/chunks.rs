@@ -31,31 +31,31 @@ pub fn write(
     state: &State,
     sink: &mut dyn FnMut(&[u8]) -> io::Result<()>,
 ) -> io::Result<()> {
-    let mut open = Open { chunk: vec![0; HEADER], sink };
-    open.put(head)?;
-    open.close()?;
+    let mut writer = ChunkWriter { chunk: vec![0; HEADER], sink };
+    writer.put(head)?;
+    writer.close()?;
     let mut items = 0;
     for item in state.dump() {
-        open.put(&item)?;
+        writer.put(&item)?;
         items += 1;
-        if open.chunk.len() >= CHUNK {
-            open.close()?;
+        if writer.chunk.len() >= CHUNK {
+            writer.close()?;
         }
     }
-    if open.chunk.len() > HEADER {
-        open.close()?;
+    if writer.chunk.len() > HEADER {
+        writer.close()?;
     }
-    open.put(&End { items })?;
-    open.close()
+    writer.put(&End { items })?;
+    writer.close()
 }
 
-struct Open<'a> {
+struct ChunkWriter<'a> {
     /// The current chunk, with space reserved for its header.
     chunk: Vec<u8>,
     sink: &'a mut dyn FnMut(&[u8]) -> io::Result<()>,
 }
 
-impl Open<'_> {
+impl ChunkWriter<'_> {
     fn put(&mut self, value: &impl Serialize) -> io::Result<()> {
         Ok(serde_json::to_writer(&mut self.chunk, value)?)
     }
@@ -74,7 +74,7 @@ impl Open<'_> {
 /// Why a chunk sequence cannot be read.
 #[derive(Debug)]
 pub enum Fault {
-    Damaged { at: u64, why: String },
+    Damaged { offset: u64, why: String },
     Io(io::Error),
 }
 
@@ -82,12 +82,12 @@ pub enum Fault {
 pub struct Reader<'a> {
     file: &'a dyn DiskFile,
     len: u64,
-    at: u64,
+    offset: u64,
 }
 
 impl<'a> Reader<'a> {
     pub fn new(file: &'a dyn DiskFile, start: u64) -> Result<Self, Fault> {
-        Ok(Self { len: file.len().map_err(Fault::Io)?, file, at: start })
+        Ok(Self { len: file.len().map_err(Fault::Io)?, file, offset: start })
     }
 
     /// Size of the file.
@@ -113,11 +113,12 @@ impl<'a> Reader<'a> {
 
     fn chunk(&mut self) -> Result<Vec<u8>, Fault> {
         let header = self.read(HEADER)?;
-        let [crc, len] =
-            [0, 4].map(|at| header[at..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word)));
-        let start = self.at;
-        self.at += HEADER as u64;
-        if self.at + u64::from(len) > self.len {
+        let [crc, len] = [0, 4].map(|offset| {
+            header[offset..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word))
+        });
+        let start = self.offset;
+        self.offset += HEADER as u64;
+        if self.offset + u64::from(len) > self.len {
             return Err(self.damaged("a chunk is truncated"));
         }
         let payload = self.read(len as usize)?;
@@ -125,16 +126,16 @@ impl<'a> Reader<'a> {
         hasher.update(&header[4..]);
         hasher.update(&payload);
         if hasher.finalize() != crc {
-            self.at = start;
+            self.offset = start;
             return Err(self.damaged("checksum"));
         }
-        self.at += u64::from(len);
+        self.offset += u64::from(len);
         Ok(payload)
     }
 
     fn read(&self, len: usize) -> Result<Vec<u8>, Fault> {
         let mut bytes = vec![0; len];
-        match self.file.read_at(&mut bytes, self.at) {
+        match self.file.read_at(&mut bytes, self.offset) {
             Ok(read) if read == len => Ok(bytes),
             Ok(_) => Err(self.damaged("the file is truncated")),
             Err(error) => Err(Fault::Io(error)),
@@ -142,7 +143,7 @@ impl<'a> Reader<'a> {
     }
 
     fn damaged(&self, why: &str) -> Fault {
-        Fault::Damaged { at: self.at, why: why.to_owned() }
+        Fault::Damaged { offset: self.offset, why: why.to_owned() }
     }
 }
 
@@ -158,7 +159,7 @@ impl Items<'_> {
     fn next_chunk(&mut self) -> Result<Option<Vec<Item>>, Fault> {
         let payload = self.reader.chunk()?;
         if let Ok(End { items }) = serde_json::from_slice(&payload) {
-            if items != self.count || self.reader.at != self.reader.len {
+            if items != self.count || self.reader.offset != self.reader.len {
                 return Err(self.reader.damaged("the trailer does not match the content"));
             }
             return Ok(None);

@@ -17,7 +17,7 @@ use crate::types::TypeConfig;
 type Append = AppendEntriesRequest<TypeConfig>;
 
 /// How long a notification waits for entries to piggyback on.
-const PAUSE: Duration = Duration::from_millis(2);
+const PIGGYBACK_DELAY: Duration = Duration::from_millis(2);
 /// A member that has not responded for this long is contacted immediately: it may be gone.
 const RECENT: Duration = Duration::from_millis(100);
 const TIMEOUT: Duration = Duration::from_millis(350);
@@ -27,12 +27,12 @@ const TIMEOUT: Duration = Duration::from_millis(350);
 pub struct RemoteWaiters(AtomicUsize);
 
 /// A guard that counts one such writer until it is dropped.
-pub struct Waits<'a>(&'a RemoteWaiters);
+pub struct WaiterGuard<'a>(&'a RemoteWaiters);
 
 impl RemoteWaiters {
-    pub fn wait(&self) -> Waits<'_> {
+    pub fn wait(&self) -> WaiterGuard<'_> {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Waits(self)
+        WaiterGuard(self)
     }
 
     fn is_none(&self) -> bool {
@@ -40,7 +40,7 @@ impl RemoteWaiters {
     }
 }
 
-impl Drop for Waits<'_> {
+impl Drop for WaiterGuard<'_> {
     fn drop(&mut self) {
         self.0.0.fetch_sub(1, Ordering::Relaxed);
     }
@@ -49,65 +49,69 @@ impl Drop for Waits<'_> {
 /// The pending commit notification for one member.
 pub struct CommitNotifier {
     peers: Arc<dyn Peers>,
-    heard: Arc<LastContact>,
-    awaited: Arc<RemoteWaiters>,
+    last_contact: Arc<LastContact>,
+    remote_waiters: Arc<RemoteWaiters>,
     peer: Peer,
-    late: Mutex<Late>,
+    deferred: Mutex<Deferred>,
 }
 
 #[derive(Default)]
-struct Late {
-    news: Option<Append>,
+struct Deferred {
+    notification: Option<Append>,
     waiting: bool,
 }
 
 impl CommitNotifier {
     pub fn new(
         peers: Arc<dyn Peers>,
-        heard: Arc<LastContact>,
-        awaited: Arc<RemoteWaiters>,
+        last_contact: Arc<LastContact>,
+        remote_waiters: Arc<RemoteWaiters>,
         peer: Peer,
     ) -> Arc<Self> {
-        Arc::new(Self { peers, heard, awaited, peer, late: Mutex::default() })
+        Arc::new(Self { peers, last_contact, remote_waiters, peer, deferred: Mutex::default() })
     }
 
     /// Whether this RPC can be deferred. If it can, this schedules it.
     pub fn can_wait(self: &Arc<Self>, rpc: &Append) -> bool {
-        let recent = self.heard.within(self.peer.number, RECENT);
-        if !rpc.entries.is_empty() || !recent || !self.awaited.is_none() {
-            self.lock().news = None;
+        let recent = self.last_contact.within(self.peer.number, RECENT);
+        if !rpc.entries.is_empty() || !recent || !self.remote_waiters.is_none() {
+            self.lock().notification = None;
             return false;
         }
         let waiting = {
-            let mut late = self.lock();
-            late.news = Some(rpc.clone());
-            std::mem::replace(&mut late.waiting, true)
+            let mut deferred = self.lock();
+            deferred.notification = Some(rpc.clone());
+            std::mem::replace(&mut deferred.waiting, true)
         };
         if !waiting {
-            tokio::spawn(self.clone().tell());
+            tokio::spawn(self.clone().send_deferred());
         }
         true
     }
 
-    async fn tell(self: Arc<Self>) {
-        tokio::time::sleep(PAUSE).await;
-        let news = {
-            let mut late = self.lock();
-            late.waiting = false;
-            late.news.take()
+    async fn send_deferred(self: Arc<Self>) {
+        tokio::time::sleep(PIGGYBACK_DELAY).await;
+        let notification = {
+            let mut deferred = self.lock();
+            deferred.waiting = false;
+            deferred.notification.take()
         };
-        let Some(Ok(message)) = news.map(|news| encode(&Request::Append(news), &[])) else {
+        let Some(Ok(message)) =
+            notification.map(|notification| encode(&Request::Append(notification), &[]))
+        else {
             return;
         };
         // If the member has a new leader, its response to the next append or heartbeat says so.
-        let Ok(answer) = self.peers.call(&self.peer, message, TIMEOUT).await else { return };
-        let answer = decode::<AppendResponse>(&answer);
-        if answer.is_ok_and(|(answer, _)| matches!(answer, Ok(AppendEntriesResponse::Success))) {
-            self.heard.note(self.peer.number);
+        let Ok(response) = self.peers.call(&self.peer, message, TIMEOUT).await else { return };
+        let response = decode::<AppendResponse>(&response);
+        if response
+            .is_ok_and(|(response, _)| matches!(response, Ok(AppendEntriesResponse::Success)))
+        {
+            self.last_contact.record(self.peer.number);
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Late> {
-        self.late.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, Deferred> {
+        self.deferred.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,14 +10,14 @@ const RESTORE: &str = "restore a backup with `novacron state restore`; if there 
 pub enum OpenError {
     #[error("store directory {dir} is in use by another process; stop it first")]
     Locked { dir: String },
-    #[error("store file {file} is damaged at byte {at} ({why}); {RESTORE}")]
-    Damaged { file: String, at: u64, why: String },
+    #[error("store file {file} is damaged at byte {offset} ({why}); {RESTORE}")]
+    Damaged { file: String, offset: u64, why: String },
     #[error("store file {file} is missing; {RESTORE}")]
     Missing { file: String },
     #[error(
         "store file {file} has format {found}{}, this version ({}) knows formats up to {known} and \
          leaves it alone; start the version that wrote it, or restore a copy that this version has \
-         made", by(.version.as_deref()), env!("CARGO_PKG_VERSION")
+         made", version_suffix(.version.as_deref()), env!("CARGO_PKG_VERSION")
     )]
     Format {
         file: String,
@@ -47,6 +47,6 @@ impl OpenError {
     }
 }
 
-fn by(version: Option<&str>) -> String {
+fn version_suffix(version: Option<&str>) -> String {
     version.map(|version| format!(" of NovaCron {version}")).unwrap_or_default()
 }

@@ -15,29 +15,29 @@ use crate::peers::{Peer, Peers};
 use crate::types::Raft;
 
 /// Delay between two elections; both sides must be able to sync a vote within this time.
-const PAUSE: Duration = Duration::from_millis(150);
+const ELECTION_DELAY: Duration = Duration::from_millis(150);
 /// After this many attempts, the normal election timeouts take over.
 const ELECTIONS: usize = 4;
 
-type News = RaftServerMetrics<u64, BasicNode>;
+type ServerMetrics = RaftServerMetrics<u64, BasicNode>;
 
 /// Watches the leader's process for as long as the store is open.
 pub async fn take_over_leadership(raft: Raft, peers: Arc<dyn Peers>) {
-    let mut news = raft.server_metrics();
+    let mut updates = raft.server_metrics();
     loop {
-        let leader = other_leader(&news.borrow_and_update());
-        let ended = async {
+        let leader = other_leader(&updates.borrow_and_update());
+        let exited = async {
             match &leader {
-                Some(leader) => peers.ended(leader).await,
+                Some(leader) => peers.exited(leader).await,
                 None => std::future::pending().await,
             }
         };
         tokio::select! {
-            changed = news.changed() => if changed.is_err() { return },
-            () = ended => {
+            changed = updates.changed() => if changed.is_err() { return },
+            () = exited => {
                 campaign(&raft, leader.as_ref()).await;
                 // Wait for the outcome, which shows as a change of the metrics.
-                if news.changed().await.is_err() {
+                if updates.changed().await.is_err() {
                     return;
                 }
             }
@@ -45,27 +45,29 @@ pub async fn take_over_leadership(raft: Raft, peers: Arc<dyn Peers>) {
     }
 }
 
-fn other_leader(now: &News) -> Option<Peer> {
-    let number = now.current_leader.filter(|leader| *leader != now.id)?;
-    let node = now.membership_config.membership().get_node(&number)?;
+fn other_leader(current: &ServerMetrics) -> Option<Peer> {
+    let number = current.current_leader.filter(|leader| *leader != current.id)?;
+    let node = current.membership_config.membership().get_node(&number)?;
     Some(Peer { number, address: node.addr.clone() })
 }
 
-async fn campaign(raft: &Raft, former: Option<&Peer>) {
-    let former = former.map(|peer| peer.number);
+async fn campaign(raft: &Raft, previous: Option<&Peer>) {
+    let previous = previous.map(|peer| peer.number);
     for election in 0..ELECTIONS {
-        let (leader, place, voters) = {
+        let (leader, position, voters) = {
             let metrics = raft.server_metrics();
-            let now = metrics.borrow();
-            let voters: Vec<u64> = now.membership_config.membership().voter_ids().collect();
-            let place = voters.iter().position(|voter| *voter == now.id);
-            (now.current_leader, place, voters.len())
+            let current = metrics.borrow();
+            let voters: Vec<u64> = current.membership_config.membership().voter_ids().collect();
+            let position = voters.iter().position(|voter| *voter == current.id);
+            (current.current_leader, position, voters.len())
         };
-        let Some(place) = place.filter(|_| leader.is_none() || leader == former) else { return };
+        let Some(position) = position.filter(|_| leader.is_none() || leader == previous) else {
+            return;
+        };
         if raft.trigger().elect().await.is_err() {
             return;
         }
-        let turns = u32::try_from(1 + (place + election) % voters).unwrap_or(1);
-        tokio::time::sleep(PAUSE * turns).await;
+        let slots = u32::try_from(1 + (position + election) % voters).unwrap_or(1);
+        tokio::time::sleep(ELECTION_DELAY * slots).await;
     }
 }

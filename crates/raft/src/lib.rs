@@ -9,16 +9,16 @@
 //! [`RaftStore`] is the entry point. `route` forwards a transaction to the leader, `batch` groups
 //! transactions into one Raft entry, `log` makes entries durable, and `machine` applies them to the
 //! pure state machine of `novacron_store`. `snapshot` writes the state to a file. `backup` writes a
-//! file that another machine can restore, and `copies` keeps daily backups. `survivor` recovers
-//! from a permanent loss of quorum, `upgrade` copies a store before a newer version converts it,
-//! and `space` keeps a reserve for a full disk. All file access goes through the [`disk::Disk`]
-//! trait, so that tests can inject faults.
+//! file that another machine can restore, and `backup_retention` keeps daily backups. `recovery`
+//! recovers from a permanent loss of quorum, `upgrade` copies a store before a newer version
+//! converts it, and `space` keeps a reserve for a full disk. All file access goes through the
+//! [`disk::Disk`] trait, so that tests can inject faults.
 //!
 //! Members communicate through the [`Peers`] trait. `network` turns openraft's RPCs into messages
-//! (`message`), and `news` piggybacks commit notifications. [`transport`] is the transport,
-//! [`RaftStore::answer`] handles requests, and `incoming` receives snapshots. `reads` confirms
-//! leadership, and `succession` starts an early election when the leader's process exits. `members`
-//! reports the membership and changes it step by step.
+//! (`message`), and `commit_notify` piggybacks commit notifications. [`transport`] is the
+//! transport, [`RaftStore::handle_request`] handles requests, and `snapshot_receive` receives
+//! snapshots. `read_index` confirms leadership, and `failover` starts an early election when the
+//! leader's process exits. `members` reports the membership and changes it step by step.
 //!
 //! This crate does not interpret transactions, and does not decide who should be a member.
 

@@ -55,19 +55,19 @@ pub struct Log {
     index: Arc<Mutex<Index>>,
     writer: Writer,
     /// The last entry that may be purged.
-    reached: Option<watch::Receiver<Option<LogId>>>,
+    purge_limit: Option<watch::Receiver<Option<LogId>>>,
 }
 
 impl Log {
     pub fn new(disk: Arc<dyn Disk>, index: Arc<Mutex<Index>>, writer: Writer) -> Self {
-        Self { disk, index, writer, reached: None }
+        Self { disk, index, writer, purge_limit: None }
     }
 
-    /// Limits purging to the entry in `reached`. Openraft requests a purge while the leader's
+    /// Limits purging to the entry in `purge_limit`. Openraft requests a purge while the leader's
     /// snapshot is still being installed, and a crash in between would lose both the entries and
     /// the snapshot.
-    pub fn behind(self, reached: watch::Receiver<Option<LogId>>) -> Self {
-        Self { reached: Some(reached), ..self }
+    pub fn with_purge_limit(self, purge_limit: watch::Receiver<Option<LogId>>) -> Self {
+        Self { purge_limit: Some(purge_limit), ..self }
     }
 
     pub fn last_log_id(&self) -> Option<LogId> {
@@ -82,7 +82,7 @@ impl Log {
         index::lock(&self.index)
     }
 
-    async fn ask(
+    async fn run_command(
         &self,
         command: impl FnOnce(oneshot::Sender<io::Result<()>>) -> Command,
     ) -> io::Result<()> {
@@ -143,7 +143,7 @@ impl RaftLogReader<TypeConfig> for Log {
 const MESSAGE_BYTES: u64 = 512 << 10;
 
 /// Roughly how many bytes an entry takes as JSON.
-pub fn entry_room(entry: &Entry) -> usize {
+pub fn entry_size_hint(entry: &Entry) -> usize {
     usize::try_from(entry_bytes(entry)).unwrap_or_default() + 256
 }
 
@@ -168,7 +168,7 @@ impl RaftLogStorage<TypeConfig> for Log {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
         let vote = *vote;
-        let saved = self.ask(|done| Command::Vote { vote, done }).await;
+        let saved = self.run_command(|done| Command::Vote { vote, done }).await;
         saved.map_err(|error| StorageIOError::write_vote(&error))?;
         self.index().vote = Some(vote);
         Ok(())
@@ -205,15 +205,16 @@ impl RaftLogStorage<TypeConfig> for Log {
             frames.push(Frame { kind: Kind::Committed, index: committed.index, payload });
         }
         let entries: Vec<Entry> = entries.into_iter().collect();
-        let is_led = self.index().is_led(&entries);
+        let is_replicating = self.index().is_replicating(&entries);
         for entry in &entries {
-            let mut payload = Vec::with_capacity(entry_room(entry));
+            let mut payload = Vec::with_capacity(entry_size_hint(entry));
             let written = serde_json::to_writer(&mut payload, entry);
             written.map_err(|error| StorageIOError::write_logs(&error))?;
             frames.push(Frame { kind: Kind::Entry, index: entry.log_id.index, payload });
         }
         self.index().remember(entries);
-        let (now, later) = if is_led { (Some(callback), None) } else { (None, Some(callback)) };
+        let (now, later) =
+            if is_replicating { (Some(callback), None) } else { (None, Some(callback)) };
         let sent = self.writer.send(Command::Append { frames, callback: later });
         sent.map_err(|error| StorageIOError::write_logs(&error))?;
         if let Some(callback) = now {
@@ -224,17 +225,18 @@ impl RaftLogStorage<TypeConfig> for Log {
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let cut = self.ask(|done| Command::Truncate { from: log_id.index, done }).await;
+        let cut = self.run_command(|done| Command::Truncate { from: log_id.index, done }).await;
         Ok(cut.map_err(|error| StorageIOError::write_logs(&error))?)
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        if let Some(reached) = &mut self.reached {
-            let replaced = reached.wait_for(|reached| *reached >= Some(log_id)).await.map(drop);
+        if let Some(purge_limit) = &mut self.purge_limit {
+            let replaced =
+                purge_limit.wait_for(|purge_limit| *purge_limit >= Some(log_id)).await.map(drop);
             let lacking = io::Error::other("the leader's snapshot could not be installed");
             replaced.map_err(|_| StorageIOError::write_snapshot(None, &lacking))?;
         }
-        let purged = self.ask(|done| Command::Purge { upto: log_id, done }).await;
+        let purged = self.run_command(|done| Command::Purge { upto: log_id, done }).await;
         Ok(purged.map_err(|error| StorageIOError::write_logs(&error))?)
     }
 }

@@ -64,7 +64,7 @@ pub struct Machine {
     log: Durable,
     applied: Option<LogId>,
     /// Closed when the machine has failed.
-    reached: watch::Sender<Option<LogId>>,
+    purge_limit: watch::Sender<Option<LogId>>,
     membership: Membership,
     /// Entries and bytes since the last snapshot began.
     entries: u64,
@@ -104,7 +104,7 @@ impl Machine {
             shared: shared.clone(),
             log,
             applied,
-            reached: watch::Sender::new(applied),
+            purge_limit: watch::Sender::new(applied),
             membership: membership.unwrap_or_default(),
             entries: 0,
             bytes: 0,
@@ -116,8 +116,8 @@ impl Machine {
 
     /// The last entry of the newest snapshot: a local one once it is started, or the leader's once
     /// it is installed.
-    pub fn reached(&self) -> watch::Receiver<Option<LogId>> {
-        self.reached.subscribe()
+    pub fn purge_limit(&self) -> watch::Receiver<Option<LogId>> {
+        self.purge_limit.subscribe()
     }
 
     fn apply_batch(state: &mut State, batch: &Batch, touched: &mut Vec<Touched>) -> Outcomes {
@@ -134,7 +134,7 @@ impl Machine {
         self.shared.hub.publish(touched);
     }
 
-    fn ask_for_snapshot(&self) {
+    fn request_snapshot_if_due(&self) {
         let max_bytes = self.max_bytes.max(self.shared.snapshot_bytes.load(Ordering::Relaxed));
         if self.entries >= self.max_entries || self.bytes >= max_bytes {
             self.shared.due.notify_one();
@@ -156,7 +156,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     {
         let entries: Vec<Entry> = entries.into_iter().collect();
         if let Some(last) = entries.last() {
-            let durable = self.log.upto(last.log_id.index).await;
+            let durable = self.log.wait_durable(last.log_id.index).await;
             durable.map_err(|error| StorageIOError::write_logs(&error))?;
         }
         let mut state = State::clone(&self.shared.state());
@@ -180,12 +180,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
             });
         }
         self.publish(state, touched);
-        self.ask_for_snapshot();
+        self.request_snapshot_if_due();
         Ok(outcomes)
     }
 
     async fn get_snapshot_builder(&mut self) -> Builder {
-        self.reached.send_replace(self.applied);
+        self.purge_limit.send_replace(self.applied);
         self.entries = 0;
         self.bytes = 0;
         let id = self.applied.map_or_else(String::new, |applied| applied.to_string());
@@ -234,7 +234,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
         *lock(&self.shared.snapshot) = Some(meta.clone());
         self.shared.snapshot_bytes.store(bytes, Ordering::Relaxed);
         self.shared.hub.reset(revision);
-        self.reached.send_replace(self.applied);
+        self.purge_limit.send_replace(self.applied);
         Ok(())
     }
 
@@ -264,9 +264,11 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
                 return Err(StorageIOError::write_snapshot(None, &error).into());
             }
             // Meanwhile the leader may have sent a newer one.
-            let there = lock(&self.shared.snapshot).clone();
-            if let Some(there) = there.filter(|there| there.last_log_id > self.meta.last_log_id) {
-                self.meta = there;
+            let existing = lock(&self.shared.snapshot).clone();
+            if let Some(existing) =
+                existing.filter(|existing| existing.last_log_id > self.meta.last_log_id)
+            {
+                self.meta = existing;
                 break;
             }
             match self.write().await {
@@ -294,7 +296,7 @@ impl Builder {
         let write = move || {
             loop {
                 match snapshot::write(&*shared.disk, &meta, &state) {
-                    Err(error) if is_full(&error) && shared.space.lend() => {}
+                    Err(error) if is_full(&error) && shared.space.release_for_snapshot() => {}
                     other => return other,
                 }
             }

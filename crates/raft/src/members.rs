@@ -10,10 +10,10 @@ use crate::network::LastContact;
 use crate::types::Raft;
 
 /// A member that has not responded for this long is considered unreachable.
-const REACH: Duration = Duration::from_secs(3);
+const REACHABLE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum lag, in log entries, of a learner that becomes a voter, so that commits need not
 /// wait for it.
-const CAUGHT_UP: u64 = 100;
+const MAX_PROMOTION_LAG: u64 = 100;
 
 /// One member as the leader sees it, or as this member sees it if there is no leader.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,13 +38,17 @@ pub struct DesiredMembership {
 }
 
 /// The members, if this node is the leader.
-pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &LastContact) -> Option<Vec<Member>> {
-    let confirmed = now.replication.as_ref().filter(|_| now.state == ServerState::Leader)?;
-    let membership = now.membership_config.membership();
+pub fn leader_view(
+    current: &RaftMetrics<u64, BasicNode>,
+    last_contact: &LastContact,
+) -> Option<Vec<Member>> {
+    let confirmed =
+        current.replication.as_ref().filter(|_| current.state == ServerState::Leader)?;
+    let membership = current.membership_config.membership();
     let voters: BTreeSet<u64> = membership.voter_ids().collect();
-    let last = now.last_log_index.map_or(0, |index| index + 1);
+    let last = current.last_log_index.map_or(0, |index| index + 1);
     let member = |(number, node): (&u64, &BasicNode)| {
-        let leader = *number == now.id;
+        let leader = *number == current.id;
         let confirmed = confirmed.get(number).copied().flatten();
         let upto = confirmed.map_or(0, |id| id.index + 1);
         Member {
@@ -52,7 +56,7 @@ pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &LastContact) -> Option<Ve
             address: node.addr.clone(),
             voter: voters.contains(number),
             leader,
-            reachable: leader || heard.within(*number, REACH),
+            reachable: leader || last_contact.within(*number, REACHABLE_TIMEOUT),
             lag: Some(if leader { 0 } else { last.saturating_sub(upto) }),
         }
     };
@@ -64,51 +68,54 @@ pub fn seen(now: &RaftMetrics<u64, BasicNode>, heard: &LastContact) -> Option<Ve
 /// New members join as learners and become voters once all desired voters have caught up. A member
 /// is removed only after it has stopped voting. So no voter is replaced by one that is not ready.
 pub fn next_step(
-    is: &[Member],
+    current_members: &[Member],
     joint: bool,
     wanted: &DesiredMembership,
 ) -> Option<ChangeMembers<u64, BasicNode>> {
-    let have: BTreeMap<u64, &Member> = is.iter().map(|member| (member.number, member)).collect();
+    let by_number: BTreeMap<u64, &Member> =
+        current_members.iter().map(|member| (member.number, member)).collect();
     let node = |address: &String| BasicNode { addr: address.clone() };
     // Update addresses first, because new members must be able to reach the existing ones.
     let moved = |(number, address): &(&u64, &String)| {
-        have.get(*number).is_some_and(|known| known.address != **address)
+        by_number.get(*number).is_some_and(|known| known.address != **address)
     };
     if let Some((number, address)) = wanted.members.iter().find(moved) {
         return Some(ChangeMembers::SetNodes(BTreeMap::from([(*number, node(address))])));
     }
-    let missing = |(number, _): &(&u64, &String)| !have.contains_key(*number);
+    let missing = |(number, _): &(&u64, &String)| !by_number.contains_key(*number);
     if let Some((number, address)) = wanted.members.iter().find(missing) {
         return Some(ChangeMembers::AddNodes(BTreeMap::from([(*number, node(address))])));
     }
     let voters: BTreeSet<u64> =
-        is.iter().filter(|member| member.voter).map(|member| member.number).collect();
+        current_members.iter().filter(|member| member.voter).map(|member| member.number).collect();
     let ready = |number: &u64| {
-        let member = have.get(number);
+        let member = by_number.get(number);
         member.is_some_and(|member| {
-            member.voter || (member.reachable && member.lag.is_some_and(|lag| lag <= CAUGHT_UP))
+            member.voter
+                || (member.reachable && member.lag.is_some_and(|lag| lag <= MAX_PROMOTION_LAG))
         })
     };
     if (joint || voters != wanted.voters) && !wanted.voters.is_empty() {
         let all = wanted.voters.iter().all(ready);
         return all.then(|| ChangeMembers::ReplaceAllVoters(wanted.voters.clone()));
     }
-    let gone: BTreeSet<u64> =
-        have.keys().filter(|number| !wanted.members.contains_key(number)).copied().collect();
-    (!gone.is_empty()).then_some(ChangeMembers::RemoveNodes(gone))
+    let removed: BTreeSet<u64> =
+        by_number.keys().filter(|number| !wanted.members.contains_key(number)).copied().collect();
+    (!removed.is_empty()).then_some(ChangeMembers::RemoveNodes(removed))
 }
 
 /// Applies the next membership change, if one is due; returns whether it did.
 pub async fn step(
     raft: &Raft,
-    heard: &LastContact,
+    last_contact: &LastContact,
     wanted: &DesiredMembership,
 ) -> Result<bool, String> {
     let change = {
         let metrics = raft.metrics();
-        let now = metrics.borrow();
-        let joint = now.membership_config.membership().get_joint_config().len() > 1;
-        seen(&now, heard).and_then(|is| next_step(&is, joint, wanted))
+        let current = metrics.borrow();
+        let joint = current.membership_config.membership().get_joint_config().len() > 1;
+        leader_view(&current, last_contact)
+            .and_then(|current_members| next_step(&current_members, joint, wanted))
     };
     let Some(change) = change else { return Ok(false) };
     raft.change_membership(change, true).await.map_err(|error| error.to_string())?;
@@ -137,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_votes_before_all_new_voters_have_caught_up() {
+    fn no_learner_is_promoted_before_all_have_caught_up() {
         let three = wanted(&[1, 2, 3], &[1, 2, 3]);
         let alone = [member(1, true, 0)];
         let added = next_step(&alone, false, &three);
@@ -167,15 +174,15 @@ mod tests {
     }
 
     #[test]
-    fn a_change_that_broke_off_half_way_is_finished() {
-        let is = [member(1, true, 0), member(2, true, 0), member(3, true, 0)];
+    fn interrupted_joint_change_is_completed() {
+        let current_members = [member(1, true, 0), member(2, true, 0), member(3, true, 0)];
         let all = wanted(&[1, 2, 3], &[1, 2, 3]);
-        assert_eq!(next_step(&is, true, &all), Some(voters(&[1, 2, 3])));
-        assert_eq!(next_step(&is, false, &all), None);
+        assert_eq!(next_step(&current_members, true, &all), Some(voters(&[1, 2, 3])));
+        assert_eq!(next_step(&current_members, false, &all), None);
     }
 
     #[test]
-    fn an_address_follows_its_member() {
+    fn changed_address_is_updated() {
         let mut all = wanted(&[1, 2], &[1]);
         all.members.insert(2, "elsewhere:7601".to_owned());
         let step = next_step(&[member(1, true, 0), member(2, false, 0)], false, &all);

@@ -38,18 +38,18 @@ pub enum Request {
 
 impl Request {
     /// The approximate size of the message's head, in bytes.
-    pub fn room(&self) -> usize {
+    pub fn size_hint(&self) -> usize {
         let entries = match self {
             Self::Append(rpc) => rpc.entries.as_slice(),
             _ => &[],
         };
-        entries.iter().map(log::entry_room).sum::<usize>() + USUAL
+        entries.iter().map(log::entry_size_hint).sum::<usize>() + INITIAL_CAPACITY
     }
 }
 
 /// [`Request::Commit`] by reference.
 #[derive(Serialize)]
-pub enum Sent<'a> {
+pub enum RequestRef<'a> {
     Commit(&'a Proposal),
 }
 
@@ -68,10 +68,12 @@ pub struct SnapshotPart {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum PartResponse {
     /// Send the next part.
-    Go,
+    #[serde(rename = "Go")]
+    Continue,
     Installed(SnapshotResponse<u64>),
     /// The part does not continue the current transfer; restart it.
-    Again,
+    #[serde(rename = "Again")]
+    Restart,
     Failed(String),
 }
 
@@ -96,10 +98,10 @@ pub type ReadIndexResponse = Option<Option<u64>>;
 pub type MembersResponse = Option<Vec<Member>>;
 
 /// The initial buffer size, which is enough for most messages.
-const USUAL: usize = 512;
+const INITIAL_CAPACITY: usize = 512;
 
 pub fn encode(head: &impl Serialize, body: &[u8]) -> io::Result<Vec<u8>> {
-    encode_into(Vec::with_capacity(USUAL + body.len()), head, body)
+    encode_into(Vec::with_capacity(INITIAL_CAPACITY + body.len()), head, body)
 }
 
 /// Like `encode`, into a buffer that the caller has sized.
@@ -143,9 +145,9 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_is_understood_as_it_is_sent() {
+    fn borrowed_commit_request_decodes_as_a_commit() {
         let proposal = Proposal::new(novacron_store::Txn::new()).unwrap();
-        let message = encode(&Sent::Commit(&proposal), &[]).unwrap();
+        let message = encode(&RequestRef::Commit(&proposal), &[]).unwrap();
         assert!(matches!(decode::<Request>(&message), Ok((Request::Commit(_), _))));
     }
 }

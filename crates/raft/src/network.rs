@@ -37,22 +37,22 @@ type RpcResult<T> = Result<T, RPCError<u64, BasicNode, RaftError<u64>>>;
 pub struct LastContact(Mutex<BTreeMap<u64, Instant>>);
 
 impl LastContact {
-    pub fn note(&self, number: u64) {
-        let mut heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.insert(number, Instant::now());
+    pub fn record(&self, number: u64) {
+        let mut last_contact = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last_contact.insert(number, Instant::now());
     }
 
     /// Whether a member has responded within this time.
     pub fn within(&self, number: u64, time: Duration) -> bool {
-        let heard = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        heard.get(&number).is_some_and(|at| at.elapsed() <= time)
+        let last_contact = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        last_contact.get(&number).is_some_and(|contact| contact.elapsed() <= time)
     }
 }
 
 pub struct Network {
     pub peers: Arc<dyn Peers>,
-    pub heard: Arc<LastContact>,
-    pub awaited: Arc<RemoteWaiters>,
+    pub last_contact: Arc<LastContact>,
+    pub remote_waiters: Arc<RemoteWaiters>,
     pub log: Durable,
 }
 
@@ -61,18 +61,23 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> Connection {
         let peer = Peer { number: target, address: node.addr.clone() };
-        let (peers, heard, log) = (self.peers.clone(), self.heard.clone(), self.log.clone());
-        let news =
-            CommitNotifier::new(peers.clone(), heard.clone(), self.awaited.clone(), peer.clone());
-        Connection { peers, heard, log, news, peer }
+        let (peers, last_contact, log) =
+            (self.peers.clone(), self.last_contact.clone(), self.log.clone());
+        let notifier = CommitNotifier::new(
+            peers.clone(),
+            last_contact.clone(),
+            self.remote_waiters.clone(),
+            peer.clone(),
+        );
+        Connection { peers, last_contact, log, notifier, peer }
     }
 }
 
 pub struct Connection {
     peers: Arc<dyn Peers>,
-    heard: Arc<LastContact>,
+    last_contact: Arc<LastContact>,
     log: Durable,
-    news: Arc<CommitNotifier>,
+    notifier: Arc<CommitNotifier>,
     peer: Peer,
 }
 
@@ -83,21 +88,26 @@ impl Connection {
         body: &[u8],
         within: Duration,
     ) -> Result<A, CallError> {
-        let message = encode_into(Vec::with_capacity(request.room() + body.len()), request, body);
+        let message =
+            encode_into(Vec::with_capacity(request.size_hint() + body.len()), request, body);
         let message = message.map_err(|error| CallError::NotSent(error.to_string()))?;
-        let answer = self.peers.call(&self.peer, message, within).await?;
-        let (answer, _) =
-            decode(&answer).map_err(|error| CallError::NoAnswer(error.to_string()))?;
-        self.heard.note(self.peer.number);
-        Ok(answer)
+        let response = self.peers.call(&self.peer, message, within).await?;
+        let (response, _) =
+            decode(&response).map_err(|error| CallError::NoResponse(error.to_string()))?;
+        self.last_contact.record(self.peer.number);
+        Ok(response)
     }
 
-    async fn ask<A: DeserializeOwned>(&self, request: Request, option: &RPCOption) -> RpcResult<A> {
-        let answer: Result<A, RaftError<u64>> = self
+    async fn call_raft<A: DeserializeOwned>(
+        &self,
+        request: Request,
+        option: &RPCOption,
+    ) -> RpcResult<A> {
+        let response: Result<A, RaftError<u64>> = self
             .call(&request, &[], option.hard_ttl())
             .await
             .map_err(|error| unreachable(&error))?;
-        answer.map_err(|error| RemoteError::new(self.peer.number, error).into())
+        response.map_err(|error| RemoteError::new(self.peer.number, error).into())
     }
 
     /// Sends the current snapshot file. The file is self-describing, so it may be newer than the
@@ -118,13 +128,13 @@ impl Connection {
             let read = file.read_at(&mut body, part.offset).map_err(failed)?;
             body.truncate(read);
             part.last = part.offset + read as u64 >= length;
-            let answer = self.call(&Request::Snapshot(part.clone()), &body, PART_TIMEOUT).await?;
-            match answer {
-                PartResponse::Go if !part.last => part.offset += read as u64,
+            let response = self.call(&Request::Snapshot(part.clone()), &body, PART_TIMEOUT).await?;
+            match response {
+                PartResponse::Continue if !part.last => part.offset += read as u64,
                 PartResponse::Installed(response) => return Ok(response),
-                PartResponse::Failed(why) => return Err(CallError::NoAnswer(why)),
-                PartResponse::Go | PartResponse::Again => {
-                    return Err(CallError::NoAnswer(
+                PartResponse::Failed(why) => return Err(CallError::NoResponse(why)),
+                PartResponse::Continue | PartResponse::Restart => {
+                    return Err(CallError::NoResponse(
                         "the transfer was superseded by another".to_owned(),
                     ));
                 }
@@ -140,14 +150,14 @@ impl RaftNetwork<TypeConfig> for Connection {
         option: RPCOption,
     ) -> RpcResult<AppendEntriesResponse<u64>> {
         if let Some(committed) = rpc.leader_commit {
-            let durable = self.log.upto(committed.index).await;
+            let durable = self.log.wait_durable(committed.index).await;
             durable.map_err(|error| Unreachable::new(&error))?;
-            self.log.tell(committed.index);
+            self.log.announce_commit(committed.index);
         }
-        if self.news.can_wait(&rpc) {
+        if self.notifier.can_wait(&rpc) {
             return Ok(AppendEntriesResponse::Success);
         }
-        self.ask::<AppendEntriesResponse<u64>>(Request::Append(rpc), &option).await
+        self.call_raft::<AppendEntriesResponse<u64>>(Request::Append(rpc), &option).await
     }
 
     async fn vote(
@@ -155,7 +165,7 @@ impl RaftNetwork<TypeConfig> for Connection {
         rpc: VoteRequest<u64>,
         option: RPCOption,
     ) -> RpcResult<VoteResponse<u64>> {
-        self.ask::<VoteResponse<u64>>(Request::Vote(rpc), &option).await
+        self.call_raft::<VoteResponse<u64>>(Request::Vote(rpc), &option).await
     }
 
     async fn full_snapshot(

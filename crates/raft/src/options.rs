@@ -8,7 +8,7 @@ pub struct Options {
     /// This member's number in the cluster.
     pub node: u64,
     /// Whether an empty store bootstraps a new cluster; otherwise it waits to be added to one.
-    pub found: bool,
+    pub bootstrap: bool,
     /// The heartbeat interval, which is also a follower's response timeout. It must be long enough
     /// that a follower with a slow disk does not look dead.
     pub heartbeat: Duration,
@@ -35,7 +35,7 @@ impl Default for Options {
     fn default() -> Self {
         Self {
             node: 1,
-            found: true,
+            bootstrap: true,
             heartbeat: Duration::from_millis(350),
             election: Duration::from_millis(800),
             election_spread: Duration::from_millis(400),

@@ -1,4 +1,4 @@
-//! The transport abstraction between members: one request, one response. `wire` is the real
+//! The transport abstraction between members: one request, one response. `transport` is the real
 //! implementation; tests substitute a network that drops, delays and partitions.
 
 use std::fmt;
@@ -25,10 +25,10 @@ pub enum CallError {
     NotSent(String),
     /// The request may have taken effect.
     #[error("{0}")]
-    NoAnswer(String),
+    NoResponse(String),
 }
 
-/// Sends one member's requests to others, where [`crate::RaftStore::answer`] handles them.
+/// Sends one member's requests to others, where [`crate::RaftStore::handle_request`] handles them.
 pub trait Peers: Send + Sync + 'static {
     fn call<'a>(
         &'a self,
@@ -38,7 +38,7 @@ pub trait Peers: Send + Sync + 'static {
     ) -> BoxFuture<'a, Result<Bytes, CallError>>;
 
     /// Returns once another member's process has certainly exited; a broken connection is no proof.
-    fn ended<'a>(&'a self, who: &'a Peer) -> BoxFuture<'a, ()>;
+    fn exited<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, ()>;
 }
 
 /// The transport of a standalone node; every call fails.
@@ -56,7 +56,7 @@ impl Peers for NoPeers {
         async move { Err(refused) }.boxed()
     }
 
-    fn ended<'a>(&'a self, _who: &'a Peer) -> BoxFuture<'a, ()> {
+    fn exited<'a>(&'a self, _peer: &'a Peer) -> BoxFuture<'a, ()> {
         std::future::pending().boxed()
     }
 }

@@ -29,7 +29,7 @@ use crate::types::{Raft, Vote};
 /// Timeout for a voter's response.
 const TIMEOUT: Duration = Duration::from_millis(350);
 /// At first only enough voters for a quorum are asked; the rest are asked after this delay.
-const FEW_TIMEOUT: Duration = Duration::from_millis(10);
+const FALLBACK_DELAY: Duration = Duration::from_millis(10);
 /// Voters that have responded to anything within this time are asked first.
 const RECENT: Duration = Duration::from_secs(2);
 
@@ -37,7 +37,7 @@ pub struct Reads {
     raft: Raft,
     log: Durable,
     peers: Arc<dyn Peers>,
-    heard: Arc<LastContact>,
+    last_contact: Arc<LastContact>,
     waiting: Mutex<Waiting>,
 }
 
@@ -45,7 +45,7 @@ pub struct Reads {
 struct Waiting {
     /// Callers that arrived since the last round began.
     next: Vec<oneshot::Sender<Option<Vote>>>,
-    asking: bool,
+    running: bool,
 }
 
 impl Reads {
@@ -53,40 +53,40 @@ impl Reads {
         raft: Raft,
         log: Durable,
         peers: Arc<dyn Peers>,
-        heard: Arc<LastContact>,
+        last_contact: Arc<LastContact>,
     ) -> Arc<Self> {
-        Arc::new(Self { raft, log, peers, heard, waiting: Mutex::default() })
+        Arc::new(Self { raft, log, peers, last_contact, waiting: Mutex::default() })
     }
 
     /// This member's leader vote, confirmed by a majority after the call began.
     pub async fn confirm(self: &Arc<Self>) -> Option<Vote> {
-        let (answer, answered) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         let first = {
             let mut waiting = self.lock();
-            waiting.next.push(answer);
-            !std::mem::replace(&mut waiting.asking, true)
+            waiting.next.push(reply);
+            !std::mem::replace(&mut waiting.running, true)
         };
         if first {
             // Use a separate task, because the first caller may be cancelled.
-            tokio::spawn(self.clone().ask());
+            tokio::spawn(self.clone().run_rounds());
         }
-        answered.await.ok().flatten()
+        receiver.await.ok().flatten()
     }
 
     /// Runs rounds while callers are waiting.
-    async fn ask(self: Arc<Self>) {
+    async fn run_rounds(self: Arc<Self>) {
         loop {
-            let asked = {
+            let callers = {
                 let mut waiting = self.lock();
-                waiting.asking = !waiting.next.is_empty();
+                waiting.running = !waiting.next.is_empty();
                 std::mem::take(&mut waiting.next)
             };
-            if asked.is_empty() {
+            if callers.is_empty() {
                 return;
             }
             let confirmed = self.round().await;
-            for answer in asked {
-                let _ = answer.send(confirmed);
+            for reply in callers {
+                let _ = reply.send(confirmed);
             }
         }
     }
@@ -94,42 +94,43 @@ impl Reads {
     async fn round(&self) -> Option<Vote> {
         let vote = self.log.leading()?;
         let (voters, mut peers) = self.voters();
-        peers.sort_by_key(|peer| !self.heard.within(peer.number, RECENT));
+        peers.sort_by_key(|peer| !self.last_contact.within(peer.number, RECENT));
         let mut granted = BTreeSet::from([vote.leader_id.node_id]);
-        let question = encode(&Request::Confirm(vote), &[]).ok()?;
-        let few = voters.iter().map(|voters| voters.len() / 2).sum::<usize>().min(peers.len());
-        let (few, mut others) = peers.split_at(few);
-        let mut answers: FuturesUnordered<_> =
-            few.iter().map(|peer| self.has(peer, &question)).collect();
-        let mut patience = std::pin::pin!(tokio::time::sleep(FEW_TIMEOUT));
+        let request = encode(&Request::Confirm(vote), &[]).ok()?;
+        let first_batch =
+            voters.iter().map(|voters| voters.len() / 2).sum::<usize>().min(peers.len());
+        let (first_batch, mut others) = peers.split_at(first_batch);
+        let mut responses: FuturesUnordered<_> =
+            first_batch.iter().map(|peer| self.holds_vote(peer, &request)).collect();
+        let mut fallback_delay = std::pin::pin!(tokio::time::sleep(FALLBACK_DELAY));
         while !is_quorum(&voters, &granted) {
-            let answer = tokio::select! {
-                Some(answer) = answers.next() => answer,
-                () = &mut patience, if !others.is_empty() => None,
+            let response = tokio::select! {
+                Some(response) = responses.next() => response,
+                () = &mut fallback_delay, if !others.is_empty() => None,
                 else => return None,
             };
-            if answer.is_none() {
+            if response.is_none() {
                 let all = std::mem::take(&mut others).iter();
-                answers.extend(all.map(|peer| self.has(peer, &question)));
+                responses.extend(all.map(|peer| self.holds_vote(peer, &request)));
             }
-            granted.extend(answer);
+            granted.extend(response);
         }
         Some(vote)
     }
 
     /// The voter's number, if it still holds the vote.
-    async fn has(&self, peer: &Peer, question: &[u8]) -> Option<u64> {
-        let answer = self.peers.call(peer, question.to_vec(), TIMEOUT).await.ok()?;
-        let (has, _) = decode::<ConfirmResponse>(&answer).ok()?;
-        has.then_some(peer.number)
+    async fn holds_vote(&self, peer: &Peer, request: &[u8]) -> Option<u64> {
+        let response = self.peers.call(peer, request.to_vec(), TIMEOUT).await.ok()?;
+        let (holds_vote, _) = decode::<ConfirmResponse>(&response).ok()?;
+        holds_vote.then_some(peer.number)
     }
 
     /// The voter sets that each need a majority, and all their members except this one.
     fn voters(&self) -> (Vec<BTreeSet<u64>>, Vec<Peer>) {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow();
-        let membership = now.membership_config.membership();
-        let others = membership.voter_ids().filter(|number| *number != now.id);
+        let current = metrics.borrow();
+        let membership = current.membership_config.membership();
+        let others = membership.voter_ids().filter(|number| *number != current.id);
         let peer = |number| {
             let node: &BasicNode = membership.get_node(&number)?;
             Some(Peer { number, address: node.addr.clone() })

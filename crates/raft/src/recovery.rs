@@ -25,8 +25,8 @@ use crate::{OpenError, Options};
 
 /// The jump in terms and log indexes: more than any member can reach between the loss and the
 /// recovery.
-const TERMS: u64 = 1_000_000;
-const ENTRIES: u64 = 1_000_000_000;
+const TERM_JUMP: u64 = 1_000_000;
+const INDEX_JUMP: u64 = 1_000_000_000;
 
 /// The content of a surviving member's store, read while no process has it open.
 pub struct Survivor {
@@ -57,8 +57,8 @@ impl Survivor {
             Some(Loaded { meta, state, .. }) => (state, meta.last_log_id, meta.last_membership),
         };
         let next = last.map_or(0, |last| last.index + 1);
-        let places = found.index.find(next, u64::MAX).on_disk;
-        let entries = log::read_entries(disk, &places);
+        let locations = found.index.find(next, u64::MAX).on_disk;
+        let entries = log::read_entries(disk, &locations);
         for entry in entries.map_err(|error| OpenError::io(disk.path(""), error))? {
             last = Some(entry.log_id);
             match entry.payload {
@@ -96,11 +96,11 @@ impl Survivor {
     /// Creates the new store in a directory that has none, after applying `first` to the state.
     pub fn create_store(self, dir: &Path, options: &Options, first: &Txn) -> Result<(), OpenError> {
         let refused = |error: &dyn std::fmt::Display| OpenError::Raft(error.to_string());
-        let revision = self.state.revision() + crate::backup::LEAP;
+        let revision = self.state.revision() + crate::backup::REVISION_JUMP;
         let mut state = State::load(revision, self.state.dump());
         state.apply(first).map_err(|error| refused(&error))?;
-        let (node, term) = (options.node, self.term + TERMS);
-        let last = LogId::new(CommittedLeaderId::new(term, node), self.last.index + ENTRIES);
+        let (node, term) = (options.node, self.term + TERM_JUMP);
+        let last = LogId::new(CommittedLeaderId::new(term, node), self.last.index + INDEX_JUMP);
         let own = self.addresses.get(&node).cloned().unwrap_or_default();
         let nodes = BTreeMap::from([(node, own)]);
         let members = openraft::Membership::new(vec![BTreeSet::from([node])], nodes);

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  commit ─┬─ this node leads ─▶ batch
-//!          ├─ another leads ──▶ its `answer`, then wait until the transaction is applied here too
+//!          ├─ another leads ──▶ forward to it, then wait until the transaction is applied here too
 //!          └─ nobody leads ───▶ wait for an election, up to a deadline
 //! ```
 //!
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::batch::{self, Pipeline};
 use crate::machine::Shared;
-use crate::message::{CommitResponse, Sent, decode, encode};
+use crate::message::{CommitResponse, RequestRef, decode, encode};
 use crate::peers::{CallError, Peer, Peers};
 use crate::types::{Proposal, Raft};
 
@@ -25,7 +25,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the leader to commit a transaction.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(15);
 /// Delay before the leader is looked up again; an election ends it early.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// The components that routing a commit needs.
 pub struct Route<'a> {
@@ -37,29 +37,29 @@ pub struct Route<'a> {
 
 /// The leader, as this node sees it.
 pub enum Leader {
-    Here,
-    There(Peer),
-    Nobody,
+    Local,
+    Remote(Peer),
+    Unknown,
 }
 
 impl Route<'_> {
     pub async fn commit(&self, mut proposal: Proposal) -> Result<Revision, CommitError> {
         let deadline = Instant::now() + ELECTION_TIMEOUT;
-        let mut news = self.raft.server_metrics();
+        let mut updates = self.raft.server_metrics();
         loop {
             // Reset before the lookup, so that no election is missed.
-            news.mark_unchanged();
+            updates.mark_unchanged();
             match self.leader() {
-                Leader::Here => match self.pipeline.commit(proposal).await {
+                Leader::Local => match self.pipeline.commit(proposal).await {
                     batch::CommitResult::Done(outcome) => return outcome,
-                    batch::CommitResult::NotLeader(back) => proposal = back,
+                    batch::CommitResult::NotLeader(returned) => proposal = returned,
                 },
-                Leader::There(peer) => {
-                    if let Some(outcome) = self.ask(&peer, &proposal).await {
+                Leader::Remote(peer) => {
+                    if let Some(outcome) = self.forward(&peer, &proposal).await {
                         return outcome;
                     }
                 }
-                Leader::Nobody => {}
+                Leader::Unknown => {}
             }
             if let Some(why) = self.pipeline.failure() {
                 return Err(CommitError::Unknown(why));
@@ -69,44 +69,48 @@ impl Route<'_> {
             }
             let election = async {
                 // A stopped store sends no more updates.
-                if news.changed().await.is_err() {
+                if updates.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }
             };
             // Either way, look up the leader again.
-            let _ = tokio::time::timeout(PAUSE, election).await;
+            let _ = tokio::time::timeout(RETRY_DELAY, election).await;
         }
     }
 
     pub fn leader(&self) -> Leader {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow();
-        match now.current_leader {
-            None => Leader::Nobody,
-            Some(number) if number == now.id => Leader::Here,
+        let current = metrics.borrow();
+        match current.current_leader {
+            None => Leader::Unknown,
+            Some(number) if number == current.id => Leader::Local,
             Some(number) => {
-                let node = now.membership_config.membership().get_node(&number);
-                node.map_or(Leader::Nobody, |node| {
-                    Leader::There(Peer { number, address: node.addr.clone() })
+                let node = current.membership_config.membership().get_node(&number);
+                node.map_or(Leader::Unknown, |node| {
+                    Leader::Remote(Peer { number, address: node.addr.clone() })
                 })
             }
         }
     }
 
     /// Forwards the transaction to another member; `None` if it had no effect.
-    async fn ask(&self, peer: &Peer, proposal: &Proposal) -> Option<Result<Revision, CommitError>> {
-        let message = match encode(&Sent::Commit(proposal), &[]) {
+    async fn forward(
+        &self,
+        peer: &Peer,
+        proposal: &Proposal,
+    ) -> Option<Result<Revision, CommitError>> {
+        let message = match encode(&RequestRef::Commit(proposal), &[]) {
             Ok(message) => message,
             Err(error) => return Some(Err(CommitError::Unknown(error.to_string()))),
         };
         match self.peers.call(peer, message, COMMIT_TIMEOUT).await {
             Err(CallError::NotSent(_)) => None,
-            Err(CallError::NoAnswer(why)) => Some(Err(CommitError::Unknown(why))),
-            Ok(answer) => match decode::<CommitResponse>(&answer) {
+            Err(CallError::NoResponse(why)) => Some(Err(CommitError::Unknown(why))),
+            Ok(response) => match decode::<CommitResponse>(&response) {
                 Err(error) => Some(Err(CommitError::Unknown(error.to_string()))),
                 Ok((CommitResponse::NotLeader, _)) => None,
                 Ok((CommitResponse::Done { outcome, revision }, _)) => {
-                    Some(self.here_too(outcome, revision).await)
+                    Some(self.wait_applied(outcome, revision).await)
                 }
             },
         }
@@ -114,14 +118,14 @@ impl Route<'_> {
 
     /// Waits until this node has applied `revision`. A commit must be visible locally before its
     /// writer is told, and a rejected writer must not retry on the same stale state.
-    async fn here_too(
+    async fn wait_applied(
         &self,
         outcome: Result<Revision, CommitError>,
         revision: Revision,
     ) -> Result<Revision, CommitError> {
         let reached = self.shared.hub.reached(revision);
-        let here = tokio::time::timeout(COMMIT_TIMEOUT, reached).await;
-        match (outcome, here) {
+        let applied = tokio::time::timeout(COMMIT_TIMEOUT, reached).await;
+        match (outcome, applied) {
             (Ok(committed), Ok(true)) => Ok(committed),
             (Ok(_), _) => {
                 let why = "it was committed, but this node has not applied it yet";

@@ -75,14 +75,14 @@ pub fn put_in_place(disk: &dyn Disk, name: &str) -> io::Result<()> {
 fn write_aside(disk: &dyn Disk, meta: &SnapshotMeta, state: &State) -> io::Result<u64> {
     let file = disk.create(TEMPORARY)?;
     let head = Head { format: FORMAT, meta: meta.clone(), revision: state.revision() };
-    let mut at = 0;
+    let mut offset = 0;
     chunks::write(&head, state, &mut |chunk| {
-        file.write_at(chunk, at)?;
-        at += chunk.len() as u64;
+        file.write_at(chunk, offset)?;
+        offset += chunk.len() as u64;
         // Sync each chunk, or commits would queue at the disk behind the whole file.
         file.sync()
     })?;
-    Ok(at)
+    Ok(offset)
 }
 
 /// Whether the directory holds a snapshot.
@@ -97,7 +97,7 @@ pub fn read(disk: &dyn Disk, name: &str) -> Result<Option<Loaded>, OpenError> {
         other => other.map_err(|error| OpenError::io(disk.path(name), error))?,
     };
     let refused = |fault| match fault {
-        Fault::Damaged { at, why } => OpenError::Damaged { file: disk.path(name), at, why },
+        Fault::Damaged { offset, why } => OpenError::Damaged { file: disk.path(name), offset, why },
         Fault::Io(error) => OpenError::io(disk.path(name), error),
     };
     let mut reader = Reader::new(&*file, 0).map_err(refused)?;

@@ -23,7 +23,7 @@ struct Transfer {
 
 impl Incoming {
     /// Receives a part. After the last one, the snapshot is installed before the response is sent.
-    pub async fn take(
+    pub async fn receive(
         &self,
         raft: &Raft,
         disk: &Arc<dyn Disk>,
@@ -38,10 +38,10 @@ impl Incoming {
         };
         match written.map_err(io::Error::other).flatten() {
             Err(error) => PartResponse::Failed(error.to_string()),
-            Ok(None) => PartResponse::Again,
+            Ok(None) => PartResponse::Restart,
             Ok(Some(grown)) if !last => {
                 *transfer = Some(grown);
-                PartResponse::Go
+                PartResponse::Continue
             }
             Ok(Some(_)) => install(raft, disk, vote).await,
         }
@@ -83,7 +83,7 @@ async fn install(raft: &Raft, disk: &Arc<dyn Disk>, vote: crate::types::Vote) ->
     };
     let meta = match read {
         Ok(Ok(Some(loaded))) => loaded.meta,
-        Ok(Ok(None)) => return PartResponse::Again,
+        Ok(Ok(None)) => return PartResponse::Restart,
         Ok(Err(error)) => return PartResponse::Failed(error.to_string()),
         Err(error) => return PartResponse::Failed(error.to_string()),
     };

@@ -67,9 +67,9 @@ impl Space {
 
     /// Starts the thread that maintains the spare segment and the reserve; it exits after
     /// [`Space::stop`]. On a simulated disk both are maintained on demand.
-    pub fn keep(self: &Arc<Self>) -> io::Result<Option<JoinHandle<()>>> {
+    pub fn start_maintenance(self: &Arc<Self>) -> io::Result<Option<JoinHandle<()>>> {
         if self.disk.delay().is_some() {
-            self.tend();
+            self.maintain();
             return Ok(None);
         }
         let (wake, woken) = channel();
@@ -77,7 +77,7 @@ impl Space {
         let space = Arc::downgrade(self);
         let run = move |woken: Receiver<()>| loop {
             let Some(space) = space.upgrade() else { return };
-            space.tend();
+            space.maintain();
             drop(space);
             if woken.recv_timeout(PERIOD) == Err(RecvTimeoutError::Disconnected) {
                 return;
@@ -141,20 +141,20 @@ impl Space {
     }
 
     /// Releases part of the reserve for a snapshot; `false` if only the log's share is left.
-    pub fn lend(&self) -> bool {
+    pub fn release_for_snapshot(&self) -> bool {
         let mut files = self.lock();
         let keep = self.log_share(false) + self.segment_bytes;
         self.shrink(&mut files, self.segment_bytes, keep)
     }
 
     /// Measures free space again, after files were removed.
-    pub fn look(&self) {
+    pub fn refresh(&self) {
         if let Err(error) = self.measure(&mut self.lock()) {
             tracing::warn!(%error, "the store cannot measure free disk space");
         }
     }
 
-    fn tend(&self) {
+    fn maintain(&self) {
         let mut files = self.lock();
         if !files.spare
             && let Err(error) = self.make_spare(&mut files, self.segment_bytes)
@@ -162,7 +162,7 @@ impl Space {
             tracing::warn!(%error, "the store cannot create its next log segment");
         }
         drop(files);
-        self.look();
+        self.refresh();
     }
 
     /// Measures free space, refills the reserve, and updates the full flag.
@@ -205,8 +205,8 @@ impl Space {
 
     fn make_spare(&self, files: &mut Files, bytes: u64) -> io::Result<()> {
         loop {
-            let made = create_zeroed(&*self.disk, SPARE_TEMPORARY, bytes);
-            match made {
+            let created = create_zeroed(&*self.disk, SPARE_TEMPORARY, bytes);
+            match created {
                 Ok(_) => {
                     self.disk.rename(SPARE_TEMPORARY, SPARE)?;
                     files.spare = bytes == self.segment_bytes;
@@ -250,11 +250,11 @@ pub fn create_zeroed(disk: &dyn Disk, name: &str, bytes: u64) -> io::Result<Arc<
     let zeros = vec![0; usize::try_from(CHUNK.min(bytes)).unwrap_or(0)];
     let write = |file: &dyn DiskFile| {
         file.allocate(bytes)?;
-        let mut at = 0;
-        while at < bytes {
-            let len = zeros.len().min(usize::try_from(bytes - at).unwrap_or(usize::MAX));
-            file.write_at(&zeros[..len], at)?;
-            at += len as u64;
+        let mut offset = 0;
+        while offset < bytes {
+            let len = zeros.len().min(usize::try_from(bytes - offset).unwrap_or(usize::MAX));
+            file.write_at(&zeros[..len], offset)?;
+            offset += len as u64;
             // Sync each chunk, or commits would queue at the disk behind the whole file.
             file.sync()?;
         }

@@ -35,9 +35,9 @@ use crate::{OpenError, Options};
 /// Timeout for a member to apply committed entries.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for a member to respond to a reachability check.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for a query to the leader.
-const ASK_TIMEOUT: Duration = Duration::from_secs(3);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The durable store of one member of the cluster.
 pub struct RaftStore {
@@ -47,8 +47,8 @@ pub struct RaftStore {
     log: Durable,
     reads: Arc<Reads>,
     peers: Arc<dyn Peers>,
-    heard: Arc<LastContact>,
-    awaited: Arc<RemoteWaiters>,
+    last_contact: Arc<LastContact>,
+    remote_waiters: Arc<RemoteWaiters>,
     incoming: Arc<Incoming>,
     leader: watch::Sender<Option<u64>>,
     /// Background tasks: trigger snapshots, publish the leader, stop Raft when the log fails, and
@@ -111,28 +111,29 @@ impl RaftStore {
         let durable = log.durable();
         let (machine, shared) =
             Machine::new(disk.clone(), space.clone(), &options, loaded, durable.clone());
-        let heard = Arc::<LastContact>::default();
-        let awaited = Arc::<RemoteWaiters>::default();
+        let last_contact = Arc::<LastContact>::default();
+        let remote_waiters = Arc::<RemoteWaiters>::default();
         let network = Network {
             peers: peers.clone(),
-            heard: heard.clone(),
-            awaited: awaited.clone(),
+            last_contact: last_contact.clone(),
+            remote_waiters: remote_waiters.clone(),
             log: durable.clone(),
         };
-        let raft = start(&options, network, log.behind(machine.reached()), machine).await?;
+        let raft =
+            start(&options, network, log.with_purge_limit(machine.purge_limit()), machine).await?;
         pipeline.start(raft.clone());
-        let space_thread = space.keep().map_err(io)?;
+        let space_thread = space.start_maintenance().map_err(io)?;
         let leader = watch::Sender::new(None);
         let tasks = [
             tokio::spawn(take_snapshots(raft.clone(), shared.due.clone())).abort_handle(),
-            tokio::spawn(follow_leader(raft.clone(), leader.clone(), durable.clone()))
+            tokio::spawn(publish_leader(raft.clone(), leader.clone(), durable.clone()))
                 .abort_handle(),
-            tokio::spawn(end_with_log(raft.clone(), durable.clone())).abort_handle(),
+            tokio::spawn(stop_on_log_failure(raft.clone(), durable.clone())).abort_handle(),
             tokio::spawn(take_over_leadership(raft.clone(), peers.clone())).abort_handle(),
         ];
         let threads = Mutex::new(log_thread.into_iter().chain(space_thread).collect());
         let incoming = Arc::<Incoming>::default();
-        let reads = Reads::new(raft.clone(), durable.clone(), peers.clone(), heard.clone());
+        let reads = Reads::new(raft.clone(), durable.clone(), peers.clone(), last_contact.clone());
         Ok(Arc::new(Self {
             raft,
             pipeline,
@@ -140,8 +141,8 @@ impl RaftStore {
             log: durable,
             reads,
             peers,
-            heard,
-            awaited,
+            last_contact,
+            remote_waiters,
             incoming,
             leader,
             tasks,
@@ -188,47 +189,47 @@ impl RaftStore {
     }
 
     /// Handles a request that another member sent with [`Peers::call`].
-    pub async fn answer(&self, request: &[u8]) -> std::io::Result<Vec<u8>> {
+    pub async fn handle_request(&self, request: &[u8]) -> std::io::Result<Vec<u8>> {
         let (request, body) = decode::<Request>(request)?;
         match request {
             Request::Append(rpc) => {
                 let last = rpc.entries.last().map(|entry| entry.log_id).or(rpc.prev_log_id);
-                let answer: message::AppendResponse = self.raft.append_entries(rpc).await;
+                let response: message::AppendResponse = self.raft.append_entries(rpc).await;
                 if let Some(last) = last {
                     // This member may have appended these entries as leader, and not synced them
                     // yet.
-                    self.log.upto(last.index).await?;
+                    self.log.wait_durable(last.index).await?;
                 }
-                encode(&answer, &[])
+                encode(&response, &[])
             }
             Request::Vote(rpc) => {
-                let answer: message::VoteReply = self.raft.vote(rpc).await;
-                encode(&answer, &[])
+                let response: message::VoteReply = self.raft.vote(rpc).await;
+                encode(&response, &[])
             }
             Request::Snapshot(part) => {
                 let (incoming, raft) = (self.incoming.clone(), self.raft.clone());
                 let (disk, body) = (self.shared.disk.clone(), body.to_vec());
                 // Use a separate task, because the sender may disconnect during the installation.
-                let taken =
-                    tokio::spawn(async move { incoming.take(&raft, &disk, part, body).await });
-                encode(&taken.await.map_err(std::io::Error::other)?, &[])
+                let received =
+                    tokio::spawn(async move { incoming.receive(&raft, &disk, part, body).await });
+                encode(&received.await.map_err(std::io::Error::other)?, &[])
             }
             Request::Commit(proposal) => {
-                let _waits = self.awaited.wait();
-                encode(&self.commit_here(proposal.txn).await, &[])
+                let _waiter = self.remote_waiters.wait();
+                encode(&self.commit_locally(proposal.txn).await, &[])
             }
             Request::Confirm(vote) => {
                 // Compare only leader ids: a new leader may not have announced its win yet.
-                let has = self.log.vote().is_some_and(|own| own.leader_id == vote.leader_id);
-                encode(&has, &[])
+                let holds_vote = self.log.vote().is_some_and(|own| own.leader_id == vote.leader_id);
+                encode(&holds_vote, &[])
             }
             Request::ReadIndex => {
                 let index: message::ReadIndexResponse = self.read_index().await;
                 encode(&index, &[])
             }
             Request::Members => {
-                let seen: message::MembersResponse = self.seen();
-                encode(&seen, &[])
+                let leader_view: message::MembersResponse = self.leader_view();
+                encode(&leader_view, &[])
             }
         }
     }
@@ -236,13 +237,13 @@ impl RaftStore {
     /// Commits only as the leader and never forwards, because a deposed leader must not make
     /// decisions. Returns `None` if this member is not the leader.
     pub async fn commit_leading(&self, txn: Txn) -> Option<Result<Revision, CommitError>> {
-        match self.commit_here(txn).await {
+        match self.commit_locally(txn).await {
             CommitResponse::Done { outcome, .. } => Some(outcome),
             CommitResponse::NotLeader => None,
         }
     }
 
-    async fn commit_here(&self, txn: Txn) -> CommitResponse {
+    async fn commit_locally(&self, txn: Txn) -> CommitResponse {
         let done = |outcome| {
             let revision = self.shared.state().revision();
             CommitResponse::Done { outcome, revision }
@@ -274,61 +275,61 @@ impl RaftStore {
     /// The members as the leader sees them. If no leader responds: the members that this one knows,
     /// and whether it can reach them.
     pub async fn members(&self) -> Vec<Member> {
-        let seen = match self.route().leader() {
-            Leader::Here => self.seen(),
-            Leader::Nobody => None,
-            Leader::There(peer) => self.members_at(&peer).await,
+        let leader_view = match self.route().leader() {
+            Leader::Local => self.leader_view(),
+            Leader::Unknown => None,
+            Leader::Remote(peer) => self.members_at(&peer).await,
         };
-        match seen {
-            Some(seen) => seen,
-            None => self.asked().await,
+        match leader_view {
+            Some(leader_view) => leader_view,
+            None => self.probe_members().await,
         }
     }
 
-    async fn asked(&self) -> Vec<Member> {
+    async fn probe_members(&self) -> Vec<Member> {
         let (own, voters) = (self.number(), self.known_voters());
-        let asked = self.known_members().into_iter().map(|peer| {
+        let probes = self.known_members().into_iter().map(|peer| {
             let voter = voters.contains(&peer.number);
             async move {
-                let reachable = peer.number == own || self.answers(&peer).await;
+                let reachable = peer.number == own || self.is_reachable(&peer).await;
                 let Peer { number, address } = peer;
                 Member { number, address, voter, leader: false, reachable, lag: None }
             }
         });
-        join_all(asked).await
+        join_all(probes).await
     }
 
-    async fn answers(&self, peer: &Peer) -> bool {
+    async fn is_reachable(&self, peer: &Peer) -> bool {
         let Ok(request) = encode(&Request::Members, &[]) else { return false };
-        self.peers.call(peer, request, ANSWER_TIMEOUT).await.is_ok()
+        self.peers.call(peer, request, PROBE_TIMEOUT).await.is_ok()
     }
 
     async fn members_at(&self, leader: &Peer) -> Option<Vec<Member>> {
         let request = encode(&Request::Members, &[]).ok()?;
-        let answer = self.peers.call(leader, request, ASK_TIMEOUT).await.ok()?;
-        decode::<message::MembersResponse>(&answer).ok()?.0
+        let response = self.peers.call(leader, request, QUERY_TIMEOUT).await.ok()?;
+        decode::<message::MembersResponse>(&response).ok()?.0
     }
 
-    fn seen(&self) -> Option<Vec<Member>> {
-        members::seen(&self.raft.metrics().borrow(), &self.heard)
+    fn leader_view(&self) -> Option<Vec<Member>> {
+        members::leader_view(&self.raft.metrics().borrow(), &self.last_contact)
     }
 
     /// The cluster's members, as far as this member knows.
     pub fn known_members(&self) -> Vec<Peer> {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow();
+        let current = metrics.borrow();
         let peer = |(number, node): (&u64, &BasicNode)| Peer {
             number: *number,
             address: node.addr.clone(),
         };
-        now.membership_config.membership().nodes().map(peer).collect()
+        current.membership_config.membership().nodes().map(peer).collect()
     }
 
     /// Whether this number is a known member, or no members are known yet.
     pub fn may_be_member(&self, number: u64) -> bool {
         let metrics = self.raft.metrics();
-        let now = metrics.borrow();
-        let membership = now.membership_config.membership();
+        let current = metrics.borrow();
+        let membership = current.membership_config.membership();
         membership.get_node(&number).is_some() || membership.nodes().next().is_none()
     }
 
@@ -347,9 +348,9 @@ impl RaftStore {
     /// the leader could not be asked.
     pub async fn catch_up(&self) -> bool {
         let index = match self.route().leader() {
-            Leader::Nobody => None,
-            Leader::Here => self.read_index().await,
-            Leader::There(peer) => self.read_index_of(&peer).await,
+            Leader::Unknown => None,
+            Leader::Local => self.read_index().await,
+            Leader::Remote(peer) => self.read_index_of(&peer).await,
         };
         let Some(index) = index else { return false };
         if self.shared.applied().map(|applied| applied.index) >= index {
@@ -371,7 +372,7 @@ impl RaftStore {
         let applied = self.shared.applied();
         if let Some(applied) = applied.filter(|applied| applied.leader_id == vote.leader_id) {
             // Other members may have applied and served entries that are still pending here.
-            return Some(Some(applied.index.max(self.log.told())));
+            return Some(Some(applied.index.max(self.log.announced_commit())));
         }
         // A new leader may not have applied its predecessors' commits yet.
         let confirmed = self.raft.get_read_log_id().await.ok()?;
@@ -380,14 +381,14 @@ impl RaftStore {
 
     async fn read_index_of(&self, leader: &Peer) -> message::ReadIndexResponse {
         let request = encode(&Request::ReadIndex, &[]).ok()?;
-        let answer = self.peers.call(leader, request, ASK_TIMEOUT).await.ok()?;
-        decode::<message::ReadIndexResponse>(&answer).ok()?.0
+        let response = self.peers.call(leader, request, QUERY_TIMEOUT).await.ok()?;
+        decode::<message::ReadIndexResponse>(&response).ok()?.0
     }
 
     /// Applies one change towards the desired membership, if this node is the leader and a change
     /// is due; returns whether it did.
     pub async fn step_towards(&self, wanted: &DesiredMembership) -> Result<bool, String> {
-        members::step(&self.raft, &self.heard, wanted).await
+        members::step(&self.raft, &self.last_contact, wanted).await
     }
 
     fn route(&self) -> Route<'_> {
@@ -447,7 +448,7 @@ fn read(
             None => OpenError::Missing { file: disk.path(SNAPSHOT) },
             Some(_) => OpenError::Damaged {
                 file: disk.path(SNAPSHOT),
-                at: 0,
+                offset: 0,
                 why: "older than the log that follows it".to_owned(),
             },
         });
@@ -474,7 +475,7 @@ async fn start(
     let raft = Raft::new(options.node, Arc::new(config), network, log, machine).await;
     let raft = raft.map_err(|error| failed(&error))?;
     let initialized = raft.is_initialized().await.map_err(|error| failed(&error))?;
-    if !initialized && options.found {
+    if !initialized && options.bootstrap {
         let members = BTreeMap::from([(options.node, BasicNode::default())]);
         raft.initialize(members).await.map_err(|error| failed(&error))?;
     } else if is_only_voter(&raft) {
@@ -485,10 +486,10 @@ async fn start(
     }
     let waiting = raft.wait(None);
     let ready = waiting.metrics(
-        |now| {
-            now.state == ServerState::Leader
-                && now.last_applied.is_some()
-                && now.last_applied >= last
+        |current| {
+            current.state == ServerState::Leader
+                && current.last_applied.is_some()
+                && current.last_applied >= last
         },
         "this node leads and has applied its log",
     );
@@ -498,8 +499,8 @@ async fn start(
 
 fn is_only_voter(raft: &Raft) -> bool {
     let metrics = raft.metrics();
-    let now = metrics.borrow();
-    now.membership_config.membership().voter_ids().eq([now.id])
+    let current = metrics.borrow();
+    current.membership_config.membership().voter_ids().eq([current.id])
 }
 
 fn config(options: &Options) -> Config {
@@ -518,15 +519,15 @@ fn config(options: &Options) -> Config {
 }
 
 /// Publishes the leader whenever it changes.
-async fn follow_leader(raft: Raft, leader: watch::Sender<Option<u64>>, log: Durable) {
+async fn publish_leader(raft: Raft, leader: watch::Sender<Option<u64>>, log: Durable) {
     let mut changes = raft.server_metrics();
     loop {
-        let (now, voters) = {
-            let news = changes.borrow_and_update();
-            (news.current_leader, news.membership_config.membership().voter_ids().count())
+        let (current, voters) = {
+            let metrics = changes.borrow_and_update();
+            (metrics.current_leader, metrics.membership_config.membership().voter_ids().count())
         };
         log.has_others(voters > 1);
-        leader.send_if_modified(|known| std::mem::replace(known, now) != now);
+        leader.send_if_modified(|known| std::mem::replace(known, current) != current);
         if changes.changed().await.is_err() {
             return;
         }
@@ -534,7 +535,7 @@ async fn follow_leader(raft: Raft, leader: watch::Sender<Option<u64>>, log: Dura
 }
 
 /// Stops Raft when the log fails: a member that cannot write must neither lead nor vote.
-async fn end_with_log(raft: Raft, log: Durable) {
+async fn stop_on_log_failure(raft: Raft, log: Durable) {
     log.failed().await;
     // The result only says how openraft's task ended; it stops either way.
     let _ = raft.shutdown().await;

@@ -1,13 +1,13 @@
 //! The transport between members: mutual TLS with member certificates.
 //!
 //! ```text
-//!  Links ─┬─ line: calls ───▶ serve ─▶ RaftStore::answer
-//!         └─ HTTP/2 ────────▶ serve ─▶ Handler
+//!  client ─┬─ rpc: calls ───▶ serve ─▶ RaftStore::handle_request
+//!          └─ HTTP/2 ───────▶ serve ─▶ Handler
 //! ```
 //!
-//! Raft traffic has its own connection with a framed protocol instead of HTTP (`line`). A second
-//! connection carries all other requests between members. `links` is the client and `serve` the
-//! server; the [`Handler`] interprets the requests.
+//! Raft traffic has its own connection with a framed protocol instead of HTTP (`rpc`). A second
+//! connection carries all other requests between members. [`PeerConnections`] is the client and
+//! [`serve`] the server; the [`Handler`] interprets the requests.
 
 mod client;
 mod rpc;

@@ -15,12 +15,12 @@ const EMPTY: [&str; 4] = ["lock", "reserve", "log-spare", "log-spare.new"];
 /// The format of the store in `dir`, if opening it would convert it.
 pub fn needed(dir: &Path) -> Result<Option<u32>, OpenError> {
     let path = dir.join(META);
-    let shown = path.display().to_string();
+    let display_path = path.display().to_string();
     let bytes = match fs::read(&path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        other => other.map_err(|error| OpenError::io(shown.clone(), error))?,
+        other => other.map_err(|error| OpenError::io(display_path.clone(), error))?,
     };
-    let meta = Meta::parse(&bytes, &shown)?;
+    let meta = Meta::parse(&bytes, &display_path)?;
     Ok(meta.is_old().then_some(meta.format))
 }
 
@@ -30,14 +30,14 @@ pub fn copy(dir: &Path, key: &Path, to: &Path, name: &str) -> io::Result<PathBuf
     fs::DirBuilder::new().recursive(true).mode(0o700).create(to)?;
     let part = to.join(format!("{name}.part"));
     discard(&part)?;
-    let written = fill(dir, key, &part).and_then(|()| settle(&part, to, name));
+    let written = copy_files(dir, key, &part).and_then(|()| rename_into_place(&part, to, name));
     if written.is_err() {
         let _ = discard(&part);
     }
     written
 }
 
-fn fill(dir: &Path, key: &Path, part: &Path) -> io::Result<()> {
+fn copy_files(dir: &Path, key: &Path, part: &Path) -> io::Result<()> {
     let store = part.join("store");
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&store)?;
     for entry in fs::read_dir(dir)? {
@@ -60,7 +60,7 @@ fn copy_file(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Renames the copy to its final name, with a numeric suffix if a different copy has that name.
-fn settle(part: &Path, to: &Path, name: &str) -> io::Result<PathBuf> {
+fn rename_into_place(part: &Path, to: &Path, name: &str) -> io::Result<PathBuf> {
     let numbered = |number: u32| match number {
         1 => to.join(name),
         _ => to.join(format!("{name}-{number}")),

@@ -18,41 +18,41 @@ use crate::report;
 use crate::storage::volume_usage;
 
 /// Free space that changed by less than 1 % of the total is not worth a commit.
-const WORTH: u64 = 100;
+const FREE_SPACE_DIVISOR: u64 = 100;
 /// How long a pool may take to respond. A pool on a mount whose server is gone never does.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Unfinished usage queries, by pool uid. A query on a hung mount never returns, so each pool gets
 /// at most one.
-type Looks = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
+type UsageQueries = HashMap<Uuid, AbortOnDropHandle<Result<PoolUsage>>>;
 
 /// Reports the node once its object exists, and its pools periodically.
 pub(crate) async fn run(node: Arc<Node>) {
     let started = node.now();
-    let mut pause = Duration::from_millis(100);
-    let (mut kinds, mut looks) = (watches(&node), Looks::new());
-    while !node.ending.is_cancelled() {
-        let done = report(&node, started, &mut looks).await;
-        let next = match done {
+    let mut backoff = Duration::from_millis(100);
+    let (mut subscriptions, mut queries) = (watches(&node), UsageQueries::new());
+    while !node.shutdown.is_cancelled() {
+        let result = report(&node, started, &mut queries).await;
+        let next = match result {
             Ok(()) => node.config.timing.usage,
             Err(error) => {
                 tracing::debug!(%error, "node not reported yet");
-                pause = (pause * 2).min(node.config.timing.usage);
-                pause
+                backoff = (backoff * 2).min(node.config.timing.usage);
+                backoff
             }
         };
-        let [nodes, pools] = &mut kinds;
-        let heard = tokio::select! {
-            () = node.ending.cancelled() => return,
+        let [nodes, pools] = &mut subscriptions;
+        let event = tokio::select! {
+            () = node.shutdown.cancelled() => return,
             () = sleep(next) => continue,
             changes = nodes.next() => changes,
             changes = pools.next() => changes,
         };
-        match heard {
+        match event {
             // The store has shut down.
             None => return,
             // Each round reads everything anyway, so only the watch position is lost.
-            Some(Err(_)) => kinds = watches(&node),
+            Some(Err(_)) => subscriptions = watches(&node),
             Some(Ok(_)) => {}
         }
     }
@@ -66,22 +66,22 @@ fn watches(node: &Node) -> [Watch; 2] {
     })
 }
 
-async fn report(node: &Arc<Node>, started: Time, looks: &mut Looks) -> Result<()> {
+async fn report(node: &Arc<Node>, started: Time, queries: &mut UsageQueries) -> Result<()> {
     report_node(node, started).await?;
-    report_pools(node, looks).await?;
+    report_pools(node, queries).await?;
     volume_usage::sample(node).await
 }
 
 async fn report_node(node: &Node, started: Time) -> Result<()> {
-    let at = node.store.snapshot();
-    let own = object::expect::<NodeKind>(&at, None, node.name())?;
+    let state = node.store.snapshot();
+    let own = object::expect::<NodeKind>(&state, None, node.name())?;
     let report = node_report(node, started);
     if own.status.report.as_ref() == Some(&report) {
         return Ok(());
     }
-    let family = Key::from(key::object::<NodeKind>(None, node.name()));
-    let txn = report::section(&at, &family, "report", &report)?;
-    commit(node, &family, txn).await
+    let key = Key::from(key::object::<NodeKind>(None, node.name()));
+    let txn = report::section(&state, &key, "report", &report)?;
+    commit(node, &key, txn).await
 }
 
 fn node_report(node: &Node, started: Time) -> NodeReport {
@@ -101,7 +101,7 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
             version: driver.version.clone(),
             accelerator: driver.accelerator.clone(),
             reason: driver.reason.clone(),
-            powers: driver.powers.iter().map(|power| (*power).to_owned()).collect(),
+            powers: driver.powers.iter().map(|capability| (*capability).to_owned()).collect(),
             lacks: driver.lacks.iter().map(|part| (*part).to_owned()).collect(),
             cpu: driver.cpu.clone(),
         }],
@@ -110,23 +110,23 @@ fn node_report(node: &Node, started: Time) -> NodeReport {
     }
 }
 
-async fn report_pools(node: &Arc<Node>, looks: &mut Looks) -> Result<()> {
-    let at = node.store.snapshot();
-    let pools = object::list::<PoolKind>(&at, None);
+async fn report_pools(node: &Arc<Node>, queries: &mut UsageQueries) -> Result<()> {
+    let state = node.store.snapshot();
+    let pools = object::list::<PoolKind>(&state, None);
     node.close_pools(&pools).await;
     for pool in &pools {
-        report_pool(node, &at, pool, looks).await?;
+        report_pool(node, &state, pool, queries).await?;
     }
     Ok(())
 }
 
 async fn report_pool(
     node: &Arc<Node>,
-    at: &Snapshot,
+    state: &Snapshot,
     pool: &Object<PoolKind>,
-    looks: &mut Looks,
+    queries: &mut UsageQueries,
 ) -> Result<()> {
-    let usage = usage(node, pool, looks).await;
+    let usage = usage(node, pool, queries).await;
     let old = pool.status.on(node.name());
     let usage = usage.unwrap_or_else(|error| PoolUsage {
         error: Some(error.message),
@@ -135,37 +135,41 @@ async fn report_pool(
     if old.is_some_and(|old| !should_report(old, &usage)) {
         return Ok(());
     }
-    let family = Key::from(key::object::<PoolKind>(None, pool.name()));
+    let key = Key::from(key::object::<PoolKind>(None, pool.name()));
     let section = format!("{}/{}", pool::NODES, node.name());
-    let now = PoolNode { node: node.config.node.clone(), usage };
-    let txn = report::section(at, &family, &section, &now)?;
-    commit(node, &family, txn).await
+    let section_value = PoolNode { node: node.config.node.clone(), usage };
+    let txn = report::section(state, &key, &section, &section_value)?;
+    commit(node, &key, txn).await
 }
 
-async fn usage(node: &Arc<Node>, pool: &Object<PoolKind>, looks: &mut Looks) -> Result<PoolUsage> {
+async fn usage(
+    node: &Arc<Node>,
+    pool: &Object<PoolKind>,
+    queries: &mut UsageQueries,
+) -> Result<PoolUsage> {
     let (uid, name) = (pool.meta.uid, pool.name().to_owned());
-    let mut look = looks.remove(&uid).unwrap_or_else(|| {
+    let mut query = queries.remove(&uid).unwrap_or_else(|| {
         let (node, span) = (node.clone(), node.span().clone());
-        let look = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
-        AbortOnDropHandle::new(tokio::spawn(look.instrument(span)))
+        let query = async move { node.pool(&node.store.snapshot(), &name).await?.usage().await };
+        AbortOnDropHandle::new(tokio::spawn(query.instrument(span)))
     });
-    if let Ok(ended) = timeout(TIMEOUT, &mut look).await {
-        let lost = |error| Error::internal(format!("the pool usage query was aborted: {error}"));
-        return ended.map_err(lost)?;
+    if let Ok(result) = timeout(TIMEOUT, &mut query).await {
+        let aborted = |error| Error::internal(format!("the pool usage query was aborted: {error}"));
+        return result.map_err(aborted)?;
     }
-    looks.insert(uid, look);
-    let place = pool.spec.path.as_deref().unwrap_or("its disk");
-    Err(Error::unavailable(format!("{place} is not responding")))
+    queries.insert(uid, query);
+    let location = pool.spec.path.as_deref().unwrap_or("its disk");
+    Err(Error::unavailable(format!("{location} is not responding")))
 }
 
 fn should_report(old: &PoolUsage, new: &PoolUsage) -> bool {
-    let moved = old.free.0.abs_diff(new.free.0) > old.total.0 / WORTH;
-    moved || old.total != new.total || old.path != new.path || old.error != new.error
+    let free_changed = old.free.0.abs_diff(new.free.0) > old.total.0 / FREE_SPACE_DIVISOR;
+    free_changed || old.total != new.total || old.path != new.path || old.error != new.error
 }
 
-async fn commit(node: &Node, family: &Key, txn: novacron_store::Txn) -> Result<()> {
+async fn commit(node: &Node, key: &Key, txn: novacron_store::Txn) -> Result<()> {
     node.commit(txn).await.map_err(|error| {
-        report::warn(family, &error);
+        report::warn(key, &error);
         Error::unavailable(error.to_string())
     })
 }
@@ -177,7 +181,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hundredth_is_not_worth_a_commit() {
+    fn free_space_change_of_one_percent_is_not_reported() {
         let usage =
             |free| PoolUsage { total: Bytes(1000), free: Bytes(free), ..PoolUsage::default() };
         assert!(!should_report(&usage(500), &usage(490)));

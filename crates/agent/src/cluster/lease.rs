@@ -24,14 +24,14 @@ use novacron_store::{CommitError, Key, Txn, object};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::hold;
+use crate::cluster::stop_guests;
 use crate::node::Node;
 use crate::report;
 
 /// Timeout for a renewal request.
 const TIMEOUT: Duration = Duration::from_secs(1);
 /// Delay before a refused renewal is retried, with the leader or its successor.
-const AGAIN: Duration = Duration::from_millis(150);
+const RETRY_DELAY: Duration = Duration::from_millis(150);
 /// How long an agent that is shutting down tries to extend the lease over its absence.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -49,8 +49,8 @@ pub trait LeaseClient: Send + Sync + 'static {
 pub enum RenewResponse {
     /// There is no other node that could start this one's guests.
     Alone,
-    /// Valid for [`novacron_model::cluster::lease::LEASE`] from the time of the request. The value is the
-    /// lease number; permissions under any other number are void.
+    /// Valid for [`novacron_model::cluster::lease::LEASE`] from the time of the request. The value
+    /// is the lease number; permissions under any other number are void.
     Granted(u64),
     /// There is no leader, it is unreachable, or it still considers this node lost.
     Refused,
@@ -60,7 +60,7 @@ pub enum RenewResponse {
 #[derive(Clone)]
 pub struct LeaseConfig {
     pub lessor: Arc<dyn LeaseClient>,
-    pub keeper: Arc<dyn FencingWatchdog>,
+    pub watchdog: Arc<dyn FencingWatchdog>,
 }
 
 /// The node's lease state.
@@ -69,7 +69,7 @@ pub(crate) enum LeaseState {
     /// No other node could start this node's guests.
     Alone,
     Leased(Lease),
-    Lacking,
+    Missing,
 }
 
 /// The node's lease state, as actors read it.
@@ -80,16 +80,16 @@ pub(crate) struct LeaseStates {
 
 impl LeaseStates {
     pub fn new(leasing: Option<LeaseConfig>) -> Self {
-        let begin = if leasing.is_some() { LeaseState::Lacking } else { LeaseState::Alone };
-        Self { leasing, now: watch::Sender::new(begin) }
+        let initial = if leasing.is_some() { LeaseState::Missing } else { LeaseState::Alone };
+        Self { leasing, now: watch::Sender::new(initial) }
     }
 
     pub fn now(&self) -> LeaseState {
         match (*self.now.borrow(), &self.leasing) {
-            (LeaseState::Leased(lease), Some(leasing)) if !lease.holds(leasing.keeper.now()) => {
-                LeaseState::Lacking
+            (LeaseState::Leased(lease), Some(leasing)) if !lease.holds(leasing.watchdog.now()) => {
+                LeaseState::Missing
             }
-            (standing, _) => standing,
+            (lease_state, _) => lease_state,
         }
     }
 
@@ -104,88 +104,88 @@ impl LeaseStates {
     /// Registers the guest with the fencing watchdog, which kills it when the lease expires.
     pub async fn guard(&self, guest: &Handle) -> Result<()> {
         match &self.leasing {
-            Some(leasing) => leasing.keeper.guard(guest).await,
+            Some(leasing) => leasing.watchdog.guard(guest).await,
             None => Ok(()),
         }
     }
 
     pub async fn release(&self, guest: &Handle) -> Result<()> {
         match &self.leasing {
-            Some(leasing) => leasing.keeper.release(guest).await,
+            Some(leasing) => leasing.watchdog.release(guest).await,
             None => Ok(()),
         }
     }
 
     pub fn guards(&self, guest: &Handle) -> bool {
-        self.leasing.as_ref().is_some_and(|leasing| leasing.keeper.guards(guest))
+        self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.guards(guest))
     }
 
     /// Whether the watchdog killed the guest because a lease expired.
     pub fn has_ended(&self, guest: &Handle) -> bool {
-        self.leasing.as_ref().is_some_and(|leasing| leasing.keeper.has_ended(guest))
+        self.leasing.as_ref().is_some_and(|leasing| leasing.watchdog.has_ended(guest))
     }
 }
 
 /// Renews the lease until the agent shuts down.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(leasing) = node.config.leasing.clone() else { return };
-    while !node.ending.is_cancelled() {
-        let asked = leasing.keeper.now();
-        let answer =
+    while !node.shutdown.is_cancelled() {
+        let requested_at = leasing.watchdog.now();
+        let response =
             timeout(TIMEOUT, leasing.lessor.renew()).await.unwrap_or(RenewResponse::Refused);
-        let standing = follow(&node, &leasing, answer, asked).await;
+        let lease_state = apply_response(&node, &leasing, response, requested_at).await;
         // An expired lease counts as lacking, even if that has not been published yet.
-        let before = node.standings.now();
-        node.standings.now.send_replace(standing);
-        if std::mem::discriminant(&before) != std::mem::discriminant(&standing) {
-            tracing::info!(?standing, "node lease state changed");
-            hold::wake_all(&node, &node.store.snapshot());
+        let before = node.leases.now();
+        node.leases.now.send_replace(lease_state);
+        if std::mem::discriminant(&before) != std::mem::discriminant(&lease_state) {
+            tracing::info!(?lease_state, "node lease state changed");
+            stop_guests::wake_all_vms(&node, &node.store.snapshot());
         }
-        let pause = if answer == RenewResponse::Refused { AGAIN } else { RENEWAL };
+        let delay = if response == RenewResponse::Refused { RETRY_DELAY } else { RENEWAL };
         tokio::select! {
-            () = node.ending.cancelled() => {}
-            () = sleep(pause) => {}
+            () = node.shutdown.cancelled() => {}
+            () = sleep(delay) => {}
         }
     }
     if node.is_killed() {
         return;
     }
-    if let Err(error) = leave(&node, &leasing).await {
+    if let Err(error) = extend_for_restart(&node, &leasing).await {
         tracing::warn!(%error, "guests die with the lease unless the daemon returns in time");
     }
 }
 
-/// Applies the response to a renewal requested at time `asked` and returns the new state.
-async fn follow(
+/// Applies the response to a renewal requested at time `requested_at` and returns the new state.
+async fn apply_response(
     node: &Node,
     leasing: &LeaseConfig,
-    answer: RenewResponse,
-    asked: Duration,
+    response: RenewResponse,
+    requested_at: Duration,
 ) -> LeaseState {
-    let (standing, lease) = match answer {
-        RenewResponse::Refused => return node.standings.now(),
+    let (lease_state, lease) = match response {
+        RenewResponse::Refused => return node.leases.now(),
         RenewResponse::Granted(number) => {
-            let lease = Lease::asked_for(number, asked);
+            let lease = Lease::asked_for(number, requested_at);
             (LeaseState::Leased(lease), lease)
         }
         // Guests that have not been released from the watchdog yet must not be killed.
-        RenewResponse::Alone => (LeaseState::Alone, Lease::asked_for(0, asked)),
+        RenewResponse::Alone => (LeaseState::Alone, Lease::asked_for(0, requested_at)),
     };
-    if (standing != LeaseState::Alone || leasing.keeper.is_needed())
-        && let Err(error) = leasing.keeper.set(lease).await
+    if (lease_state != LeaseState::Alone || leasing.watchdog.is_needed())
+        && let Err(error) = leasing.watchdog.set(lease).await
     {
         tracing::warn!(%error, "cannot pass the lease to the fencing watchdogs");
-        return node.standings.now();
+        return node.leases.now();
     }
     clear_absence(node).await;
-    standing
+    lease_state
 }
 
 /// Clears the node's planned absence. The watchdogs now have a lease that no longer relies on it.
 async fn clear_absence(node: &Node) {
-    let (at, family) = (node.store.snapshot(), key::object::<NodeKind>(None, node.name()));
-    let absence = Key::from(key::section(&family, ABSENT));
-    if at.get(absence.as_str()).is_none() {
+    let (state, key) = (node.store.snapshot(), key::object::<NodeKind>(None, node.name()));
+    let absence = Key::from(key::section(&key, ABSENT));
+    if state.get(absence.as_str()).is_none() {
         return;
     }
     if let Err(error) = node.commit(Txn::new().delete(absence)).await {
@@ -194,26 +194,26 @@ async fn clear_absence(node: &Node) {
 }
 
 /// Extends a valid lease, so that guests keep running until the next daemon starts.
-async fn leave(node: &Node, leasing: &LeaseConfig) -> Result<()> {
-    let LeaseState::Leased(lease) = node.standings.now() else { return Ok(()) };
-    if !leasing.keeper.is_needed() {
+async fn extend_for_restart(node: &Node, leasing: &LeaseConfig) -> Result<()> {
+    let LeaseState::Leased(lease) = node.leases.now() else { return Ok(()) };
+    if !leasing.watchdog.is_needed() {
         return Ok(());
     }
-    let (asked, at) = (leasing.keeper.now(), node.store.snapshot());
-    let family = Key::from(key::object::<NodeKind>(None, node.name()));
-    let own = object::expect::<NodeKind>(&at, None, node.name())?;
+    let (requested_at, state) = (leasing.watchdog.now(), node.store.snapshot());
+    let key = Key::from(key::object::<NodeKind>(None, node.name()));
+    let own = object::expect::<NodeKind>(&state, None, node.name())?;
     if own.status.is_lost() {
         return Err(Error::unavailable("the node is marked as lost"));
     }
-    let mut txn = report::section(&at, &family, ABSENT, &Absence { seconds: RESTART_GRACE })?;
+    let mut txn = report::section(&state, &key, ABSENT, &Absence { seconds: RESTART_GRACE })?;
     // If the leader is marking the node lost right now, only one of the two commits succeeds.
-    txn.preconditions.push(report::unchanged(&at, &key::section(family.as_str(), "health")));
+    txn.preconditions.push(report::unchanged(&state, &key::section(key.as_str(), "health")));
     let committed = timeout(RELEASE_TIMEOUT, node.commit(txn)).await;
-    let late = |_| CommitError::Unknown("the commit timed out".to_owned());
-    let committed = committed.map_err(late).flatten();
+    let timed_out = |_| CommitError::Unknown("the commit timed out".to_owned());
+    let committed = committed.map_err(timed_out).flatten();
     committed.map_err(|error| Error::unavailable(error.to_string()))?;
-    let until = asked + Duration::from_secs(RESTART_GRACE.0);
+    let until = requested_at + Duration::from_secs(RESTART_GRACE.0);
     // A lease that expired meanwhile must not be revived: its guests have been killed.
-    node.standings.check(lease.number)?;
-    leasing.keeper.set(Lease { until, ..lease }).await
+    node.leases.check(lease.number)?;
+    leasing.watchdog.set(Lease { until, ..lease }).await
 }

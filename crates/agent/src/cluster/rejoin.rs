@@ -14,36 +14,36 @@ use crate::node::Node;
 use crate::report;
 
 /// The reason why no VM may start on this node now, as a sentence.
-pub(crate) fn barred(node: &str, at: &Snapshot) -> Option<String> {
-    if at.get(&fence_of(node)).is_some() {
+pub(crate) fn start_blocker(node: &str, state: &Snapshot) -> Option<String> {
+    if state.get(&fence_key(node)).is_some() {
         return Some(format!(
             "node \"{node}\" was fenced and must first confirm which VMs it still owns"
         ));
     }
-    let members = object::list::<Member>(at, None);
-    let away = members.iter().find(|member| member.status.awaited.is_some())?;
-    let name = away.name();
+    let members = object::list::<Member>(state, None);
+    let absent = members.iter().find(|member| member.status.awaited.is_some())?;
+    let name = absent.name();
     Some(format!(
         "the cluster was recovered, and node \"{name}\" has not come back: start it, or confirm \
          that it is powered off with `novacron node fence {name}`"
     ))
 }
 
-/// A precondition that this node has not been fenced since `at`.
-pub(crate) fn unfenced(node: &str, at: &Snapshot) -> Precondition {
-    report::unchanged(at, &fence_of(node))
+/// A precondition that this node has not been fenced since `state`.
+pub(crate) fn unfenced(node: &str, state: &Snapshot) -> Precondition {
+    report::unchanged(state, &fence_key(node))
 }
 
-fn fence_of(node: &str) -> String {
+fn fence_key(node: &str) -> String {
     key::section(&key::object::<NodeKind>(None, node), "fence")
 }
 
 /// Kills guests whose VMs now belong to other nodes, then reports that this node is back.
-pub(crate) async fn rejoin_cluster(node: &Node, at: &Snapshot) -> Result<()> {
-    if is_fenced(node, at) {
-        leave_fence(node, at).await?;
+pub(crate) async fn rejoin_cluster(node: &Node, state: &Snapshot) -> Result<()> {
+    if is_fenced(node, state) {
+        clear_fence(node, state).await?;
     }
-    let own = object::get::<Member>(at, None, node.name())?;
+    let own = object::get::<Member>(state, None, node.name())?;
     if own.is_none_or(|own| own.status.awaited.is_none()) {
         return Ok(());
     }
@@ -51,7 +51,7 @@ pub(crate) async fn rejoin_cluster(node: &Node, at: &Snapshot) -> Result<()> {
         let placement = vm.status.placement.as_ref();
         placement.and_then(|placement| placement.node.as_ref()) != Some(&node.config.node)
     };
-    for vm in object::list::<Vm>(at, None).iter().filter(|vm| is_elsewhere(vm)) {
+    for vm in object::list::<Vm>(state, None).iter().filter(|vm| is_elsewhere(vm)) {
         if let Some(guest) = node.config.hypervisor.find(vm.meta.uid).await? {
             tracing::warn!(
                 vm = vm.name(),
@@ -60,27 +60,27 @@ pub(crate) async fn rejoin_cluster(node: &Node, at: &Snapshot) -> Result<()> {
             node.config.hypervisor.destroy(&guest).await?;
         }
     }
-    let family = key::object::<Member>(None, node.name());
-    let txn = Txn::new().delete(key::section(&family, "awaited"));
-    let told = node.commit(txn).await;
-    told.map_err(|error| novacron_model::Error::unavailable(error.to_string()))
+    let key = key::object::<Member>(None, node.name());
+    let txn = Txn::new().delete(key::section(&key, "awaited"));
+    let result = node.commit(txn).await;
+    result.map_err(|error| novacron_model::Error::unavailable(error.to_string()))
 }
 
 /// Whether this node is marked as fenced and the cluster has since seen it alive.
-pub(crate) fn is_fenced(node: &Node, at: &Snapshot) -> bool {
-    let own = object::get::<NodeKind>(at, None, node.name()).ok().flatten();
+pub(crate) fn is_fenced(node: &Node, state: &Snapshot) -> bool {
+    let own = object::get::<NodeKind>(state, None, node.name()).ok().flatten();
     own.is_some_and(|own| own.status.fence.is_some() && !own.status.is_lost())
 }
 
-/// Kills the guests that this node does not own in `at`, then clears the fence. The node is
+/// Kills the guests that this node does not own in `state`, then clears the fence. The node is
 /// reachable again, so no further VM is reassigned without it.
-async fn leave_fence(node: &Node, at: &Snapshot) -> Result<()> {
-    let vms = object::indexed::<Vm>(at, key::NODE_INDEX, node.name());
+async fn clear_fence(node: &Node, state: &Snapshot) -> Result<()> {
+    let vms = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
     let is_own = |guest: &Handle| {
         let placement = vms.iter().find(|vm| vm.meta.uid == guest.uid);
         let placement = placement.and_then(|vm| vm.status.placement.as_ref());
-        let here = placement.filter(|now| now.node.as_ref() == Some(&node.config.node));
-        here.is_some_and(|now| now.is_of(guest.epoch))
+        let here = placement.filter(|placement| placement.node.as_ref() == Some(&node.config.node));
+        here.is_some_and(|placement| placement.is_of(guest.epoch))
     };
     let config = &node.config;
     for guest in config.hypervisor.guests().await?.iter().filter(|guest| !is_own(guest)) {
@@ -89,13 +89,13 @@ async fn leave_fence(node: &Node, at: &Snapshot) -> Result<()> {
         config.hypervisor.forget(guest.uid).await?;
         config.cidata.remove(guest.uid).await?;
     }
-    let own = object::expect::<NodeKind>(at, None, node.name())?;
-    let family = key::object::<NodeKind>(None, node.name());
-    let mut txn = Txn::new().delete(fence_of(node.name()));
+    let own = object::expect::<NodeKind>(state, None, node.name())?;
+    let key = key::object::<NodeKind>(None, node.name());
+    let mut txn = Txn::new().delete(fence_key(node.name()));
     // If the node was marked lost again just now, more of its VMs may have been reassigned.
-    txn.preconditions.push(report::unchanged(at, &key::section(&family, "health")));
+    txn.preconditions.push(report::unchanged(state, &key::section(&key, "health")));
     let text = format!("node \"{}\" is back and runs only its own VMs", node.name());
     report::add_event(&mut txn, node, &own, Level::Info, "node.unfenced", text)?;
-    let told = node.commit(txn).await;
-    told.map_err(|error| novacron_model::Error::unavailable(error.to_string()))
+    let result = node.commit(txn).await;
+    result.map_err(|error| novacron_model::Error::unavailable(error.to_string()))
 }

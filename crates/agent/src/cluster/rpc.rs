@@ -22,25 +22,27 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 #[serde(rename_all = "snake_case")]
 pub(crate) enum PeerRequest {
     /// A migration stream for a VM.
-    Carry(StreamRequest),
+    #[serde(rename = "carry")]
+    MigrationStream(StreamRequest),
     /// A subscription to the node's task progress.
-    Board,
+    #[serde(rename = "board")]
+    Progress,
 }
 
-pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, line: Box<dyn Duplex>) {
+pub(crate) async fn handle_connection(node: Arc<Node>, from: Name, connection: Box<dyn Duplex>) {
     // A long transfer is cancelled on shutdown and restarts with the next daemon.
-    let served = Box::pin(serve(&node, &from, line));
-    if let Some(Err(error)) = node.ending.run_until_cancelled(served).await {
+    let served = Box::pin(serve(&node, &from, connection));
+    if let Some(Err(error)) = node.shutdown.run_until_cancelled(served).await {
         tracing::warn!(%from, %error, "transfer from another node was incomplete");
     }
 }
 
-async fn serve(node: &Node, from: &Name, mut line: Box<dyn Duplex>) -> io::Result<()> {
-    match timeout(TIMEOUT, frame::read_json(&mut line)).await?? {
-        PeerRequest::Carry(order) => {
-            migration_transport::accept_stream(node, from, order, line).await?;
+async fn serve(node: &Node, from: &Name, mut connection: Box<dyn Duplex>) -> io::Result<()> {
+    match timeout(TIMEOUT, frame::read_json(&mut connection)).await?? {
+        PeerRequest::MigrationStream(request) => {
+            migration_transport::accept_stream(node, from, request, connection).await?;
         }
-        PeerRequest::Board => remote::show(node, from, line).await,
+        PeerRequest::Progress => remote::stream_progress(node, from, connection).await,
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use futures::StreamExt;
 use novacron_driver::Handle;
-use novacron_driver::{Agent as GuestAgentPower, Exec, Serial};
+use novacron_driver::{Agent as GuestAgentCapability, Exec, Serial};
 use novacron_model::request::{ExecRequest, ExecResult, LogSource};
 use novacron_model::{Error, FileMode, Object, Result, Vm};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite};
@@ -27,29 +27,29 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 
 const EXEC_TIMEOUT: Duration = Duration::from_mins(1);
 const PIPE: usize = 64 << 10;
-/// How often, and how far back, a driver's log is looked at for more.
-const LOG_LOOK: Duration = Duration::from_secs(1);
+/// How often, and how far back, a driver's log is polled for new output.
+const LOG_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const LOG_WINDOW: u64 = 64 << 10;
 
 impl AgentHandle {
-    /// The live serial line; first come up to `replay` bytes of what was printed before.
+    /// Opens the serial console, after replaying up to `replay` bytes of earlier output.
     pub async fn serial(&self, vm: &Object<Vm>, replay: u64) -> Result<Box<dyn Duplex>> {
         let handle = running(vm)?;
-        let serial = self.serial_power()?;
-        let line = serial.open(&handle).await?;
+        let serial = self.serial_capability()?;
+        let stream = serial.open(&handle).await?;
         let before = serial.tail(vm.meta.uid, replay).await?;
-        let (read, write) = tokio::io::split(line);
+        let (read, write) = tokio::io::split(stream);
         Ok(Box::new(tokio::io::join(Cursor::new(before).chain(read), write)))
     }
 
     /// An RFB connection.
     pub async fn screen(&self, vm: &Object<Vm>) -> Result<Box<dyn Duplex>> {
         let handle = running(vm)?;
-        let screen = self.node.config.hypervisor.screen().ok_or_else(|| lacks("screens"))?;
+        let screen = self.node.config.hypervisor.screen().ok_or_else(|| unsupported("screens"))?;
         Ok(Box::new(screen.open(&handle).await?))
     }
 
-    /// The newest `tail` bytes, then, if `follow`, what comes until the reader goes.
+    /// Streams the newest `tail` bytes, then, if `follow`, new output until the reader disconnects.
     pub async fn log(
         &self,
         vm: &Object<Vm>,
@@ -75,15 +75,15 @@ impl AgentHandle {
         let after =
             futures::stream::unfold((hypervisor, seen), move |(hypervisor, seen)| async move {
                 loop {
-                    tokio::time::sleep(LOG_LOOK).await;
-                    let now = match hypervisor.log(uid, LOG_WINDOW).await {
-                        Ok(now) => now,
+                    tokio::time::sleep(LOG_POLL_INTERVAL).await;
+                    let current = match hypervisor.log(uid, LOG_WINDOW).await {
+                        Ok(current) => current,
                         Err(error) => return Some((Err(error), (hypervisor, seen))),
                     };
-                    let fresh = fresh(&seen, &now);
-                    if !fresh.is_empty() {
-                        let fresh = bytes::Bytes::copy_from_slice(fresh);
-                        return Some((Ok(fresh), (hypervisor, now)));
+                    let new_bytes = new_bytes(&seen, &current);
+                    if !new_bytes.is_empty() {
+                        let new_bytes = bytes::Bytes::copy_from_slice(new_bytes);
+                        return Some((Ok(new_bytes), (hypervisor, current)));
                     }
                 }
             });
@@ -91,14 +91,14 @@ impl AgentHandle {
     }
 
     async fn serial_log(&self, vm: &Object<Vm>, tail: u64, follow: bool) -> Result<ByteStream> {
-        let serial = self.serial_power()?;
+        let serial = self.serial_capability()?;
         let before = serial.tail(vm.meta.uid, tail).await?;
         let before = futures::stream::iter([Ok(bytes::Bytes::from(before))]);
         match running(vm) {
             Ok(handle) if follow => {
-                let line = serial.open(&handle).await?;
-                let (read, write) = tokio::io::split(line);
-                // The line ends for us if our half that writes is closed.
+                let stream = serial.open(&handle).await?;
+                let (read, write) = tokio::io::split(stream);
+                // Dropping the write half would close the connection.
                 let after = read_stream(read).map(move |chunk| {
                     let _open = &write;
                     chunk
@@ -116,7 +116,7 @@ impl AgentHandle {
             STANDARD.decode(stdin).map_err(|_| Error::invalid("stdin", "stdin is not base64"))?;
         let timeout = exec.timeout.map_or(EXEC_TIMEOUT, |seconds| Duration::from_secs(seconds.0));
         let exec = Exec { argv: exec.argv, env: exec.env, stdin, timeout };
-        let output = self.agent_power()?.exec(&handle, &exec).await?;
+        let output = self.guest_agent_capability()?.exec(&handle, &exec).await?;
         Ok(ExecResult {
             exit_code: output.exit_code,
             stdout: STANDARD.encode(output.stdout),
@@ -133,7 +133,7 @@ impl AgentHandle {
         mode: Option<FileMode>,
         content: ByteStream,
     ) -> Result<Option<FileMode>> {
-        let (handle, agent) = (&running(vm)?, self.agent_power()?);
+        let (handle, agent) = (&running(vm)?, self.guest_agent_capability()?);
         let file = GuestFile { agent, handle, path };
         let mut from = StreamReader::new(content.map(|chunk| chunk.map_err(std::io::Error::other)));
         file.restrict(mode).await?;
@@ -143,29 +143,29 @@ impl AgentHandle {
 
     /// The mode of a file in the guest, if the guest can report it.
     pub async fn file_mode(&self, vm: &Object<Vm>, path: &str) -> Result<Option<FileMode>> {
-        let (handle, agent) = (&running(vm)?, self.agent_power()?);
+        let (handle, agent) = (&running(vm)?, self.guest_agent_capability()?);
         GuestFile { agent, handle, path }.apply(None).await
     }
 
     /// Streams a file of the guest. A failure before the first byte is returned as an error.
     pub async fn pull(&self, vm: &Object<Vm>, path: &str) -> Result<ByteStream> {
         let handle = running(vm)?;
-        self.agent_power()?;
+        self.guest_agent_capability()?;
         let (mut to, from) = tokio::io::duplex(PIPE);
         let hypervisor = self.node.config.hypervisor.clone();
         let path = PathBuf::from(path);
-        let (tell, told) = tokio::sync::oneshot::channel();
+        let (sender, receiver) = tokio::sync::oneshot::channel();
         self.node.spawn(async move {
             let Some(agent) = hypervisor.guest_agent() else { return };
             let result = agent.pull(&handle, &path, &mut to).await.map(drop);
             // The reader may have gone.
-            let _ = tell.send(result);
+            let _ = sender.send(result);
         });
         let mut chunks = read_stream(from);
         let first = chunks.next().await;
         let end = futures::stream::once(async move {
-            let lost = || Err(Error::unavailable("the agent ended"));
-            told.await.unwrap_or_else(|_| lost()).map(|()| bytes::Bytes::new())
+            let aborted = || Err(Error::unavailable("the agent ended"));
+            receiver.await.unwrap_or_else(|_| aborted()).map(|()| bytes::Bytes::new())
         });
         if let Some(first) = first {
             return Ok(futures::stream::iter([first]).chain(chunks).chain(end).boxed());
@@ -174,12 +174,12 @@ impl AgentHandle {
         Ok(futures::stream::iter([Ok(outcome)]).boxed())
     }
 
-    fn serial_power(&self) -> Result<&dyn Serial> {
-        self.node.config.hypervisor.serial().ok_or_else(|| lacks("serial lines"))
+    fn serial_capability(&self) -> Result<&dyn Serial> {
+        self.node.config.hypervisor.serial().ok_or_else(|| unsupported("serial lines"))
     }
 
-    fn agent_power(&self) -> Result<&dyn GuestAgentPower> {
-        self.node.config.hypervisor.guest_agent().ok_or_else(|| lacks("guest agents"))
+    fn guest_agent_capability(&self) -> Result<&dyn GuestAgentCapability> {
+        self.node.config.hypervisor.guest_agent().ok_or_else(|| unsupported("guest agents"))
     }
 }
 
@@ -193,7 +193,7 @@ fn running(vm: &Object<Vm>) -> Result<Handle> {
     })
 }
 
-fn lacks(what: &str) -> Error {
+fn unsupported(what: &str) -> Error {
     Error::unsupported(format!("this node's driver has no {what}"))
 }
 
@@ -202,22 +202,22 @@ fn read_stream(read: impl AsyncRead + Send + 'static) -> ByteStream {
     ReaderStream::new(read).map(move |chunk| chunk.map_err(broken)).boxed()
 }
 
-/// What `now`, the newest part of a log, has beyond `seen`, an earlier newest part.
-fn fresh<'a>(seen: &[u8], now: &'a [u8]) -> &'a [u8] {
-    let known = (0..=seen.len()).map(|start| &seen[start..]).find(|rest| now.starts_with(rest));
-    &now[known.map_or(0, <[u8]>::len)..]
+/// The bytes of `current`, the tail of a log, that are not in `seen`, an earlier tail.
+fn new_bytes<'a>(seen: &[u8], current: &'a [u8]) -> &'a [u8] {
+    let known = (0..=seen.len()).map(|start| &seen[start..]).find(|rest| current.starts_with(rest));
+    &current[known.map_or(0, <[u8]>::len)..]
 }
 
 #[cfg(test)]
 mod tests {
-    use super::fresh;
+    use super::new_bytes;
 
     #[test]
     fn following_a_log_shows_each_byte_once() {
-        assert_eq!(fresh(b"", b"one\n"), b"one\n");
-        assert_eq!(fresh(b"one\n", b"one\ntwo\n"), b"two\n");
-        assert_eq!(fresh(b"one\ntwo\n", b"two\nthree\n"), b"three\n");
-        assert_eq!(fresh(b"one\n", b"one\n"), b"");
-        assert_eq!(fresh(b"old", b"new"), b"new");
+        assert_eq!(new_bytes(b"", b"one\n"), b"one\n");
+        assert_eq!(new_bytes(b"one\n", b"one\ntwo\n"), b"two\n");
+        assert_eq!(new_bytes(b"one\ntwo\n", b"two\nthree\n"), b"three\n");
+        assert_eq!(new_bytes(b"one\n", b"one\n"), b"");
+        assert_eq!(new_bytes(b"old", b"new"), b"new");
     }
 }

@@ -27,16 +27,16 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// Follows the placements of this node's VMs.
 pub(crate) async fn run(node: Arc<Node>) {
     let Some(affinity) = node.config.hypervisor.affinity() else { return };
-    if all(&node.config.host.cells).is_empty() {
+    if all_cpus(&node.config.host.cells).is_empty() {
         return;
     }
     let mut known = HashMap::new();
     loop {
-        let at = node.store.snapshot();
-        let mut placed = node.store.watch(placed_here(&node), at.revision());
-        apply_affinities(&node, &at, affinity, &mut known).await;
+        let state = node.store.snapshot();
+        let mut placed = node.store.watch(placed_here(&node), state.revision());
+        apply_affinities(&node, &state, affinity, &mut known).await;
         tokio::select! {
-            () = node.ending.cancelled() => return,
+            () = node.shutdown.cancelled() => return,
             () = sleep(node.config.timing.relist) => {}
             changes = placed.next() => if changes.is_none() { return },
         }
@@ -46,54 +46,57 @@ pub(crate) async fn run(node: Arc<Node>) {
 
 async fn apply_affinities(
     node: &Node,
-    at: &Snapshot,
+    state: &Snapshot,
     affinity: &dyn Affinity,
     known: &mut HashMap<Uuid, (Handle, CpuAffinity)>,
 ) {
-    let vms = here(node, at);
-    let taken = pinned(node, &vms);
-    let mut seated = HashMap::new();
-    for vm in vms.iter().filter(|vm| has(node, vm)) {
+    let vms = node_vms(node, state);
+    let pinned_cpus = pinned(node, &vms);
+    let mut applied = HashMap::new();
+    for vm in vms.iter().filter(|vm| is_placed_on(node, vm)) {
         let runtime = vm.status.runtime.as_ref().filter(|runtime| runtime.started.is_some());
         let Some(handle) = runtime.and_then(observe::handle) else { continue };
-        let seat = (handle, cpu_affinity(&node.config.host.cells, vm, &taken));
-        if known.get(&vm.meta.uid) != Some(&seat)
-            && let Err(error) = affinity.set_affinity(&seat.0, &seat.1).await
+        let desired = (handle, cpu_affinity(&node.config.host.cells, vm, &pinned_cpus));
+        if known.get(&vm.meta.uid) != Some(&desired)
+            && let Err(error) = affinity.set_affinity(&desired.0, &desired.1).await
         {
             tracing::debug!(vm = vm.name(), %error, "cannot set the guest's CPU affinity");
             continue;
         }
-        seated.insert(vm.meta.uid, seat);
+        applied.insert(vm.meta.uid, desired);
     }
-    *known = seated;
+    *known = applied;
 }
 
 /// The CPU affinity of a guest that starts now; `None` if it is unrestricted.
-pub(crate) fn of(node: &Node, at: &Snapshot, vm: &Object<Vm>) -> Option<CpuAffinity> {
+pub(crate) fn for_new_guest(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option<CpuAffinity> {
     let cells = &node.config.host.cells;
-    let (all, seats) = (all(cells), cpu_affinity(cells, vm, &pinned(node, &here(node, at))));
-    let anywhere = seats.rest == all && seats.cpus.iter().all(|cpus| *cpus == all);
-    (!anywhere).then_some(seats)
+    let (host_cpus, affinity) =
+        (all_cpus(cells), cpu_affinity(cells, vm, &pinned(node, &node_vms(node, state))));
+    let anywhere =
+        affinity.rest == host_cpus && affinity.cpus.iter().all(|cpus| *cpus == host_cpus);
+    (!anywhere).then_some(affinity)
 }
 
 /// All VMs indexed under this node.
-fn here(node: &Node, at: &Snapshot) -> Vec<Object<Vm>> {
-    object::indexed::<Vm>(at, key::NODE_INDEX, node.name())
+fn node_vms(node: &Node, state: &Snapshot) -> Vec<Object<Vm>> {
+    object::indexed::<Vm>(state, key::NODE_INDEX, node.name())
 }
 
 /// The host CPUs that are pinned to a VM, including VMs that are migrating here.
 fn pinned(node: &Node, vms: &[Object<Vm>]) -> CpuSet {
-    let coming = |vm: &Object<Vm>| {
+    let incoming = |vm: &Object<Vm>| {
         let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
         migration.map(|migration| migration.cells.clone())
     };
-    let own = |vm: &Object<Vm>| if has(node, vm) { shares(vm).to_vec() } else { Vec::new() };
-    let shares = vms.iter().flat_map(|vm| coming(vm).unwrap_or_else(|| own(vm)));
+    let own =
+        |vm: &Object<Vm>| if is_placed_on(node, vm) { shares(vm).to_vec() } else { Vec::new() };
+    let shares = vms.iter().flat_map(|vm| incoming(vm).unwrap_or_else(|| own(vm)));
     shares.fold(CpuSet::new(), |all, share| all.or(&share.pinned))
 }
 
 /// Whether the VM is placed on this node.
-fn has(node: &Node, vm: &Object<Vm>) -> bool {
+fn is_placed_on(node: &Node, vm: &Object<Vm>) -> bool {
     let placement = vm.status.placement.as_ref();
     placement.is_some_and(|placement| placement.node.as_ref() == Some(&node.config.node))
 }
@@ -102,25 +105,25 @@ fn shares(vm: &Object<Vm>) -> &[CellShare] {
     vm.status.placement.as_ref().map(|placement| &*placement.cells).unwrap_or_default()
 }
 
-fn all(cells: &[Cell]) -> CpuSet {
+fn all_cpus(cells: &[Cell]) -> CpuSet {
     cells.iter().fold(CpuSet::new(), |all, cell| all.or(&cell.cpus))
 }
 
-fn cpu_affinity(cells: &[Cell], vm: &Object<Vm>, taken: &CpuSet) -> CpuAffinity {
-    let (all, own_shares) = (all(cells), shares(vm));
-    let common = or_else(all.without(taken), &all);
-    let near = |cell: u32| {
+fn cpu_affinity(cells: &[Cell], vm: &Object<Vm>, pinned_cpus: &CpuSet) -> CpuAffinity {
+    let (host_cpus, own_shares) = (all_cpus(cells), shares(vm));
+    let common = or_else(host_cpus.without(pinned_cpus), &host_cpus);
+    let cell_cpus = |cell: u32| {
         let cell = cells.iter().find(|it| it.cell == cell);
         or_else(cell.map(|cell| cell.cpus.and(&common)).unwrap_or_default(), &common)
     };
     let mut cpus = Vec::new();
     for (share, (count, _)) in own_shares.iter().zip(parts(&vm.spec, own_shares)) {
         let mut own = share.pinned.iter();
-        let seat = |_| own.next().map_or_else(|| near(share.cell), CpuSet::one);
-        cpus.extend((0..count).map(seat));
+        let cpu_set = |_| own.next().map_or_else(|| cell_cpus(share.cell), CpuSet::one);
+        cpus.extend((0..count).map(cpu_set));
     }
     cpus.resize(vm.spec.cpus as usize, common.clone());
-    let rest = own_shares.iter().fold(CpuSet::new(), |rest, share| rest.or(&near(share.cell)));
+    let rest = own_shares.iter().fold(CpuSet::new(), |rest, share| rest.or(&cell_cpus(share.cell)));
     CpuAffinity { cpus, rest: or_else(rest, &common) }
 }
 
@@ -131,11 +134,11 @@ fn or_else(cpus: CpuSet, others: &CpuSet) -> CpuSet {
 /// The vCPUs and memory that a guest uses in each cell share. Shares may briefly be larger: when a
 /// VM shrinks, the excess is released only after its old guest exits.
 fn parts(spec: &VmSpec, shares: &[CellShare]) -> Vec<(u32, Bytes)> {
-    let told = |share: &CellShare| (share.cpus, share.memory);
+    let resources = |share: &CellShare| (share.cpus, share.memory);
     let cpus: u32 = shares.iter().map(|share| share.cpus).sum();
     let memory: u64 = shares.iter().map(|share| share.memory.0).sum();
     if (cpus, memory) == (spec.cpus, spec.memory.0) {
-        return shares.iter().map(told).collect();
+        return shares.iter().map(resources).collect();
     }
     let count = u64::try_from(shares.len()).unwrap_or(1).max(1);
     let even = |all: u64, n: u64| all / count + u64::from(n < all % count);
@@ -204,22 +207,22 @@ mod tests {
         }
     }
 
-    fn shown(vm: &Object<Vm>, taken: &str) -> String {
-        let seats = cpu_affinity(&host(), vm, &taken.parse().unwrap());
-        let cpus: Vec<String> = seats.cpus.iter().map(CpuSet::to_string).collect();
-        format!("{} / {}", cpus.join(" "), seats.rest)
+    fn summary(vm: &Object<Vm>, pinned_cpus: &str) -> String {
+        let affinity = cpu_affinity(&host(), vm, &pinned_cpus.parse().unwrap());
+        let cpus: Vec<String> = affinity.cpus.iter().map(CpuSet::to_string).collect();
+        format!("{} / {}", cpus.join(" "), affinity.rest)
     }
 
     #[test]
-    fn threads_stay_in_their_cells_and_off_the_cpus_of_others() {
+    fn threads_stay_in_their_cells_and_avoid_pinned_cpus() {
         let anywhere = vm(serde_json::json!({}), &[]);
-        assert_eq!(shown(&anywhere, ""), "0-7 0-7 / 0-7");
-        assert_eq!(shown(&anywhere, "2,5"), "0-1,3-4,6-7 0-1,3-4,6-7 / 0-1,3-4,6-7");
-        let near = vm(serde_json::json!({}), &[(1, 2, 2, "")]);
-        assert_eq!(shown(&near, "2,5"), "4,6-7 4,6-7 / 4,6-7");
+        assert_eq!(summary(&anywhere, ""), "0-7 0-7 / 0-7");
+        assert_eq!(summary(&anywhere, "2,5"), "0-1,3-4,6-7 0-1,3-4,6-7 / 0-1,3-4,6-7");
+        let in_cell = vm(serde_json::json!({}), &[(1, 2, 2, "")]);
+        assert_eq!(summary(&in_cell, "2,5"), "4,6-7 4,6-7 / 4,6-7");
         let pinned = vm(serde_json::json!({"pinned": true}), &[(1, 2, 2, "5-6")]);
-        assert_eq!(shown(&pinned, "2,5-6"), "5 6 / 4,7");
-        assert_eq!(shown(&pinned, "4-7"), "5 6 / 0-3", "where nothing else is left there");
+        assert_eq!(summary(&pinned, "2,5-6"), "5 6 / 4,7");
+        assert_eq!(summary(&pinned, "4-7"), "5 6 / 0-3", "falls back to other cells");
     }
 
     #[test]
@@ -227,17 +230,17 @@ mod tests {
         let json =
             |numa: &str| serde_json::json!({"numa": numa, "cpus": 3, "memory": 12_u64 << 30});
         let split = [(0, 2, 6, ""), (1, 1, 6, "")];
-        let shown = |numa: &str, shares: &[_]| {
+        let summary = |numa: &str, shares: &[_]| {
             let cells = cells(&host(), &vm(json(numa), shares));
             let cell = |cell: &GuestCell| (cell.cpus, cell.memory.0 >> 30, cell.from.clone());
             cells.iter().map(cell).collect::<Vec<_>>()
         };
-        assert_eq!(shown("strict", &split), [(2, 6, vec![0]), (1, 6, vec![1])]);
-        assert_eq!(shown("interleave", &split), [(3, 12, vec![0, 1])]);
-        assert_eq!(shown("preferred", &split), []);
-        assert_eq!(shown("preferred", &[(1, 3, 12, "")]), [(3, 12, vec![1])]);
+        assert_eq!(summary("strict", &split), [(2, 6, vec![0]), (1, 6, vec![1])]);
+        assert_eq!(summary("interleave", &split), [(3, 12, vec![0, 1])]);
+        assert_eq!(summary("preferred", &split), []);
+        assert_eq!(summary("preferred", &[(1, 3, 12, "")]), [(3, 12, vec![1])]);
         // The placement still has the larger shares of a previous guest.
         let larger = [(0, 4, 8, ""), (1, 4, 8, "")];
-        assert_eq!(shown("strict", &larger), [(2, 6, vec![0]), (1, 6, vec![1])]);
+        assert_eq!(summary("strict", &larger), [(2, 6, vec![0]), (1, 6, vec![1])]);
     }
 }

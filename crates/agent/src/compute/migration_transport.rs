@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  source                                        target
-//!  Way::ask ── request: VM, task, stream type ─▶ take: is it expected?
+//!  connect  ── request: VM, task, stream type ─▶ accept_stream: is it expected?
 //!           ◀── accepted, or the error ─────────
 //!           ◀─▶ the data: `disks` first, then `memory`
 //! ```
@@ -37,22 +37,22 @@ use crate::compute::access::Duplex;
 use crate::config::PeerClient;
 use crate::node::Node;
 
-pub(crate) use self::disks::copy_out;
-pub(crate) use self::memory::{send_memory, serve};
+pub(crate) use self::disks::send_files;
+pub(crate) use self::memory::{resume_post_copy, send_memory};
 
 /// Size of one read from a hypervisor, in bytes.
-const PIECE: usize = 256 << 10;
-/// The throughput probe ends after this many bytes or after `TRIAL_TIME`.
-const TRIAL: u64 = 8 << 20;
-const TRIAL_TIME: Duration = Duration::from_millis(500);
+const CHUNK_BYTES: usize = 256 << 10;
+/// The throughput probe ends after this many bytes or after `PROBE_TIME`.
+const PROBE_BYTES: u64 = 8 << 20;
+const PROBE_TIME: Duration = Duration::from_millis(500);
 /// Timeout for the other node to respond, including the time its store needs to catch up.
-const ANSWER: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Migration transfers from or to this node, by VM uid.
 #[derive(Debug, Default)]
 pub(crate) struct Transfers {
-    known: Mutex<HashMap<Uuid, TransferEntry>>,
+    entries: Mutex<HashMap<Uuid, TransferEntry>>,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -60,11 +60,11 @@ struct TransferEntry {
     /// Incremented for each transfer, so that an earlier one that is still ending changes nothing.
     number: u64,
     stop: CancellationToken,
-    under_way: bool,
-    heard: Option<HaltNotice>,
-    ended: Option<TransferResult>,
+    active: bool,
+    halt_notice: Option<HaltNotice>,
+    outcome: Option<TransferResult>,
     /// File bytes sent so far, and in total.
-    gone: (u64, u64),
+    file_progress: (u64, u64),
     /// When the guest was halted for post-copy.
     halted: Option<Instant>,
 }
@@ -73,7 +73,7 @@ struct TransferEntry {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TransferResult {
     pub task: Uuid,
-    pub how: Result<Passage>,
+    pub result: Result<Passage>,
 }
 
 /// The source's notice that its guest has halted, with the migration statistics so far.
@@ -81,13 +81,13 @@ pub struct TransferResult {
 pub struct HaltNotice {
     pub task: Uuid,
     pub passage: Passage,
-    at: Instant,
+    received_at: Instant,
 }
 
 impl HaltNotice {
     /// The statistics, with the time since the notice added to the total time and the downtime.
     pub fn until_now(self) -> Passage {
-        let since = u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let since = u64::try_from(self.received_at.elapsed().as_millis()).unwrap_or(u64::MAX);
         let Passage { total_ms, downtime_ms, .. } = self.passage;
         let (total_ms, downtime_ms) = (total_ms + since, downtime_ms + since);
         Passage { total_ms, downtime_ms, ..self.passage }
@@ -95,35 +95,35 @@ impl HaltNotice {
 }
 
 impl Transfers {
-    pub fn is_under_way(&self, vm: Uuid) -> bool {
-        self.lock().get(&vm).is_some_and(|carried| carried.under_way)
+    pub fn is_active(&self, vm: Uuid) -> bool {
+        self.lock().get(&vm).is_some_and(|entry| entry.active)
     }
 
-    pub fn heard(&self, vm: Uuid) -> Option<HaltNotice> {
-        self.lock().get(&vm)?.heard
+    pub fn halt_notice(&self, vm: Uuid) -> Option<HaltNotice> {
+        self.lock().get(&vm)?.halt_notice
     }
 
-    pub fn ended(&self, vm: Uuid) -> Option<TransferResult> {
-        self.lock().get(&vm)?.ended.clone()
+    pub fn outcome(&self, vm: Uuid) -> Option<TransferResult> {
+        self.lock().get(&vm)?.outcome.clone()
     }
 
-    pub fn gone(&self, vm: Uuid) -> (u64, u64) {
-        self.lock().get(&vm).map(|carried| carried.gone).unwrap_or_default()
+    pub fn file_progress(&self, vm: Uuid) -> (u64, u64) {
+        self.lock().get(&vm).map(|entry| entry.file_progress).unwrap_or_default()
     }
 
     /// Starts counting downtime now, which is earlier than the hypervisor starts counting it.
     pub fn note_halt(&self, vm: Uuid) {
-        if let Some(carried) = self.lock().get_mut(&vm) {
-            carried.halted = Some(Instant::now());
+        if let Some(entry) = self.lock().get_mut(&vm) {
+            entry.halted = Some(Instant::now());
         }
     }
 
     /// Cancels this node's transfer for a VM and waits until it has stopped.
     pub async fn stop(&self, vm: Uuid) {
-        if let Some(carried) = self.lock().get(&vm) {
-            carried.stop.cancel();
+        if let Some(entry) = self.lock().get(&vm) {
+            entry.stop.cancel();
         }
-        while self.is_under_way(vm) {
+        while self.is_active(vm) {
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -134,73 +134,73 @@ impl Transfers {
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, TransferEntry>> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A running transfer; it counts as in progress until dropped.
 struct TransferGuard {
-    carriers: Arc<Transfers>,
+    transfers: Arc<Transfers>,
     actors: Arc<Actors>,
     vm: Uuid,
-    family: Key,
+    key: Key,
     number: u64,
     stop: CancellationToken,
     /// Cancelled when the agent shuts down.
-    ending: CancellationToken,
+    shutdown: CancellationToken,
 }
 
 impl TransferGuard {
-    fn begin(node: &Node, vm: Uuid, family: &Key) -> Self {
-        let (carriers, actors) = (node.carriers.clone(), node.actors.clone());
-        let (stop, ending) = (node.ending.child_token(), node.ending.clone());
+    fn begin(node: &Node, vm: Uuid, key: &Key) -> Self {
+        let (transfers, actors) = (node.transfers.clone(), node.actors.clone());
+        let (stop, shutdown) = (node.shutdown.child_token(), node.shutdown.clone());
         let number = {
-            let mut known = carriers.lock();
-            let number = known.get(&vm).map_or(0, |former| former.number) + 1;
-            let carried = TransferEntry { number, stop: stop.clone(), ..TransferEntry::default() };
-            known.insert(vm, TransferEntry { under_way: true, ..carried });
+            let mut entries = transfers.lock();
+            let number = entries.get(&vm).map_or(0, |previous| previous.number) + 1;
+            let entry = TransferEntry { number, stop: stop.clone(), ..TransferEntry::default() };
+            entries.insert(vm, TransferEntry { active: true, ..entry });
             number
         };
-        Self { carriers, actors, vm, family: family.clone(), number, stop, ending }
+        Self { transfers, actors, vm, key: key.clone(), number, stop, shutdown }
     }
 
-    fn change(&self, change: impl FnOnce(&mut TransferEntry)) {
-        let mut known = self.carriers.lock();
-        if let Some(carried) = known.get_mut(&self.vm).filter(|it| it.number == self.number) {
-            change(carried);
+    fn update(&self, update: impl FnOnce(&mut TransferEntry)) {
+        let mut entries = self.transfers.lock();
+        if let Some(entry) = entries.get_mut(&self.vm).filter(|it| it.number == self.number) {
+            update(entry);
         }
     }
 
-    fn hear(&self, heard: HaltNotice) {
-        self.change(|carried| carried.heard = Some(heard));
-        self.actors.wake(&self.family);
+    fn record_halt(&self, halt_notice: HaltNotice) {
+        self.update(|entry| entry.halt_notice = Some(halt_notice));
+        self.actors.wake(&self.key);
     }
 
-    fn note(&self, gone: u64, all: u64) {
-        self.change(|carried| carried.gone = (gone, all));
+    fn record_progress(&self, sent: u64, total: u64) {
+        self.update(|entry| entry.file_progress = (sent, total));
     }
 
     /// Runs the source's part of the transfer unless it is cancelled, and records the result.
-    async fn bring(&self, task: Uuid, work: impl Future<Output = Result<Passage>>) {
+    async fn run(&self, task: Uuid, work: impl Future<Output = Result<Passage>>) {
         let stopped = || Err(Error::conflict("the migration was rolled back"));
-        let how = self.stop.run_until_cancelled(work).await;
-        if how.is_none() && self.ending.is_cancelled() {
+        let result = self.stop.run_until_cancelled(work).await;
+        if result.is_none() && self.shutdown.is_cancelled() {
             // The next daemon restarts the transfer, or finds that it cannot.
             return;
         }
-        let how = how.unwrap_or_else(stopped);
-        if let Err(error) = &how {
-            tracing::warn!(vm = %self.family, %error, "VM transfer failed");
+        let result = result.unwrap_or_else(stopped);
+        if let Err(error) = &result {
+            tracing::warn!(vm = %self.key, %error, "VM transfer failed");
         }
-        self.change(|carried| carried.ended = Some(TransferResult { task, how }));
+        self.update(|entry| entry.outcome = Some(TransferResult { task, result }));
     }
 }
 
 impl Drop for TransferGuard {
     fn drop(&mut self) {
         self.stop.cancel();
-        self.change(|carried| carried.under_way = false);
-        self.actors.wake(&self.family);
+        self.update(|entry| entry.active = false);
+        self.actors.wake(&self.key);
     }
 }
 
@@ -209,22 +209,26 @@ impl Drop for TransferGuard {
 pub(crate) struct StreamRequest {
     vm: Key,
     task: Uuid,
-    cargo: StreamKind,
+    #[serde(rename = "cargo")]
+    kind: StreamKind,
 }
 
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum StreamKind {
     /// A throughput probe, without VM data.
-    Trial,
+    #[serde(rename = "trial")]
+    Probe,
     /// The whole file of the volume with this uid.
     File(Uuid),
     /// A mirror of the guest-visible content of the volume with this uid.
     Disk(Uuid),
     /// The control connection for a guest; the target starts listening for its memory.
-    Guest,
+    #[serde(rename = "guest")]
+    Control,
     /// A new control connection for an interrupted post-copy; the target listens again.
-    Rest,
+    #[serde(rename = "rest")]
+    ResumeControl,
     /// One of the hypervisor's memory streams.
     Memory,
 }
@@ -237,64 +241,66 @@ struct StreamResponse {
 /// Measures the throughput to the target, in bytes per second.
 pub(crate) async fn measure_throughput(
     node: &Node,
-    family: &Key,
+    key: &Key,
     migration: &Migration,
 ) -> Result<Bytes> {
-    let way = TargetClient::of(node, family, migration);
-    let mut line = way.ask(StreamKind::Trial).await?;
-    let tried = async {
-        let (piece, begun, mut sent) = (vec![0_u8; PIECE], Instant::now(), 0);
-        let size = u64::try_from(PIECE).unwrap_or(TRIAL);
-        while sent < TRIAL && begun.elapsed() < TRIAL_TIME {
-            write_frame(&mut line, &piece).await?;
+    let target = TargetClient::of(node, key, migration);
+    let mut connection = target.connect(StreamKind::Probe).await?;
+    let probe = async {
+        let (chunk, started, mut sent) = (vec![0_u8; CHUNK_BYTES], Instant::now(), 0);
+        let size = u64::try_from(CHUNK_BYTES).unwrap_or(PROBE_BYTES);
+        while sent < PROBE_BYTES && started.elapsed() < PROBE_TIME {
+            write_frame(&mut connection, &chunk).await?;
             sent += size;
         }
-        write_frame(&mut line, &[]).await?;
+        write_frame(&mut connection, &[]).await?;
         // The target responds once it has received everything.
-        read_frame(&mut line).await?;
-        let took = u64::try_from(begun.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
-        Ok::<_, io::Error>(Bytes(sent * 1_000_000 / took))
+        read_frame(&mut connection).await?;
+        let elapsed = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX).max(1);
+        Ok::<_, io::Error>(Bytes(sent * 1_000_000 / elapsed))
     };
-    let late = |_| io::Error::from(io::ErrorKind::TimedOut);
-    let tried = timeout(ANSWER, tried).await.map_err(late).flatten();
-    tried.map_err(|error| {
+    let timed_out = |_| io::Error::from(io::ErrorKind::TimedOut);
+    let probe = timeout(RESPONSE_TIMEOUT, probe).await.map_err(timed_out).flatten();
+    probe.map_err(|error| {
         Error::unavailable(format!("the connection to node \"{}\" broke: {error}", migration.to))
     })
 }
 
 /// Opens connections to the target of a migration.
 struct TargetClient {
-    neighbours: Arc<dyn PeerClient>,
-    family: Key,
+    peers: Arc<dyn PeerClient>,
+    key: Key,
     task: Uuid,
     to: Name,
 }
 
 impl TargetClient {
-    fn of(node: &Node, family: &Key, migration: &Migration) -> Self {
-        let (neighbours, family) = (node.config.neighbours.clone(), family.clone());
-        Self { neighbours, family, task: migration.task, to: migration.to.clone() }
+    fn of(node: &Node, key: &Key, migration: &Migration) -> Self {
+        let (peers, key) = (node.config.peers.clone(), key.clone());
+        Self { peers, key, task: migration.task, to: migration.to.clone() }
     }
 
     /// Opens a connection to the target and waits until it accepts the request.
-    async fn ask(&self, cargo: StreamKind) -> Result<Box<dyn Duplex>> {
-        let silent = |why: &dyn std::fmt::Display| {
+    async fn connect(&self, kind: StreamKind) -> Result<Box<dyn Duplex>> {
+        let not_accepted = |why: &dyn std::fmt::Display| {
             Error::unavailable(format!("node \"{}\" did not accept the guest: {why}", self.to))
         };
-        let asked = async {
-            let mut line = match cargo {
-                StreamKind::Trial | StreamKind::Memory => self.neighbours.pipe(&self.to).await?,
-                _ => self.neighbours.call(&self.to).await?,
+        let connecting = async {
+            let mut connection = match kind {
+                StreamKind::Probe | StreamKind::Memory => self.peers.pipe(&self.to).await?,
+                _ => self.peers.call(&self.to).await?,
             };
-            let order = StreamRequest { vm: self.family.clone(), task: self.task, cargo };
-            write_json(&mut line, &PeerRequest::Carry(order))
+            let request = StreamRequest { vm: self.key.clone(), task: self.task, kind };
+            write_json(&mut connection, &PeerRequest::MigrationStream(request))
                 .await
-                .map_err(|error| silent(&error))?;
-            let answer: StreamResponse =
-                read_json(&mut line).await.map_err(|error| silent(&error))?;
-            answer.refused.map_or(Ok(line), Err)
+                .map_err(|error| not_accepted(&error))?;
+            let response: StreamResponse =
+                read_json(&mut connection).await.map_err(|error| not_accepted(&error))?;
+            response.refused.map_or(Ok(connection), Err)
         };
-        timeout(ANSWER, asked).await.map_err(|_| silent(&"the request timed out"))?
+        timeout(RESPONSE_TIMEOUT, connecting)
+            .await
+            .map_err(|_| not_accepted(&"the request timed out"))?
     }
 }
 
@@ -302,50 +308,55 @@ impl TargetClient {
 pub(crate) async fn accept_stream(
     node: &Node,
     from: &Name,
-    order: StreamRequest,
-    mut line: Box<dyn Duplex>,
+    request: StreamRequest,
+    mut connection: Box<dyn Duplex>,
 ) -> io::Result<()> {
-    match order.cargo {
-        StreamKind::Trial => {
-            write_json(&mut line, &StreamResponse { refused: None }).await?;
-            while !timeout(ANSWER, read_frame(&mut line)).await??.is_empty() {}
-            write_frame(&mut line, &[]).await
+    match request.kind {
+        StreamKind::Probe => {
+            write_json(&mut connection, &StreamResponse { refused: None }).await?;
+            while !timeout(RESPONSE_TIMEOUT, read_frame(&mut connection)).await??.is_empty() {}
+            write_frame(&mut connection, &[]).await
         }
-        StreamKind::File(disk) => disks::adopt(node, from, &order, disk, line).await,
-        StreamKind::Disk(disk) => disks::take(node, from, &order, disk, line).await,
-        StreamKind::Guest | StreamKind::Rest => memory::hear(node, from, &order, line).await,
-        StreamKind::Memory => memory::take(node, from, &order, line).await,
+        StreamKind::File(disk) => disks::receive_file(node, from, &request, disk, connection).await,
+        StreamKind::Disk(disk) => {
+            disks::receive_mirror(node, from, &request, disk, connection).await
+        }
+        StreamKind::Control | StreamKind::ResumeControl => {
+            memory::receive_control(node, from, &request, connection).await
+        }
+        StreamKind::Memory => memory::receive_stream(node, from, &request, connection).await,
     }
 }
 
 /// Tells the source whether its request is accepted.
 async fn respond<T>(
-    line: &mut Box<dyn Duplex>,
+    connection: &mut Box<dyn Duplex>,
     admit: impl Future<Output = Result<T>>,
 ) -> io::Result<Option<T>> {
-    let admitted = timeout(ANSWER, admit).await.unwrap_or_else(|_| Err(unheard()));
-    write_json(line, &StreamResponse { refused: admitted.as_ref().err().cloned() }).await?;
+    let admitted =
+        timeout(RESPONSE_TIMEOUT, admit).await.unwrap_or_else(|_| Err(unknown_migration()));
+    write_json(connection, &StreamResponse { refused: admitted.as_ref().err().cloned() }).await?;
     Ok(admitted.ok())
 }
 
-fn unheard() -> Error {
+fn unknown_migration() -> Error {
     Error::unavailable("this node has not seen the migration yet")
 }
 
 /// The VM that node `from` is sending; an error unless this node expects it.
-async fn awaited(node: &Node, from: &Name, order: &StreamRequest) -> Result<Object<Vm>> {
+async fn expected_vm(node: &Node, from: &Name, request: &StreamRequest) -> Result<Object<Vm>> {
     let refused = || Error::conflict(format!("node \"{}\" expects no such guest", node.name()));
     loop {
-        let vm = object::by_key::<Vm>(&node.store.snapshot(), order.vm.as_str())?;
+        let vm = object::by_key::<Vm>(&node.store.snapshot(), request.vm.as_str())?;
         let vm = vm.ok_or_else(refused)?;
-        let migration = vm.status.migration.as_ref().filter(|it| it.task == order.task);
+        let migration = vm.status.migration.as_ref().filter(|it| it.task == request.task);
         let step = migration.filter(|it| it.from == *from && it.to == node.config.node);
-        match (step.map(|it| it.step), order.cargo) {
+        match (step.map(|it| it.step), request.kind) {
             (Some(MigrationStep::Snapshots), StreamKind::File(_))
             | (Some(MigrationStep::Copy), _)
             | (
                 Some(MigrationStep::PostCopy | MigrationStep::Resume),
-                StreamKind::Rest | StreamKind::Memory,
+                StreamKind::ResumeControl | StreamKind::Memory,
             ) => return Ok(vm),
             // The local store is behind the source's; wait for it to catch up.
             (Some(MigrationStep::Prepare | MigrationStep::Snapshots), _) => {
@@ -357,10 +368,10 @@ async fn awaited(node: &Node, from: &Name, order: &StreamRequest) -> Result<Obje
 }
 
 /// The incoming process that waits for a VM's guest.
-async fn waiting(node: &Node, vm: &Object<Vm>) -> Result<Handle> {
+async fn incoming_process(node: &Node, vm: &Object<Vm>) -> Result<Handle> {
     let handle = node.config.hypervisor.find(vm.meta.uid).await?;
-    let ahead = u64::from(!vm.status.is_handed_over());
-    let epoch = vm.status.placement.as_ref().map(|placement| placement.epoch + ahead);
+    let epoch_offset = u64::from(!vm.status.is_handed_over());
+    let epoch = vm.status.placement.as_ref().map(|placement| placement.epoch + epoch_offset);
     let absent = || Error::conflict(format!("no incoming process on node \"{}\"", node.name()));
     handle.filter(|it| Some(it.epoch) == epoch).ok_or_else(absent)
 }

@@ -8,11 +8,11 @@ use novacron_store::{Snapshot, object};
 use crate::node::Node;
 
 pub(crate) async fn kill_stale_guests(node: &Node) {
-    let at = node.store.snapshot();
-    match unassigned_guests(node, &at).await {
+    let state = node.store.snapshot();
+    match unassigned_guests(node, &state).await {
         Err(error) => tracing::warn!(%error, "cannot check for guests of other nodes' VMs"),
-        Ok(strangers) => {
-            for guest in strangers {
+        Ok(guests) => {
+            for guest in guests {
                 tracing::warn!(uid = %guest.uid, epoch = guest.epoch, "killing a stale guest");
                 if let Err(error) = node.config.hypervisor.destroy(&guest).await {
                     tracing::error!(uid = %guest.uid, %error, "cannot kill the guest");
@@ -23,14 +23,14 @@ pub(crate) async fn kill_stale_guests(node: &Node) {
 }
 
 /// Live guests whose VMs are now placed on another node.
-async fn unassigned_guests(node: &Node, at: &Snapshot) -> Result<Vec<Handle>> {
+async fn unassigned_guests(node: &Node, state: &Snapshot) -> Result<Vec<Handle>> {
     let mut guests = node.config.hypervisor.guests().await?;
-    let own = object::indexed::<Vm>(at, key::NODE_INDEX, node.name());
+    let own = object::indexed::<Vm>(state, key::NODE_INDEX, node.name());
     guests.retain(|guest| own.iter().all(|vm| vm.meta.uid != guest.uid));
     if guests.is_empty() {
         return Ok(guests);
     }
-    let all = object::list::<Vm>(at, None);
+    let all = object::list::<Vm>(state, None);
     let moved = |guest: &Handle| {
         let vm = all.iter().find(|vm| vm.meta.uid == guest.uid);
         let placement = vm.and_then(|vm| vm.status.placement.as_ref());

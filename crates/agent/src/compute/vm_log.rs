@@ -78,9 +78,9 @@ impl VmLogs {
             move |(logs, mut changes, next)| async move {
                 loop {
                     changes.borrow_and_update();
-                    let (fresh, next) = logs.since(vm, next);
-                    if !fresh.is_empty() {
-                        return Some((Ok(fresh), (logs, changes, next)));
+                    let (new_lines, next) = logs.since(vm, next);
+                    if !new_lines.is_empty() {
+                        return Some((Ok(new_lines), (logs, changes, next)));
                     }
                     changes.changed().await.ok()?;
                 }
@@ -93,10 +93,10 @@ impl VmLogs {
     fn newest(&self, vm: Uuid, tail: u64) -> (Bytes, u64) {
         let logs = self.lock();
         let Some(log) = logs.get(&vm) else { return (Bytes::new(), 0) };
-        let mut room = tail;
+        let mut remaining = tail;
         let fits = |line: &&String| {
-            let left = room.checked_sub(line.len() as u64);
-            room = left.unwrap_or_default();
+            let left = remaining.checked_sub(line.len() as u64);
+            remaining = left.unwrap_or_default();
             left.is_some()
         };
         let count = log.lines.iter().rev().take_while(fits).count() as u64;
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn what_fits_is_replayed_whole_line_by_whole_line() {
+    fn tail_replays_only_whole_lines() {
         let logs = VmLogs::new(Arc::new(FixedClock));
         for text in ["one", "two", "three"] {
             logs.write(WEB, text);

@@ -4,7 +4,7 @@
 //! ```text
 //!  actors ── processes ─▶ Meter ◀── every few seconds ── run ── totals ──▶ hypervisor, host
 //!                           │ counter deltas become rates, averaged per time step
-//!                           └──▶ AgentHandle: Hour, Reading
+//!                           └──▶ AgentHandle: history, reading
 //! ```
 
 mod history;
@@ -24,7 +24,7 @@ use crate::node::Node;
 use history::{History, Values};
 
 /// Number of guests sampled concurrently, so that one with hung disks blocks no other.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 /// The key of the node's own metrics; no VM has this uid.
 const HOST: Uuid = Uuid::nil();
 
@@ -39,20 +39,20 @@ pub(crate) struct MetricsCollector {
 struct Subject {
     /// The process that is currently sampled.
     handle: Option<Handle>,
-    last: Option<Last>,
+    last: Option<LastSample>,
     history: History,
 }
 
 /// The latest sample of the current process.
-struct Last {
-    at: Instant,
+struct LastSample {
+    sampled_at: Instant,
     totals: Counters,
-    figure: Figure,
+    point: Figure,
 }
 
 impl MetricsCollector {
     /// Sets the process to sample from now on; `None` if the VM is not running.
-    pub fn follow(&self, uid: Uuid, handle: Option<&Handle>) {
+    pub fn set_process(&self, uid: Uuid, handle: Option<&Handle>) {
         let mut subjects = self.lock();
         match (subjects.get_mut(&uid), handle) {
             (Some(subject), _) if subject.handle.as_ref() == handle => {}
@@ -74,7 +74,7 @@ impl MetricsCollector {
     }
 
     /// The points since `from`.
-    pub fn hour(&self, uid: Uuid, from: Time) -> MetricHistory {
+    pub fn history(&self, uid: Uuid, from: Time) -> MetricHistory {
         let subjects = self.lock();
         let Some(subject) = subjects.get(&uid) else { return MetricHistory::default() };
         MetricHistory { now: subject.now(), points: subject.history.since(from) }
@@ -95,7 +95,13 @@ impl MetricsCollector {
     }
 
     /// Records a guest's sample, unless another process has replaced that guest.
-    fn take_guest(&self, handle: &Handle, totals: Option<Counters>, at: Instant, now: Time) {
+    fn record_guest(
+        &self,
+        handle: &Handle,
+        totals: Option<Counters>,
+        sampled_at: Instant,
+        now: Time,
+    ) {
         let mut subjects = self.lock();
         let subject = subjects.get_mut(&handle.uid);
         let Some(subject) = subject.filter(|known| known.handle.as_ref() == Some(handle)) else {
@@ -106,11 +112,11 @@ impl MetricsCollector {
             (subject.handle, subject.last) = (None, None);
             return;
         };
-        subject.take(totals, at, now);
+        subject.record(totals, sampled_at, now);
     }
 
-    fn take_host(&self, totals: Counters, at: Instant, now: Time) {
-        self.lock().entry(HOST).or_default().take(totals, at, now);
+    fn record_host(&self, totals: Counters, sampled_at: Instant, now: Time) {
+        self.lock().entry(HOST).or_default().record(totals, sampled_at, now);
     }
 
     /// Drops expired history, and subjects that have neither history nor a process.
@@ -126,23 +132,23 @@ impl MetricsCollector {
 
 impl Subject {
     fn now(&self) -> Option<Figure> {
-        self.last.as_ref().map(|last| last.figure)
+        self.last.as_ref().map(|last| last.point)
     }
 
-    fn take(&mut self, totals: Counters, at: Instant, now: Time) {
-        let before = self.last.as_ref().map(|last| (last.totals, at - last.at));
+    fn record(&mut self, totals: Counters, sampled_at: Instant, now: Time) {
+        let before = self.last.as_ref().map(|last| (last.totals, sampled_at - last.sampled_at));
         let values = values(&totals, before);
         self.history.add(now, &values);
-        self.last = Some(Last { at, totals, figure: history::figure(now, &values) });
+        self.last = Some(LastSample { sampled_at, totals, point: history::to_point(now, &values) });
     }
 }
 
 /// Rates since the previous sample. A counter that decreased was reset, so its rate is unknown.
 fn values(totals: &Counters, before: Option<(Counters, Duration)>) -> Values {
     let rate = |count: &dyn Fn(&Counters) -> Option<u64>| {
-        let (before, took) = before.as_ref().filter(|(_, took)| !took.is_zero())?;
-        let more = count(totals)?.checked_sub(count(before)?)?;
-        Some(float(more) / took.as_secs_f64())
+        let (before, elapsed) = before.as_ref().filter(|(_, elapsed)| !elapsed.is_zero())?;
+        let delta = count(totals)?.checked_sub(count(before)?)?;
+        Some(float(delta) / elapsed.as_secs_f64())
     };
     let micros = |cpu: Duration| u64::try_from(cpu.as_micros()).ok();
     [
@@ -169,48 +175,50 @@ pub(crate) async fn run(node: Arc<Node>) {
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            () = node.ending.cancelled() => return,
+            () = node.shutdown.cancelled() => return,
             _ = ticks.tick() => {}
         }
         tokio::select! {
-            () = node.ending.cancelled() => return,
+            () = node.shutdown.cancelled() => return,
             () = measure(&node) => {}
         }
     }
 }
 
 async fn measure(node: &Node) {
-    let meter = &node.meter;
-    meter.take_host(node.config.load.totals(), Instant::now(), node.now());
-    if let Some(power) = node.config.hypervisor.metrics() {
-        let ask = async |handle: Handle| match power.totals(&handle).await {
-            Ok(totals) => meter.take_guest(&handle, totals, Instant::now(), node.now()),
+    let metrics = &node.metrics;
+    metrics.record_host(node.config.load.totals(), Instant::now(), node.now());
+    if let Some(capability) = node.config.hypervisor.metrics() {
+        let sample_guest = async |handle: Handle| match capability.totals(&handle).await {
+            Ok(totals) => metrics.record_guest(&handle, totals, Instant::now(), node.now()),
             Err(error) => tracing::debug!(uid = %handle.uid, %error, "cannot sample guest metrics"),
         };
-        futures::stream::iter(meter.guests()).for_each_concurrent(AT_ONCE, ask).await;
+        futures::stream::iter(metrics.guests())
+            .for_each_concurrent(CONCURRENCY, sample_guest)
+            .await;
     }
-    meter.forget_before(node.now());
+    metrics.forget_before(node.now());
 }
 
 impl crate::AgentHandle {
     /// A VM's metrics since `from`, within the last hour; empty if it did not run on this node.
-    pub fn hour(&self, uid: Uuid, from: Time) -> MetricHistory {
-        self.node.meter.hour(uid, from)
+    pub fn history(&self, uid: Uuid, from: Time) -> MetricHistory {
+        self.node.metrics.history(uid, from)
     }
 
     /// The current metrics of a VM on this node.
     pub fn reading(&self, uid: Uuid) -> Reading {
-        self.node.meter.reading(uid, self.node.now())
+        self.node.metrics.reading(uid, self.node.now())
     }
 
     /// The node's metrics since `from`, within the last hour.
-    pub fn node_hour(&self, from: Time) -> MetricHistory {
-        self.node.meter.hour(HOST, from)
+    pub fn node_history(&self, from: Time) -> MetricHistory {
+        self.node.metrics.history(HOST, from)
     }
 
     /// The node's current metrics.
     pub fn node_reading(&self) -> Reading {
-        self.node.meter.reading(HOST, self.node.now())
+        self.node.metrics.reading(HOST, self.node.now())
     }
 }
 
@@ -243,17 +251,17 @@ mod tests {
 
     /// The current metrics after two samples taken five seconds apart.
     fn after(first: Counters, second: Counters) -> Figure {
-        let meter = MetricsCollector::default();
-        meter.follow(handle(1).uid, Some(&handle(1)));
+        let metrics = MetricsCollector::default();
+        metrics.set_process(handle(1).uid, Some(&handle(1)));
         let (begin, noon) = (Instant::now(), 1_800_000_000_000);
-        meter.take_guest(&handle(1), Some(first), begin, Time(noon));
+        metrics.record_guest(&handle(1), Some(first), begin, Time(noon));
         let five = Duration::from_secs(5);
-        meter.take_guest(&handle(1), Some(second), begin + five, Time(noon + 5000));
-        meter.reading(handle(1).uid, Time(noon + 5000)).now.unwrap()
+        metrics.record_guest(&handle(1), Some(second), begin + five, Time(noon + 5000));
+        metrics.reading(handle(1).uid, Time(noon + 5000)).now.unwrap()
     }
 
     #[test]
-    fn differences_of_counters_become_rates_and_what_is_not_counted_stays_unknown() {
+    fn counter_deltas_become_rates_and_missing_counters_stay_unknown() {
         let now = after(totals(100), totals(105));
         assert_eq!((now.cpu, now.memory), (Some(MilliCpu(1500)), Some(Bytes::mib(100))));
         assert_eq!((now.disk_read, now.disk_written), (Some(Bytes(0)), Some(Bytes(4096))));
@@ -261,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counter_that_fell_has_no_rate() {
+    fn decreased_counter_has_no_rate() {
         let now = after(totals(100), totals(3));
         assert_eq!((now.cpu, now.disk_written), (None, None));
         assert_eq!(now.memory, Some(Bytes::mib(100)));
@@ -275,23 +283,23 @@ mod tests {
     }
 
     #[test]
-    fn a_new_process_does_not_go_on_where_the_old_one_ended() {
-        let meter = MetricsCollector::default();
+    fn new_process_starts_without_a_previous_sample() {
+        let metrics = MetricsCollector::default();
         let (old, new, begin, noon) =
             (handle(1), handle(2), Instant::now(), Time(1_800_000_000_000));
-        meter.follow(old.uid, Some(&old));
-        meter.take_guest(&old, Some(totals(1)), begin, noon);
-        meter.follow(old.uid, Some(&new));
-        assert_eq!(meter.reading(old.uid, noon).now, None);
-        meter.take_guest(&new, Some(totals(50)), begin + Duration::from_secs(5), noon);
-        assert_eq!(meter.reading(old.uid, noon).now.unwrap().cpu, None);
+        metrics.set_process(old.uid, Some(&old));
+        metrics.record_guest(&old, Some(totals(1)), begin, noon);
+        metrics.set_process(old.uid, Some(&new));
+        assert_eq!(metrics.reading(old.uid, noon).now, None);
+        metrics.record_guest(&new, Some(totals(50)), begin + Duration::from_secs(5), noon);
+        assert_eq!(metrics.reading(old.uid, noon).now.unwrap().cpu, None);
         // A late sample of the old process.
-        meter.take_guest(&old, Some(totals(9)), begin + Duration::from_secs(6), noon);
-        assert_eq!(meter.reading(old.uid, noon).totals, totals(50));
-        meter.follow(old.uid, None);
-        assert_eq!(meter.reading(old.uid, noon).now, None);
-        assert_eq!(meter.hour(old.uid, noon).points.len(), 1, "history is kept");
-        meter.forget_before(Time(noon.0 + 3_700_000));
-        assert!(meter.lock().is_empty(), "nothing piles up");
+        metrics.record_guest(&old, Some(totals(9)), begin + Duration::from_secs(6), noon);
+        assert_eq!(metrics.reading(old.uid, noon).totals, totals(50));
+        metrics.set_process(old.uid, None);
+        assert_eq!(metrics.reading(old.uid, noon).now, None);
+        assert_eq!(metrics.history(old.uid, noon).points.len(), 1, "history is kept");
+        metrics.forget_before(Time(noon.0 + 3_700_000));
+        assert!(metrics.lock().is_empty(), "expired subjects are removed");
     }
 }

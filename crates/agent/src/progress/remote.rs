@@ -18,70 +18,72 @@ use crate::node::Node;
 
 /// Interval between two updates. Each update makes watchers read again, which keeps the
 /// subscription alive.
-const EVERY: Duration = Duration::from_millis(400);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(400);
 /// Timeout for the next local read, and for the next update from the other node.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
-pub(crate) struct RemoteProgress(Mutex<HashMap<Name, Followed>>);
+pub(crate) struct RemoteProgress(Mutex<HashMap<Name, Subscription>>);
 
-struct Followed {
-    looked: Instant,
-    board: HashMap<Uuid, Live>,
+struct Subscription {
+    last_read: Instant,
+    progress: HashMap<Uuid, Live>,
 }
 
 impl RemoteProgress {
-    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Followed>> {
+    fn lock(&self) -> MutexGuard<'_, HashMap<Name, Subscription>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The last progress that node `of` reported for an object. The first call subscribes and returns
+/// The last progress that node `peer` reported for an object. The first call subscribes and returns
 /// `None`.
-pub(crate) fn refresh(node: &Arc<Node>, of: &Name, target: Uuid) -> Option<Live> {
-    let (mut others, looked) = (node.others.lock(), Instant::now());
-    let followed = others.entry(of.clone()).or_insert_with(|| {
-        node.spawn(follow(node.clone(), of.clone()));
-        Followed { looked, board: HashMap::new() }
+pub(crate) fn refresh(node: &Arc<Node>, peer: &Name, target: Uuid) -> Option<Live> {
+    let (mut subscriptions, last_read) = (node.remote_progress.lock(), Instant::now());
+    let subscription = subscriptions.entry(peer.clone()).or_insert_with(|| {
+        node.spawn(subscribe(node.clone(), peer.clone()));
+        Subscription { last_read, progress: HashMap::new() }
     });
-    followed.looked = looked;
-    followed.board.get(&target).cloned()
+    subscription.last_read = last_read;
+    subscription.progress.get(&target).cloned()
 }
 
-async fn follow(node: Arc<Node>, of: Name) {
-    let followed = async {
-        if let Err(error) = copy(&node, &of).await {
-            tracing::debug!(node = %of, %error, "cannot fetch task progress from the node");
+async fn subscribe(node: Arc<Node>, peer: Name) {
+    let subscription = async {
+        if let Err(error) = receive_updates(&node, &peer).await {
+            tracing::debug!(node = %peer, %error, "cannot fetch task progress from the node");
             sleep(TIMEOUT).await;
         }
     };
-    node.ending.run_until_cancelled(followed).await;
-    node.others.lock().remove(&of);
-    node.board.announce();
+    node.shutdown.run_until_cancelled(subscription).await;
+    node.remote_progress.lock().remove(&peer);
+    node.progress.notify_changed();
 }
 
-async fn copy(node: &Node, of: &Name) -> io::Result<()> {
-    let line = timeout(TIMEOUT, node.config.neighbours.call(of)).await?;
-    let mut line = line.map_err(io::Error::other)?;
-    write_json(&mut line, &PeerRequest::Board).await?;
+async fn receive_updates(node: &Node, peer: &Name) -> io::Result<()> {
+    let connection = timeout(TIMEOUT, node.config.peers.call(peer)).await?;
+    let mut connection = connection.map_err(io::Error::other)?;
+    write_json(&mut connection, &PeerRequest::Progress).await?;
     loop {
-        let board = timeout(TIMEOUT, read_json(&mut line)).await??;
-        match node.others.lock().get_mut(of) {
-            Some(followed) if followed.looked.elapsed() < TIMEOUT => followed.board = board,
+        let progress = timeout(TIMEOUT, read_json(&mut connection)).await??;
+        match node.remote_progress.lock().get_mut(peer) {
+            Some(subscription) if subscription.last_read.elapsed() < TIMEOUT => {
+                subscription.progress = progress;
+            }
             _ => return Ok(()),
         }
-        node.board.announce();
+        node.progress.notify_changed();
     }
 }
 
 /// Streams this node's progress until the caller disconnects. Workers are refused, because they may
 /// see only their own objects.
-pub(crate) async fn show(node: &Node, to: &Name, mut line: Box<dyn Duplex>) {
-    let sees_all = || {
+pub(crate) async fn stream_progress(node: &Node, to: &Name, mut connection: Box<dyn Duplex>) {
+    let is_replica = || {
         let member = object::get::<Member>(&node.store.snapshot(), None, to.as_str());
         member.ok().flatten().is_some_and(|member| member.spec.replica)
     };
-    while sees_all() && write_json(&mut line, &node.board.all()).await.is_ok() {
-        sleep(EVERY).await;
+    while is_replica() && write_json(&mut connection, &node.progress.all()).await.is_ok() {
+        sleep(UPDATE_INTERVAL).await;
     }
 }

@@ -32,24 +32,24 @@ pub(crate) async fn volume(
     snapshot: Option<&str>,
     into: DiskFormat,
 ) -> Result<Content> {
-    let family = object_key_of(&node.store.snapshot(), volume)?;
+    let key = object_key_of(&node.store.snapshot(), volume)?;
     let staged = async {
         // Wait for the slot first, because the volume lock keeps guests from starting.
         let permit = permit(node).await?;
-        let _turn = node.turns.take(vec![volume.meta.uid]).await;
+        let _locks = node.volume_locks.lock(vec![volume.meta.uid]).await;
         // It may have been started or deleted meanwhile.
-        let at = node.store.snapshot();
-        let volume = now(&at, &family, volume)?;
+        let state = node.store.snapshot();
+        let volume = reread(&state, &key, volume)?;
         let tag = match snapshot {
-            Some(name) => Some(tag(&at, &family, &volume, name)?),
-            None => idle(node, &volume).await.map(|()| None)?,
+            Some(name) => Some(tag(&state, &key, &volume, name)?),
+            None => check_unused(node, &volume).await.map(|()| None)?,
         };
-        let content = stage(node, &at, &family, &volume, tag, into).await?;
-        Ok(with(permit, content))
+        let content = stage(node, &state, &key, &volume, tag, into).await?;
+        Ok(hold_permit(permit, content))
     };
     tokio::select! {
         staged = staged => staged,
-        () = node.ending.cancelled() => Err(ending()),
+        () = node.shutdown.cancelled() => Err(shutting_down()),
     }
 }
 
@@ -60,11 +60,11 @@ async fn permit(node: &Node) -> Result<OwnedSemaphorePermit> {
         let message = format!("{EXPORTS} exports are running on node \"{}\"", node.name());
         Error::unavailable(message).hint("try again when one of them is done")
     };
-    permit.map_err(|_| busy())?.map_err(|_| ending())
+    permit.map_err(|_| busy())?.map_err(|_| shutting_down())
 }
 
 /// Holds the permit until the content has been read or dropped.
-fn with(permit: OwnedSemaphorePermit, content: Content) -> Content {
+fn hold_permit(permit: OwnedSemaphorePermit, content: Content) -> Content {
     let bytes = content.bytes.inspect(move |_| {
         let _held = &permit;
     });
@@ -73,24 +73,24 @@ fn with(permit: OwnedSemaphorePermit, content: Content) -> Content {
 
 async fn stage(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     volume: &Object<Volume>,
     snapshot: Option<Uuid>,
     into: DiskFormat,
 ) -> Result<Content> {
     let format = volume.spec.format;
-    let backing = backing(node, at, family, &volume.spec).await?;
-    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
-    let order = PoolExportRequest { uid: volume.meta.uid, format, backing, snapshot, into };
-    pool.export_volume(&order).await
+    let backing = backing(node, state, key, &volume.spec).await?;
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
+    let request = PoolExportRequest { uid: volume.meta.uid, format, backing, snapshot, into };
+    pool.export_volume(&request).await
 }
 
 /// Re-reads the volume; an error if it is deleted or not ready.
-fn now(at: &Snapshot, family: &Key, asked: &Object<Volume>) -> Result<Object<Volume>> {
-    let name = asked.name();
-    let volume = object::by_key::<Volume>(at, family.as_str())?;
-    let volume = volume.filter(|volume| volume.meta.uid == asked.meta.uid);
+fn reread(state: &Snapshot, key: &Key, requested: &Object<Volume>) -> Result<Object<Volume>> {
+    let name = requested.name();
+    let volume = object::by_key::<Volume>(state, key.as_str())?;
+    let volume = volume.filter(|volume| volume.meta.uid == requested.meta.uid);
     let volume = volume.filter(|volume| volume.meta.deleting.is_none());
     let volume = volume.ok_or_else(|| Error::not_found(Volume::KIND, name))?;
     check_ready(&volume)?;
@@ -107,7 +107,7 @@ fn check_ready(volume: &Object<Volume>) -> Result<()> {
 }
 
 /// Checks that no guest can write to the volume.
-async fn idle(node: &Node, volume: &Object<Volume>) -> Result<()> {
+async fn check_unused(node: &Node, volume: &Object<Volume>) -> Result<()> {
     let Some(attachment) = &volume.status.attachment else { return Ok(()) };
     match node.config.hypervisor.find(attachment.vm_uid).await? {
         None => Ok(()),
@@ -121,7 +121,7 @@ fn running(vm: &str) -> Error {
 }
 
 /// Resolves a snapshot name: `SNAPSHOT` of the volume's VM, or `VM.SNAPSHOT` of any VM.
-fn tag(at: &Snapshot, family: &Key, volume: &Object<Volume>, name: &str) -> Result<Uuid> {
+fn tag(state: &Snapshot, key: &Key, volume: &Object<Volume>, name: &str) -> Result<Uuid> {
     let full = match (&volume.status.attachment, name.contains('.')) {
         (_, true) => name.to_owned(),
         (Some(attachment), false) => format!("{}.{name}", attachment.vm),
@@ -131,7 +131,7 @@ fn tag(at: &Snapshot, family: &Key, volume: &Object<Volume>, name: &str) -> Resu
                 .hint("name the snapshot with its VM: VM.SNAPSHOT"));
         }
     };
-    let snapshot = taken(at, family, &full)?;
+    let snapshot = ready_snapshot(state, key, &full)?;
     let volumes = snapshot.status.data.map(|data| data.volumes).unwrap_or_default();
     if volumes.iter().any(|covered| covered.as_str() == volume.name()) {
         return Ok(snapshot.meta.uid);
@@ -140,21 +140,21 @@ fn tag(at: &Snapshot, family: &Key, volume: &Object<Volume>, name: &str) -> Resu
     Err(Error::conflict(message).at("snapshot"))
 }
 
-/// Finds a ready snapshot in the project of the object key `family`.
-fn taken(at: &Snapshot, family: &Key, name: &str) -> Result<Object<VmSnapshot>> {
-    let key = key::object::<VmSnapshot>(Some(project_of(family)?), name);
-    let snapshot = object::by_key::<VmSnapshot>(at, &key)?;
+/// Finds a ready snapshot in the project of the object key `key`.
+fn ready_snapshot(state: &Snapshot, key: &Key, name: &str) -> Result<Object<VmSnapshot>> {
+    let snapshot_key = key::object::<VmSnapshot>(Some(project_of(key)?), name);
+    let snapshot = object::by_key::<VmSnapshot>(state, &snapshot_key)?;
     let snapshot = snapshot.ok_or_else(|| Error::not_found(VmSnapshot::KIND, name))?;
     match snapshot.status.state {
         SnapshotState::Ready => Ok(snapshot),
-        state => {
-            let state = serde_json::to_value(state).unwrap_or_default();
-            let state = state.as_str().unwrap_or_default();
-            Err(Error::conflict(format!("snapshot \"{name}\" is {state}")).at("snapshot"))
+        snapshot_state => {
+            let snapshot_state = serde_json::to_value(snapshot_state).unwrap_or_default();
+            let snapshot_state = snapshot_state.as_str().unwrap_or_default();
+            Err(Error::conflict(format!("snapshot \"{name}\" is {snapshot_state}")).at("snapshot"))
         }
     }
 }
 
-fn ending() -> Error {
+fn shutting_down() -> Error {
     Error::unavailable("the server is shutting down").hint("export it again")
 }

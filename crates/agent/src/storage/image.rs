@@ -1,8 +1,8 @@
 //! The image actor: imports an image from a URL or a client upload, and deletes it.
 //!
 //! An import is atomic. An import from a URL restarts if a daemon shutdown interrupted it.
-//! [`crate::storage::upload`] receives the bytes from clients. For a file passed as an open descriptor, the
-//! checksum may be computed after the image is ready, unless it had to be verified.
+//! [`crate::storage::upload`] receives the bytes from clients. For a file passed as an open
+//! descriptor, the checksum may be computed after the image is ready, unless it had to be verified.
 
 pub(crate) mod replicate;
 
@@ -25,83 +25,89 @@ use crate::storage::pool::{ImageRequest, Pool, Progress, Source};
 const SECTION: &str = "content";
 const RETRY_MAX: Duration = Duration::from_secs(30);
 
-pub(crate) async fn run(node: Arc<Node>, mut seat: ActorSlot) {
-    let mut pause = Duration::from_secs(1);
-    while !node.ending.is_cancelled() {
-        seat.look();
-        match reconcile(&node, &seat).await {
-            Ok(()) if seat.leave() => return,
-            Ok(()) => pause = Duration::from_secs(1),
+pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
+    let mut backoff = Duration::from_secs(1);
+    while !node.shutdown.is_cancelled() {
+        slot.clear_wakeup();
+        match reconcile(&node, &slot).await {
+            Ok(()) if slot.try_release() => return,
+            Ok(()) => backoff = Duration::from_secs(1),
             Err(error) => {
-                tracing::warn!(family = %seat.object_key(), %error, "cannot reconcile image; retrying");
+                let key = slot.object_key();
+                tracing::warn!(%key, %error, "cannot reconcile image; retrying");
                 tokio::select! {
-                    () = node.ending.cancelled() => return,
-                    () = sleep(pause) => {}
-                    () = seat.wait_for_wakeup() => {}
+                    () = node.shutdown.cancelled() => return,
+                    () = sleep(backoff) => {}
+                    () = slot.wait_for_wakeup() => {}
                 }
-                pause = (pause * 2).min(RETRY_MAX);
+                backoff = (backoff * 2).min(RETRY_MAX);
             }
         }
     }
 }
 
 /// Reconciles the image once; the caller retries on error.
-async fn reconcile(node: &Arc<Node>, seat: &ActorSlot) -> Result<()> {
-    let at = node.store.snapshot();
-    let Some(image) = object::by_key::<Image>(&at, seat.object_key().as_str())? else {
+async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<()> {
+    let state = node.store.snapshot();
+    let Some(image) = object::by_key::<Image>(&state, slot.object_key().as_str())? else {
         return Ok(());
     };
     if image.status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
-        return replicate::reconcile(node, seat, &at, &image).await;
+        return replicate::reconcile(node, slot, &state, &image).await;
     }
     if image.meta.deleting.is_some() {
-        return delete(node, seat, &at, &image).await;
+        return delete(node, slot, &state, &image).await;
     }
     let content = image.status.content.as_ref();
     if let Some(content) = content.filter(|content| content.ready.is_some()) {
         if content.sha256.is_empty() {
-            add_sum(node, seat, &at, &image, content).await?;
+            add_checksum(node, slot, &state, &image, content).await?;
         }
         return Ok(());
     }
-    if node.uploads.is_coming(image.meta.uid) {
+    if node.uploads.is_receiving(image.meta.uid) {
         // The upload is still running; it wakes this actor when it ends.
         return Ok(());
     }
-    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
+    let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     let arrived = pool.arrived(image.meta.uid).await?;
     match &image.spec.source {
-        _ if arrived => import(node, seat, pool.as_ref(), &image, None).await,
+        _ if arrived => import(node, slot, pool.as_ref(), &image, None).await,
         ImageSource::Url(url) if content.is_none() => {
             let source = Source::Url(url.clone());
-            import(node, seat, pool.as_ref(), &image, Some(source)).await
+            import(node, slot, pool.as_ref(), &image, Some(source)).await
         }
         ImageSource::Catalogue(name) if content.is_none() => {
             let source = Source::Catalogue(name.clone());
-            import(node, seat, pool.as_ref(), &image, Some(source)).await
+            import(node, slot, pool.as_ref(), &image, Some(source)).await
         }
         ImageSource::Upload {} => pool.drop_stale(image.meta.uid).await,
         ImageSource::Url(_) | ImageSource::Catalogue(_) => Ok(()),
     }
 }
 
-async fn delete(node: &Node, seat: &ActorSlot, at: &Snapshot, image: &Object<Image>) -> Result<()> {
-    if report::is_cleaned(at, seat.object_key()) {
+async fn delete(
+    node: &Node,
+    slot: &ActorSlot,
+    state: &Snapshot,
+    image: &Object<Image>,
+) -> Result<()> {
+    if report::is_cleaned(state, slot.object_key()) {
         return Ok(());
     }
     node.uploads.cancel(image.meta.uid);
-    let pool = node.pool(at, image.spec.pool.as_str()).await?;
+    let pool = node.pool(state, image.spec.pool.as_str()).await?;
     pool.delete_image(image.meta.uid).await?;
-    let txn = report::cleaned(node, at, seat.object_key(), image.meta.uid, SECTION)?;
-    commit(node, seat.object_key(), txn).await?;
-    node.board.clear(image.meta.uid);
+    let txn = report::cleaned(node, state, slot.object_key(), image.meta.uid, SECTION)?;
+    commit(node, slot.object_key(), txn).await?;
+    node.progress.clear(image.meta.uid);
     Ok(())
 }
 
 /// Imports the image and reports the result. Without a source, it uses the bytes already received.
 async fn import(
     node: &Arc<Node>,
-    seat: &ActorSlot,
+    slot: &ActorSlot,
     pool: &dyn Pool,
     image: &Object<Image>,
     source: Option<Source>,
@@ -109,14 +115,14 @@ async fn import(
     let uid = image.meta.uid;
     let imported = tokio::select! {
         imported = fetch_source(node, pool, image, source) => Some(imported),
-        () = deleted(node, seat, uid) => None,
-        () = node.ending.cancelled() => None,
+        () = deleted(node, slot, uid) => None,
+        () = node.shutdown.cancelled() => None,
     };
-    node.board.pause(uid);
+    node.progress.pause(uid);
     let Some(imported) = imported else { return Ok(()) };
     let content = imported.unwrap_or_else(|error| failed(&error));
-    let at = node.store.snapshot();
-    let mut txn = report::section(&at, seat.object_key(), SECTION, &content)?;
+    let state = node.store.snapshot();
+    let mut txn = report::section(&state, slot.object_key(), SECTION, &content)?;
     let name = image.name();
     let (level, kind, text) = match &content.error {
         None => (Level::Info, "image.imported", format!("image \"{name}\" is ready")),
@@ -125,31 +131,31 @@ async fn import(
         }
     };
     report::add_event(&mut txn, node, image, level, kind, text)?;
-    report::add_log(&mut txn, node, &at, seat.object_key(), uid)?;
-    commit(node, seat.object_key(), txn).await?;
-    node.board.clear(uid);
+    report::add_log(&mut txn, node, &state, slot.object_key(), uid)?;
+    commit(node, slot.object_key(), txn).await?;
+    node.progress.clear(uid);
     node.uploads.notify_created(uid);
     Ok(())
 }
 
 /// Computes the checksum of an image that became ready without one.
-async fn add_sum(
+async fn add_checksum(
     node: &Arc<Node>,
-    seat: &ActorSlot,
-    at: &Snapshot,
+    slot: &ActorSlot,
+    state: &Snapshot,
     image: &Object<Image>,
     content: &ImageContent,
 ) -> Result<()> {
     let uid = image.meta.uid;
-    let pool = node.pool(at, image.spec.pool.as_str()).await?;
+    let pool = node.pool(state, image.spec.pool.as_str()).await?;
     let sha256 = tokio::select! {
-        sha256 = pool.sum(uid) => sha256?,
-        () = deleted(node, seat, uid) => return Ok(()),
-        () = node.ending.cancelled() => return Ok(()),
+        sha256 = pool.checksum(uid) => sha256?,
+        () = deleted(node, slot, uid) => return Ok(()),
+        () = node.shutdown.cancelled() => return Ok(()),
     };
     let content = ImageContent { sha256, ..content.clone() };
-    let txn = report::section(&node.store.snapshot(), seat.object_key(), SECTION, &content)?;
-    commit(node, seat.object_key(), txn).await
+    let txn = report::section(&node.store.snapshot(), slot.object_key(), SECTION, &content)?;
+    commit(node, slot.object_key(), txn).await
 }
 
 async fn fetch_source(
@@ -171,8 +177,8 @@ pub(crate) fn image_request(image: &Object<Image>) -> ImageRequest {
 }
 
 pub(crate) fn progress(node: &Node, uid: Uuid) -> Progress {
-    let board = node.board.clone();
-    Arc::new(move |live: Live| board.set(uid, live))
+    let progress = node.progress.clone();
+    Arc::new(move |live: Live| progress.set(uid, live))
 }
 
 /// Whether this node has no work for an image until the image changes.
@@ -182,21 +188,21 @@ pub(crate) fn is_idle(node: &str, image: &Object<Image>) -> bool {
         let mut copies = status.copies.iter().filter(|copy| copy.node.as_str() == node);
         return copies.all(|copy| copy.ready.is_some() && image.meta.deleting.is_none());
     }
-    let settled = |content: &ImageContent| {
+    let is_final = |content: &ImageContent| {
         content.error.is_some() || content.ready.is_some() && !content.sha256.is_empty()
     };
-    image.meta.deleting.is_none() && status.content.as_ref().is_some_and(settled)
+    image.meta.deleting.is_none() && status.content.as_ref().is_some_and(is_final)
 }
 
 /// Returns once the image is being deleted.
-async fn deleted(node: &Node, seat: &ActorSlot, uid: Uuid) {
-    while !is_deleted(node, seat.object_key(), uid) {
-        seat.wait_for_wakeup().await;
+async fn deleted(node: &Node, slot: &ActorSlot, uid: Uuid) {
+    while !is_deleted(node, slot.object_key(), uid) {
+        slot.wait_for_wakeup().await;
     }
 }
 
-pub(crate) fn is_deleted(node: &Node, family: &Key, uid: Uuid) -> bool {
-    let image = object::by_key::<Image>(&node.store.snapshot(), family.as_str());
+pub(crate) fn is_deleted(node: &Node, key: &Key, uid: Uuid) -> bool {
+    let image = object::by_key::<Image>(&node.store.snapshot(), key.as_str());
     let image = image.ok().flatten();
     image.is_none_or(|image| image.meta.deleting.is_some() || image.meta.uid != uid)
 }
@@ -215,9 +221,9 @@ fn failed(error: &Error) -> ImageContent {
     }
 }
 
-async fn commit(node: &Node, family: &Key, txn: novacron_store::Txn) -> Result<()> {
+async fn commit(node: &Node, key: &Key, txn: novacron_store::Txn) -> Result<()> {
     node.commit(txn).await.map_err(|error| {
-        report::warn(family, &error);
+        report::warn(key, &error);
         Error::unavailable(error.to_string())
     })
 }

@@ -120,13 +120,13 @@ pub trait Pool: Send + Sync + 'static {
     /// error leaves nothing behind.
     async fn finish(&self, uid: Uuid, progress: Progress) -> Result<ImageContent>;
     /// SHA-256 of the source of a ready image. Dropping the future stops the work.
-    async fn sum(&self, uid: Uuid) -> Result<String>;
+    async fn checksum(&self, uid: Uuid) -> Result<String>;
     async fn delete_image(&self, uid: Uuid) -> Result<()>;
     /// The files of a ready image, for another node.
-    async fn ship(&self, uid: Uuid) -> Result<ByteStream>;
+    async fn send_image(&self, uid: Uuid) -> Result<ByteStream>;
     /// Receives an image's files from another node; `stored` is the space they need. Cancellation
     /// or an error leaves nothing behind.
-    async fn adopt(
+    async fn receive_image(
         &self,
         image: &ImageRequest,
         stored: Bytes,

@@ -5,7 +5,7 @@
 //! may be dead without the server knowing.
 
 use std::collections::HashMap;
-use std::collections::hash_map::Entry as Place;
+use std::collections::hash_map::Entry as MapEntry;
 use std::fs::File;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -25,12 +25,12 @@ use crate::storage::image::{image_request, is_deleted, progress};
 use crate::storage::pool::{ByteStream, Part, Source};
 
 /// How long a replaced connection may take to stop.
-const PLACE_WITHIN: Duration = Duration::from_secs(10);
+const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Uploads in progress.
 #[derive(Default)]
 pub(crate) struct Uploads {
-    coming: Mutex<HashMap<Uuid, Entry>>,
+    active: Mutex<HashMap<Uuid, Entry>>,
     ended: Notify,
 }
 
@@ -40,15 +40,15 @@ struct Entry {
     /// All bytes have arrived: the image's actor may continue while the client waits for the
     /// result.
     arrived: bool,
-    made: Arc<Notify>,
+    import_done: Arc<Notify>,
 }
 
 impl Uploads {
     fn lock(&self) -> MutexGuard<'_, HashMap<Uuid, Entry>> {
-        self.coming.lock().unwrap_or_else(PoisonError::into_inner)
+        self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn is_coming(&self, image: Uuid) -> bool {
+    pub fn is_receiving(&self, image: Uuid) -> bool {
         self.lock().get(&image).is_some_and(|entry| !entry.arrived)
     }
 
@@ -61,7 +61,7 @@ impl Uploads {
     /// Notifies the waiting client that the import has succeeded or failed.
     pub fn notify_created(&self, image: Uuid) {
         if let Some(entry) = self.lock().get(&image) {
-            entry.made.notify_one();
+            entry.import_done.notify_one();
         }
     }
 }
@@ -74,76 +74,76 @@ pub(crate) async fn whole(
     length: Option<u64>,
     content: ByteStream,
 ) -> Result<()> {
-    let coming = UploadGuard::begin(node, image)?;
-    let at = node.store.snapshot();
-    let family = object_key_of(&at, image)?;
-    check(&at, &family, image)?;
-    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
-    let (order, source) = (image_request(image), Source::Upload { length, content });
-    let receiving = pool.receive(&order, source, progress(node, image.meta.uid));
-    coming.unless_ended(&family, image, receiving).await?;
-    drop(coming);
-    assignments::wake(node, &family);
+    let guard = UploadGuard::begin(node, image)?;
+    let state = node.store.snapshot();
+    let key = object_key_of(&state, image)?;
+    check(&state, &key, image)?;
+    let pool = node.pool(&state, image.spec.pool.as_str()).await?;
+    let (request, source) = (image_request(image), Source::Upload { length, content });
+    let receiving = pool.receive(&request, source, progress(node, image.meta.uid));
+    guard.unless_cancelled(&key, image, receiving).await?;
+    drop(guard);
+    assignments::wake(node, &key);
     Ok(())
 }
 
 /// Imports a file that a local client has opened. Returns only once the import has succeeded or
 /// failed, because the bytes are not durable before that.
 pub(crate) async fn file(node: &Arc<Node>, image: &Object<Image>, file: File) -> Result<()> {
-    let at = node.store.snapshot();
-    let family = object_key_of(&at, image)?;
-    if finished(&at, &family, image)?.is_some() {
+    let state = node.store.snapshot();
+    let key = object_key_of(&state, image)?;
+    if finished(&state, &key, image)?.is_some() {
         // A retry by a client that missed the result.
         return Ok(());
     }
-    let mut coming = UploadGuard::take_over(node, image).await?;
-    let at = node.store.snapshot();
-    check(&at, &family, image)?;
-    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
+    let mut guard = UploadGuard::take_over(node, image).await?;
+    let state = node.store.snapshot();
+    check(&state, &key, image)?;
+    let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     // The file may have arrived before a daemon crash, and its import may be running.
     if !pool.arrived(image.meta.uid).await? {
-        let (order, source) = (image_request(image), Source::File(file));
-        let receiving = pool.receive(&order, source, progress(node, image.meta.uid));
-        coming.unless_ended(&family, image, receiving).await?;
+        let (request, source) = (image_request(image), Source::File(file));
+        let receiving = pool.receive(&request, source, progress(node, image.meta.uid));
+        guard.unless_cancelled(&key, image, receiving).await?;
     }
-    let made = coming.arrive();
-    assignments::wake(node, &family);
-    let made = made.notified().map(Ok);
-    coming.unless_ended(&family, image, made).await
+    let import_done = guard.arrive();
+    assignments::wake(node, &key);
+    let import_done = import_done.notified().map(Ok);
+    guard.unless_cancelled(&key, image, import_done).await
 }
 
 /// Receives a part of the content. The import continues once all bytes have arrived.
 pub(crate) async fn part(node: &Arc<Node>, image: &Object<Image>, part: Part) -> Result<Uploaded> {
-    let at = node.store.snapshot();
-    let family = object_key_of(&at, image)?;
-    if let Some(done) = finished(&at, &family, image)?
+    let state = node.store.snapshot();
+    let key = object_key_of(&state, image)?;
+    if let Some(done) = finished(&state, &key, image)?
         && (part.offset, part.total) == (done.offset.0, done.offset.0)
     {
         // A retry by a client that missed the result.
         return Ok(done);
     }
-    let coming = UploadGuard::take_over(node, image).await?;
-    let at = node.store.snapshot();
-    check(&at, &family, image)?;
-    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
-    let order = image_request(image);
-    let receiving = pool.receive_part(&order, part, progress(node, image.meta.uid));
-    let uploaded = coming.unless_ended(&family, image, receiving).await?;
-    drop(coming);
+    let guard = UploadGuard::take_over(node, image).await?;
+    let state = node.store.snapshot();
+    check(&state, &key, image)?;
+    let pool = node.pool(&state, image.spec.pool.as_str()).await?;
+    let request = image_request(image);
+    let receiving = pool.receive_part(&request, part, progress(node, image.meta.uid));
+    let uploaded = guard.unless_cancelled(&key, image, receiving).await?;
+    drop(guard);
     if uploaded.complete {
-        assignments::wake(node, &family);
+        assignments::wake(node, &key);
     }
     Ok(uploaded)
 }
 
 pub(crate) async fn uploaded(node: &Arc<Node>, image: &Object<Image>) -> Result<Uploaded> {
-    let at = node.store.snapshot();
-    let family = object_key_of(&at, image)?;
-    if let Some(done) = finished(&at, &family, image)? {
+    let state = node.store.snapshot();
+    let key = object_key_of(&state, image)?;
+    if let Some(done) = finished(&state, &key, image)? {
         return Ok(done);
     }
-    check(&at, &family, image)?;
-    let pool = node.pool(&at, image.spec.pool.as_str()).await?;
+    check(&state, &key, image)?;
+    let pool = node.pool(&state, image.spec.pool.as_str()).await?;
     pool.uploaded(image.meta.uid).await
 }
 
@@ -158,12 +158,12 @@ impl UploadGuard {
     fn begin(node: &Arc<Node>, image: &Object<Image>) -> Result<Self> {
         let uid = image.meta.uid;
         match node.uploads.lock().entry(uid) {
-            Place::Occupied(_) => {
+            MapEntry::Occupied(_) => {
                 let name = image.name();
                 Err(Error::conflict(format!("image \"{name}\" is already being uploaded")))
             }
-            Place::Vacant(place) => {
-                let cancel = place.insert(Entry::default()).cancel.clone();
+            MapEntry::Vacant(vacant) => {
+                let cancel = vacant.insert(Entry::default()).cancel.clone();
                 Ok(Self { node: node.clone(), uid, cancel })
             }
         }
@@ -175,10 +175,10 @@ impl UploadGuard {
             // Subscribe before checking, so that no notification is missed.
             let ended = node.uploads.ended.notified();
             match Self::begin(node, image) {
-                Ok(coming) => return Ok(coming),
+                Ok(guard) => return Ok(guard),
                 Err(error) => {
                     node.uploads.cancel(image.meta.uid);
-                    timeout(PLACE_WITHIN, ended).await.map_err(|_| error)?;
+                    timeout(TAKEOVER_TIMEOUT, ended).await.map_err(|_| error)?;
                 }
             }
         }
@@ -189,12 +189,12 @@ impl UploadGuard {
         let mut uploads = self.node.uploads.lock();
         let entry = uploads.entry(self.uid).or_default();
         entry.arrived = true;
-        entry.made.clone()
+        entry.import_done.clone()
     }
 
-    async fn unless_ended<T>(
+    async fn unless_cancelled<T>(
         &self,
-        family: &Key,
+        key: &Key,
         image: &Object<Image>,
         receiving: impl Future<Output = Result<T>>,
     ) -> Result<T> {
@@ -202,11 +202,11 @@ impl UploadGuard {
         tokio::select! {
             received = receiving => received,
             () = self.cancel.cancelled() => {
-                let gone = is_deleted(&self.node, family, self.uid);
-                let what = if gone { "was deleted" } else { "is sent over another connection" };
+                let deleted = is_deleted(&self.node, key, self.uid);
+                let what = if deleted { "was deleted" } else { "is sent over another connection" };
                 Err(Error::conflict(format!("image \"{name}\" {what}")))
             }
-            () = self.node.ending.cancelled() => {
+            () = self.node.shutdown.cancelled() => {
                 Err(Error::unavailable("the server is shutting down").hint("send it again"))
             }
         }
@@ -216,30 +216,32 @@ impl UploadGuard {
 impl Drop for UploadGuard {
     fn drop(&mut self) {
         self.node.uploads.lock().remove(&self.uid);
-        self.node.board.pause(self.uid);
+        self.node.progress.pause(self.uid);
         self.node.uploads.ended.notify_waiters();
     }
 }
 
 /// The upload status of an image that is already ready; `None` otherwise.
-fn finished(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<Option<Uploaded>> {
-    let now = object::by_key::<Image>(at, family.as_str())?;
-    let now = now.filter(|now| now.meta.uid == image.meta.uid && now.meta.deleting.is_none());
-    let content = now.and_then(|now| now.status.content);
+fn finished(state: &Snapshot, key: &Key, image: &Object<Image>) -> Result<Option<Uploaded>> {
+    let current = object::by_key::<Image>(state, key.as_str())?;
+    let current = current
+        .filter(|current| current.meta.uid == image.meta.uid && current.meta.deleting.is_none());
+    let content = current.and_then(|current| current.status.content);
     let ready = content.filter(|content| content.ready.is_some());
     Ok(ready.map(|content| Uploaded { offset: content.size, complete: true }))
 }
 
 /// Checks that the image, in its current state, accepts an upload.
-fn check(at: &Snapshot, family: &Key, image: &Object<Image>) -> Result<()> {
+fn check(state: &Snapshot, key: &Key, image: &Object<Image>) -> Result<()> {
     let name = image.name();
-    let now = object::by_key::<Image>(at, family.as_str())?;
-    let now = now.filter(|now| now.meta.uid == image.meta.uid && now.meta.deleting.is_none());
-    let now = now.ok_or_else(|| Error::not_found(Image::KIND, name))?;
-    if now.spec.source != (ImageSource::Upload {}) {
+    let current = object::by_key::<Image>(state, key.as_str())?;
+    let current = current
+        .filter(|current| current.meta.uid == image.meta.uid && current.meta.deleting.is_none());
+    let current = current.ok_or_else(|| Error::not_found(Image::KIND, name))?;
+    if current.spec.source != (ImageSource::Upload {}) {
         return Err(Error::conflict(format!("image \"{name}\" is fetched by its node")));
     }
-    if now.status.content.as_ref().is_some_and(|content| content.ready.is_some()) {
+    if current.status.content.as_ref().is_some_and(|content| content.ready.is_some()) {
         return Err(Error::conflict(format!("image \"{name}\" already has content"))
             .hint("an image never changes; create another one"));
     }

@@ -38,89 +38,89 @@ pub(crate) fn is_idle(volume: &Object<Volume>) -> bool {
 }
 
 /// The result of one reconcile pass.
-enum Turn {
-    Rest,
+enum Next {
+    Idle,
     /// Retry after a delay.
     Retry,
 }
 
-pub(crate) async fn run(node: Arc<Node>, mut seat: ActorSlot) {
-    let mut pause = Duration::from_secs(1);
-    while !node.ending.is_cancelled() {
-        seat.look();
-        let turn = reconcile(&node, &seat).await.unwrap_or_else(|error| {
-            tracing::warn!(family = %seat.object_key(), %error, "cannot reconcile volume; retrying");
-            Turn::Retry
+pub(crate) async fn run(node: Arc<Node>, mut slot: ActorSlot) {
+    let mut backoff = Duration::from_secs(1);
+    while !node.shutdown.is_cancelled() {
+        slot.clear_wakeup();
+        let next = reconcile(&node, &slot).await.unwrap_or_else(|error| {
+            tracing::warn!(key = %slot.object_key(), %error, "cannot reconcile volume; retrying");
+            Next::Retry
         });
-        match turn {
-            Turn::Rest if seat.leave() => return,
-            Turn::Rest => pause = Duration::from_secs(1),
-            Turn::Retry => {
+        match next {
+            Next::Idle if slot.try_release() => return,
+            Next::Idle => backoff = Duration::from_secs(1),
+            Next::Retry => {
                 tokio::select! {
-                    () = node.ending.cancelled() => return,
-                    () = sleep(pause) => {}
-                    () = seat.wait_for_wakeup() => {}
+                    () = node.shutdown.cancelled() => return,
+                    () = sleep(backoff) => {}
+                    () = slot.wait_for_wakeup() => {}
                 }
-                pause = (pause * 2).min(RETRY_MAX);
+                backoff = (backoff * 2).min(RETRY_MAX);
             }
         }
     }
 }
 
-async fn reconcile(node: &Arc<Node>, seat: &ActorSlot) -> Result<Turn> {
-    let at = node.store.snapshot();
-    let Some(volume) = object::by_key::<Volume>(&at, seat.object_key().as_str())? else {
-        return Ok(Turn::Rest);
+async fn reconcile(node: &Arc<Node>, slot: &ActorSlot) -> Result<Next> {
+    let state = node.store.snapshot();
+    let Some(volume) = object::by_key::<Volume>(&state, slot.object_key().as_str())? else {
+        return Ok(Next::Idle);
     };
     let here = volume.status.location.as_ref();
     if here.is_none_or(|location| location.node != node.config.node) || is_idle(&volume) {
-        return Ok(Turn::Rest);
+        return Ok(Next::Idle);
     }
     if volume.meta.deleting.is_some() {
-        return delete(node, seat, &at, &volume).await;
+        return delete(node, slot, &state, &volume).await;
     }
-    create_volume(node, seat, &at, &volume).await
+    create_volume(node, slot, &state, &volume).await
 }
 
 async fn delete(
     node: &Node,
-    seat: &ActorSlot,
-    at: &Snapshot,
+    slot: &ActorSlot,
+    state: &Snapshot,
     volume: &Object<Volume>,
-) -> Result<Turn> {
-    if report::is_cleaned(at, seat.object_key()) {
-        return Ok(Turn::Rest);
+) -> Result<Next> {
+    if report::is_cleaned(state, slot.object_key()) {
+        return Ok(Next::Idle);
     }
-    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.delete_volume(volume.meta.uid).await?;
     if let (Some(_), Some(attachment)) = (&volume.spec.source, &volume.status.attachment) {
         // The copy may have created driver state after its VM was deleted.
         node.config.hypervisor.forget(attachment.vm_uid).await?;
     }
-    let txn = report::cleaned(node, at, seat.object_key(), volume.meta.uid, SECTION)?;
-    let turn = committed(seat, node.commit(txn).await);
-    node.board.clear(volume.meta.uid);
-    node.turns.forget(volume.meta.uid);
-    Ok(turn)
+    let txn = report::cleaned(node, state, slot.object_key(), volume.meta.uid, SECTION)?;
+    let next = committed(slot, node.commit(txn).await);
+    node.progress.clear(volume.meta.uid);
+    node.volume_locks.forget(volume.meta.uid);
+    Ok(next)
 }
 
 async fn create_volume(
     node: &Arc<Node>,
-    seat: &ActorSlot,
-    at: &Snapshot,
+    slot: &ActorSlot,
+    state: &Snapshot,
     volume: &Object<Volume>,
-) -> Result<Turn> {
+) -> Result<Next> {
     let old = volume.status.data.clone();
-    let made = ensure(node, seat, at, volume).await;
+    let result = ensure(node, slot, state, volume).await;
     let generation = volume.meta.generation;
-    let (data, turn) = match made {
-        Ok(Ensured::Later(turn)) => return Ok(turn),
+    let (data, next) = match result {
+        Ok(Ensured::Later(next)) => return Ok(next),
         Ok(Ensured::Now(data)) if data.grow_error.is_some() || data.limit_error.is_some() => {
-            (*data, Turn::Retry)
+            (*data, Next::Retry)
         }
-        Ok(Ensured::Now(data)) => (*data, Turn::Rest),
+        Ok(Ensured::Now(data)) => (*data, Next::Idle),
         Err(error) => {
-            let again = worth_another_try(&error);
+            let again = is_retryable(&error);
             let used = old.as_ref().map(|old| old.used).unwrap_or_default();
             let ready = old.as_ref().and_then(|old| old.ready);
             let size = old.as_ref().and_then(|old| old.size);
@@ -133,14 +133,14 @@ async fn create_volume(
                 error: Some(error),
                 observed_generation: generation,
             };
-            (data, if again { Turn::Retry } else { Turn::Rest })
+            (data, if again { Next::Retry } else { Next::Idle })
         }
     };
     if old.as_ref() == Some(&data) {
-        node.board.clear(volume.meta.uid);
-        return Ok(turn);
+        node.progress.clear(volume.meta.uid);
+        return Ok(next);
     }
-    let mut txn = report::section(at, seat.object_key(), SECTION, &data)?;
+    let mut txn = report::section(state, slot.object_key(), SECTION, &data)?;
     if let Some(error) = &data.error {
         let text = format!("volume \"{}\" could not be created: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Error, "volume.failed", text)?;
@@ -153,60 +153,60 @@ async fn create_volume(
         let text = format!("volume \"{}\" could not be limited: {error}", volume.name());
         report::add_event(&mut txn, node, volume, Level::Warning, "volume.not_limited", text)?;
     }
-    report::add_log(&mut txn, node, at, seat.object_key(), volume.meta.uid)?;
-    match committed(seat, node.commit(txn).await) {
-        Turn::Rest => {
-            node.board.clear(volume.meta.uid);
-            Ok(turn)
+    report::add_log(&mut txn, node, state, slot.object_key(), volume.meta.uid)?;
+    match committed(slot, node.commit(txn).await) {
+        Next::Idle => {
+            node.progress.clear(volume.meta.uid);
+            Ok(next)
         }
-        Turn::Retry => Ok(Turn::Retry),
+        Next::Retry => Ok(Next::Retry),
     }
 }
 
 enum Ensured {
     Now(Box<VolumeData>),
     /// The volume cannot be created yet, which is not an error; continue with this result.
-    Later(Turn),
+    Later(Next),
 }
 
 async fn ensure(
     node: &Arc<Node>,
-    seat: &ActorSlot,
-    at: &Snapshot,
+    slot: &ActorSlot,
+    state: &Snapshot,
     volume: &Object<Volume>,
 ) -> Result<Ensured> {
-    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let (uid, format) = (volume.meta.uid, volume.spec.format);
     let old = volume.status.data.as_ref();
     if old.is_some_and(|old| old.ready.is_some()) {
         // A lost file must not be recreated empty.
         pool.volume(uid, format).await?;
     } else if let Some(missing) =
-        replicate::missing_base(node, at, seat.object_key(), &volume.spec)?
+        replicate::missing_base(node, state, slot.object_key(), &volume.spec)?
     {
         // The image's actor wakes this one when the image arrives.
         assignments::wake(node, &missing.image);
-        return Ok(Ensured::Later(Turn::Rest));
+        return Ok(Ensured::Later(Next::Idle));
     } else {
         let image = match volume.spec.source {
-            None => image_disk(node, at, seat.object_key(), &volume.spec).await?,
-            Some(_) => backing(node, at, seat.object_key(), &volume.spec).await?,
+            None => image_disk(node, state, slot.object_key(), &volume.spec).await?,
+            Some(_) => backing(node, state, slot.object_key(), &volume.spec).await?,
         };
-        let order = PoolVolumeRequest { uid, size: volume.spec.size, format, image };
+        let request = PoolVolumeRequest { uid, size: volume.spec.size, format, image };
         if volume.spec.source.is_none() {
-            node.board.step(uid, step::MAKE_DISK);
-            let made = pool.ensure_volume(&order).await;
-            node.board.pause(uid);
-            made?;
+            node.progress.step(uid, step::MAKE_DISK);
+            let result = pool.ensure_volume(&request).await;
+            node.progress.pause(uid);
+            result?;
         } else {
-            match volume_clone::clone_volume(node, seat, pool.as_ref(), volume, &order).await? {
-                Copied::Whole => {}
-                Copied::InUse => return Ok(Ensured::Later(Turn::Retry)),
-                Copied::GivenUp => return Ok(Ensured::Later(Turn::Rest)),
+            match volume_clone::clone_volume(node, slot, pool.as_ref(), volume, &request).await? {
+                Copied::Complete => {}
+                Copied::InUse => return Ok(Ensured::Later(Next::Retry)),
+                Copied::Cancelled => return Ok(Ensured::Later(Next::Idle)),
             }
         }
     }
-    let (grown, limited) = follow(node, seat, uid).await?;
+    let (grown, limited) = resize_and_limit(node, slot, uid).await?;
     let (size, grow_error) = match grown {
         Ok(size) => (Some(size), None),
         Err(error) => (old.and_then(|old| old.size), Some(error)),
@@ -224,11 +224,15 @@ async fn ensure(
 
 /// Grows the disk to the size in the spec and applies I/O limits to a running guest. Idempotent. If
 /// a guest has the disk open, its hypervisor must do the resize.
-async fn follow(node: &Node, seat: &ActorSlot, uid: Uuid) -> Result<(Result<Bytes>, Result<()>)> {
-    let _turn = node.turns.take(vec![uid]).await;
+async fn resize_and_limit(
+    node: &Node,
+    slot: &ActorSlot,
+    uid: Uuid,
+) -> Result<(Result<Bytes>, Result<()>)> {
+    let _locks = node.volume_locks.lock(vec![uid]).await;
     // The volume may have been attached and started while this actor waited for its lock.
-    let at = node.store.snapshot();
-    let volume = object::by_key::<Volume>(&at, seat.object_key().as_str())?;
+    let state = node.store.snapshot();
+    let volume = object::by_key::<Volume>(&state, slot.object_key().as_str())?;
     let volume = volume.filter(|volume| volume.meta.uid == uid);
     let volume = volume.ok_or_else(|| Error::conflict("the volume is gone"))?;
     let hypervisor = &node.config.hypervisor;
@@ -237,29 +241,29 @@ async fn follow(node: &Node, seat: &ActorSlot, uid: Uuid) -> Result<(Result<Byte
         None => None,
     };
     if volume.status.data.as_ref().is_some_and(|data| data.is_short_of(volume.spec.size)) {
-        node.board.step(uid, step::GROW_DISK);
+        node.progress.step(uid, step::GROW_DISK);
     }
-    let grown = grow(node, &at, &volume, guest.as_ref()).await;
-    let limited = limit(node, &at, &volume, guest.as_ref()).await;
-    node.board.pause(uid);
+    let grown = grow(node, &state, &volume, guest.as_ref()).await;
+    let limited = limit(node, &state, &volume, guest.as_ref()).await;
+    node.progress.pause(uid);
     Ok((grown, limited))
 }
 
 async fn grow(
     node: &Node,
-    at: &Snapshot,
+    state: &Snapshot,
     volume: &Object<Volume>,
     guest: Option<&Handle>,
 ) -> Result<Bytes> {
-    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let (uid, format, size) = (volume.meta.uid, volume.spec.format, volume.spec.size);
     if let Some(handle) = guest {
-        let Some(growth) = node.config.hypervisor.online_resize() else {
+        let Some(resize) = node.config.hypervisor.online_resize() else {
             return Err(Error::unsupported("this node's driver cannot grow a disk in use")
                 .hint("stop the VM; the disk is resized then"));
         };
         let path = pool.volume(uid, format).await?;
-        if let Some(size) = growth.grow(handle, &path, size).await? {
+        if let Some(size) = resize.grow(handle, &path, size).await? {
             return Ok(size);
         }
     }
@@ -269,7 +273,7 @@ async fn grow(
 /// Applies I/O limits. A disk that the guest does not have yet gets its limits when attached.
 async fn limit(
     node: &Node,
-    at: &Snapshot,
+    state: &Snapshot,
     volume: &Object<Volume>,
     guest: Option<&Handle>,
 ) -> Result<()> {
@@ -281,7 +285,7 @@ async fn limit(
             Some(_) => Err(Error::unsupported("this node's driver cannot limit a disk")),
         };
     };
-    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let path = pool.volume(volume.meta.uid, volume.spec.format).await?;
     hotplug.limit(handle, &path, limits).await
 }
@@ -291,41 +295,41 @@ async fn limit(
 /// may not reach.
 pub(crate) async fn backing(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     spec: &VolumeSpec,
 ) -> Result<Option<BackingImage>> {
-    if is_backed_by(at, family, spec)? {
-        image_disk(node, at, family, spec).await
+    if is_backed_by(state, key, spec)? {
+        image_disk(node, state, key, spec).await
     } else {
         Ok(None)
     }
 }
 
 /// Whether a volume is backed by its image, and so needs it for its whole life.
-pub(crate) fn is_backed_by(at: &Snapshot, family: &Key, spec: &VolumeSpec) -> Result<bool> {
+pub(crate) fn is_backed_by(state: &Snapshot, key: &Key, spec: &VolumeSpec) -> Result<bool> {
     let Some(name) = spec.image.as_ref().filter(|_| spec.format == DiskFormat::Qcow2) else {
         return Ok(false);
     };
-    let image = object::expect::<Image>(at, Some(project_of(family)?), name.as_str())?;
-    let pool = object::expect::<Pool>(at, None, spec.pool.as_str())?;
+    let image = object::expect::<Image>(state, Some(project_of(key)?), name.as_str())?;
+    let pool = object::expect::<Pool>(state, None, spec.pool.as_str())?;
     Ok(!pool.spec.shared || image.spec.pool == spec.pool)
 }
 
 /// The image disk that a volume is created from, if any.
 pub(crate) async fn image_disk(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     spec: &VolumeSpec,
 ) -> Result<Option<BackingImage>> {
     let Some(name) = &spec.image else { return Ok(None) };
-    let image = object::expect::<Image>(at, Some(project_of(family)?), name.as_str())?;
-    let pool = node.pool(at, image.spec.pool.as_str()).await?;
+    let image = object::expect::<Image>(state, Some(project_of(key)?), name.as_str())?;
+    let pool = node.pool(state, image.spec.pool.as_str()).await?;
     let files = pool.image(image.meta.uid).await?;
     let Some(wanted) = &spec.image_disk else {
-        let bare = || Error::conflict(format!("image \"{name}\" has no disk"));
-        return files.disk.ok_or_else(bare).map(Some);
+        let no_disk = || Error::conflict(format!("image \"{name}\" has no disk"));
+        return files.disk.ok_or_else(no_disk).map(Some);
     };
     let absent = || Error::conflict(format!("image \"{name}\" has no disk \"{wanted}\""));
     files.disks.get(wanted).cloned().ok_or_else(absent).map(Some)
@@ -333,16 +337,16 @@ pub(crate) async fn image_disk(
 
 /// Whether a retry can help: space is freed and pools come back, but an invalid request stays
 /// invalid until it is changed.
-fn worth_another_try(error: &Error) -> bool {
+fn is_retryable(error: &Error) -> bool {
     !matches!(error.code, Code::Invalid | Code::Unsupported | Code::TooLarge | Code::Conflict)
 }
 
-fn committed(seat: &ActorSlot, result: Result<(), novacron_store::CommitError>) -> Turn {
+fn committed(slot: &ActorSlot, result: Result<(), novacron_store::CommitError>) -> Next {
     match result {
-        Ok(()) => Turn::Rest,
+        Ok(()) => Next::Idle,
         Err(error) => {
-            report::warn(seat.object_key(), &error);
-            Turn::Retry
+            report::warn(slot.object_key(), &error);
+            Next::Retry
         }
     }
 }

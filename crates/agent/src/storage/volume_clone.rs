@@ -18,53 +18,53 @@ use crate::storage::image::progress;
 use crate::storage::pool::{CopySource, Pool, PoolVolumeRequest};
 
 pub(crate) enum Copied {
-    Whole,
+    Complete,
     /// A guest still has the source open.
     InUse,
     /// The copy was deleted, or the agent is shutting down.
-    GivenUp,
+    Cancelled,
 }
 
 /// Creates the volume's file as a copy of its source.
 pub(crate) async fn clone_volume(
     node: &Node,
-    seat: &ActorSlot,
+    slot: &ActorSlot,
     pool: &dyn Pool,
     volume: &Object<Volume>,
-    order: &PoolVolumeRequest,
+    request: &PoolVolumeRequest,
 ) -> Result<Copied> {
     let (source, copying) = parts(volume)?;
     let original = CopySource { uid: copying.volume_uid, snapshot: copying.snapshot_uid };
-    let _turn = match original.snapshot {
-        None => node.turns.take(vec![original.uid]).await,
+    let _locks = match original.snapshot {
+        None => node.volume_locks.lock(vec![original.uid]).await,
         Some(_) => Vec::new(),
     };
-    let source = source_of(node, seat.object_key(), source, copying)?;
+    let source = source_of(node, slot.object_key(), source, copying)?;
     if original.snapshot.is_none() && is_in_use(node, &source).await? {
         return Ok(Copied::InUse);
     }
-    inherit(node, seat.object_key(), &source, volume).await?;
-    node.board.set(order.uid, Live::at(step::COPY_DISK, 0, order.size.0));
+    inherit(node, slot.object_key(), &source, volume).await?;
+    node.progress.set(request.uid, Live::at(step::COPY_DISK, 0, request.size.0));
     let copied = tokio::select! {
-        copied = pool.ensure_copy(order, &original, progress(node, order.uid)) => {
-            copied.map(|()| Copied::Whole)
+        copied = pool.ensure_copy(request, &original, progress(node, request.uid)) => {
+            copied.map(|()| Copied::Complete)
         }
-        () = deleted(node, seat, order.uid) => Ok(Copied::GivenUp),
-        () = node.ending.cancelled() => Ok(Copied::GivenUp),
+        () = deleted(node, slot, request.uid) => Ok(Copied::Cancelled),
+        () = node.shutdown.cancelled() => Ok(Copied::Cancelled),
     };
-    node.board.pause(order.uid);
+    node.progress.pause(request.uid);
     copied
 }
 
 /// Returns once the copy is being deleted.
-async fn deleted(node: &Node, seat: &ActorSlot, uid: Uuid) {
+async fn deleted(node: &Node, slot: &ActorSlot, uid: Uuid) {
     loop {
-        let volume = object::by_key::<Volume>(&node.store.snapshot(), seat.object_key().as_str());
+        let volume = object::by_key::<Volume>(&node.store.snapshot(), slot.object_key().as_str());
         let volume = volume.ok().flatten().filter(|volume| volume.meta.uid == uid);
         if volume.is_none_or(|volume| volume.meta.deleting.is_some()) {
             return;
         }
-        seat.wait_for_wakeup().await;
+        slot.wait_for_wakeup().await;
     }
 }
 
@@ -79,12 +79,12 @@ fn parts(volume: &Object<Volume>) -> Result<(&VolumeSource, &Copying)> {
 /// The source volume of the copy.
 fn source_of(
     node: &Node,
-    family: &Key,
+    key: &Key,
     source: &VolumeSource,
     copying: &Copying,
 ) -> Result<Object<Volume>> {
-    let (at, project) = (node.store.snapshot(), project_of(family)?);
-    let found = object::expect::<Volume>(&at, Some(project), source.volume.as_str())?;
+    let (state, project) = (node.store.snapshot(), project_of(key)?);
+    let found = object::expect::<Volume>(&state, Some(project), source.volume.as_str())?;
     if found.meta.uid == copying.volume_uid {
         return Ok(found);
     }
@@ -105,13 +105,13 @@ async fn is_in_use(node: &Node, source: &Object<Volume>) -> Result<bool> {
 /// the copy is ready.
 async fn inherit(
     node: &Node,
-    family: &Key,
+    key: &Key,
     source: &Object<Volume>,
     copy: &Object<Volume>,
 ) -> Result<()> {
     let ends = source.status.attachment.as_ref().zip(copy.status.attachment.as_ref());
     let Some((from, to)) = ends else { return Ok(()) };
-    if !is_owned(node, family, to, copy)? {
+    if !is_owned(node, key, to, copy)? {
         return Ok(());
     }
     node.config.hypervisor.inherit(from.vm_uid, to.vm_uid).await
@@ -120,12 +120,12 @@ async fn inherit(
 /// Whether the copy was created with its VM. A copy that was attached later inherits nothing.
 fn is_owned(
     node: &Node,
-    family: &Key,
+    key: &Key,
     attachment: &Attachment,
     copy: &Object<Volume>,
 ) -> Result<bool> {
-    let at = node.store.snapshot();
-    let vm = object::get::<Vm>(&at, Some(project_of(family)?), attachment.vm.as_str())?;
+    let state = node.store.snapshot();
+    let vm = object::get::<Vm>(&state, Some(project_of(key)?), attachment.vm.as_str())?;
     let disks = vm.map(|vm| vm.spec.disks).unwrap_or_default();
     let made_with = |disk: &Disk| {
         disk.owned && disk.volume.as_ref().is_some_and(|name| name.as_str() == copy.name())
@@ -134,9 +134,9 @@ fn is_owned(
 }
 
 /// The name of a volume that this volume's current content is being copied into.
-pub(crate) fn in_progress(at: &Snapshot, volume: &Object<Volume>) -> Option<String> {
+pub(crate) fn in_progress(state: &Snapshot, volume: &Object<Volume>) -> Option<String> {
     let uid = volume.meta.uid.to_string();
-    let copies = object::indexed::<Volume>(at, COPIES_INDEX, &uid);
+    let copies = object::indexed::<Volume>(state, COPIES_INDEX, &uid);
     let present = |copy: &&Object<Volume>| {
         copy.status.copying.as_ref().is_some_and(|copying| copying.snapshot_uid.is_none())
     };

@@ -1,5 +1,5 @@
-//! Per-volume locks (`VolumeLocks`). They serialise guest starts, snapshot work and resizes, so that no
-//! file changes while a guest is starting on it.
+//! Per-volume locks. They serialise guest starts, snapshot work and resizes, so that no file
+//! changes while a guest is starting on it.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -11,11 +11,11 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 /// Long enough for a resize or a guest start to finish.
-const SOON: Duration = Duration::from_secs(3);
+const BRIEF_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, Default)]
 pub(crate) struct VolumeLocks {
-    gates: Mutex<HashMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
+    locks: Mutex<HashMap<Uuid, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 /// Held volume locks; released on drop.
@@ -23,32 +23,32 @@ pub(crate) type VolumeLockGuard = Vec<OwnedMutexGuard<()>>;
 
 impl VolumeLocks {
     /// Locks all these volumes, in a global order that prevents deadlocks.
-    pub async fn take(&self, mut volumes: Vec<Uuid>) -> VolumeLockGuard {
+    pub async fn lock(&self, mut volumes: Vec<Uuid>) -> VolumeLockGuard {
         volumes.sort_unstable();
         volumes.dedup();
-        let mut turn = Vec::with_capacity(volumes.len());
+        let mut guards = Vec::with_capacity(volumes.len());
         for uid in volumes {
-            let gate = self.gate(uid);
-            turn.push(gate.lock_owned().await);
+            let mutex = self.mutex(uid);
+            guards.push(mutex.lock_owned().await);
         }
-        turn
+        guards
     }
 
-    /// Like [`VolumeLocks::take`], for callers that must stay responsive: fails if a lock is held for
-    /// long, as by a copy or an export.
+    /// Like [`VolumeLocks::lock`], for callers that must stay responsive: fails if a lock is held
+    /// for long, as by a copy or an export.
     pub async fn try_lock_briefly(&self, volumes: Vec<Uuid>) -> Result<VolumeLockGuard> {
-        timeout(SOON, self.take(volumes)).await.map_err(|_| {
+        timeout(BRIEF_TIMEOUT, self.lock(volumes)).await.map_err(|_| {
             Error::unavailable("a disk is being copied or exported").hint("wait until that is done")
         })
     }
 
     /// Removes the lock of a deleted volume.
     pub fn forget(&self, volume: Uuid) {
-        self.gates.lock().unwrap_or_else(PoisonError::into_inner).remove(&volume);
+        self.locks.lock().unwrap_or_else(PoisonError::into_inner).remove(&volume);
     }
 
-    fn gate(&self, volume: Uuid) -> Arc<tokio::sync::Mutex<()>> {
-        let mut gates = self.gates.lock().unwrap_or_else(PoisonError::into_inner);
-        gates.entry(volume).or_default().clone()
+    fn mutex(&self, volume: Uuid) -> Arc<tokio::sync::Mutex<()>> {
+        let mut locks = self.locks.lock().unwrap_or_else(PoisonError::into_inner);
+        locks.entry(volume).or_default().clone()
     }
 }

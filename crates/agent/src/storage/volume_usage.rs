@@ -7,42 +7,42 @@ use novacron_store::{Key, Precondition, Snapshot, object};
 use crate::node::{Node, project_of};
 use crate::report;
 
-const WORTH_MIN: Bytes = Bytes::mib(16);
+const MIN_CHANGE: Bytes = Bytes::mib(16);
 /// Divisor of the volume's size: changes below 1 % are not reported.
-const WORTH_SHARE: u64 = 100;
+const CHANGE_DIVISOR: u64 = 100;
 
 /// Samples usage and reports significant changes.
 pub(crate) async fn sample(node: &Node) -> Result<()> {
-    for family in node.actors.guests() {
-        let at = node.store.snapshot();
-        let Some(vm) = object::by_key::<Vm>(&at, family.as_str())? else { continue };
+    for key in node.actors.guests() {
+        let state = node.store.snapshot();
+        let Some(vm) = object::by_key::<Vm>(&state, key.as_str())? else { continue };
         if vm.status.runtime.as_ref().is_some_and(|runtime| runtime.started.is_some()) {
-            sample_vm(node, &at, &family, &vm).await?;
+            sample_vm(node, &state, &key, &vm).await?;
         }
     }
     Ok(())
 }
 
-async fn sample_vm(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<()> {
-    let project = project_of(family)?;
+async fn sample_vm(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<()> {
+    let project = project_of(key)?;
     for name in vm.spec.disks.iter().filter_map(|disk| disk.volume.as_ref()) {
-        let Some(volume) = object::get::<Volume>(at, Some(project), name.as_str())? else {
+        let Some(volume) = object::get::<Volume>(state, Some(project), name.as_str())? else {
             continue;
         };
         let Some(data) = volume.status.data.as_ref().filter(|data| data.ready.is_some()) else {
             continue;
         };
-        let pool = object::expect::<Pool>(at, None, volume.spec.pool.as_str())?;
+        let pool = object::expect::<Pool>(state, None, volume.spec.pool.as_str())?;
         if pool.status.on(node.name()).is_none_or(|usage| usage.error.is_some()) {
             // A query on a hung pool would block this loop.
             continue;
         }
-        let pool = node.pool(at, pool.name()).await?;
+        let pool = node.pool(state, pool.name()).await?;
         let used = pool.volume_used(volume.meta.uid).await?;
         if should_report(volume.spec.size, data.used, used) {
             let data = VolumeData { used, ..data.clone() };
-            let family = Key::from(key::object::<Volume>(Some(project), name.as_str()));
-            report(node, at, &family, &data).await?;
+            let key = Key::from(key::object::<Volume>(Some(project), name.as_str()));
+            report(node, state, &key, &data).await?;
         }
     }
     Ok(())
@@ -50,18 +50,18 @@ async fn sample_vm(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) ->
 
 /// Reports the sample. The volume's actor writes the same section, so a precondition keeps the
 /// sample from overwriting its report.
-async fn report(node: &Node, at: &Snapshot, family: &Key, data: &VolumeData) -> Result<()> {
-    let Some(own) = at.get(&key::section(family.as_str(), "data")) else { return Ok(()) };
+async fn report(node: &Node, state: &Snapshot, key: &Key, data: &VolumeData) -> Result<()> {
+    let Some(own) = state.get(&key::section(key.as_str(), "data")) else { return Ok(()) };
     let unchanged = Precondition::At(own.key.clone(), own.revision);
-    let txn = report::section(at, family, "data", data)?.require(unchanged);
+    let txn = report::section(state, key, "data", data)?.require(unchanged);
     if let Err(error) = node.commit(txn).await {
-        report::warn(family, &error);
+        report::warn(key, &error);
     }
     Ok(())
 }
 
 fn should_report(size: Bytes, old: Bytes, new: Bytes) -> bool {
-    old.0.abs_diff(new.0) >= WORTH_MIN.0.max(size.0 / WORTH_SHARE)
+    old.0.abs_diff(new.0) >= MIN_CHANGE.0.max(size.0 / CHANGE_DIVISOR)
 }
 
 #[cfg(test)]
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn small_changes_of_large_volumes_are_not_told() {
+    fn small_changes_of_large_volumes_are_not_reported() {
         assert!(should_report(Bytes::gib(1), Bytes(0), Bytes::mib(16)));
         assert!(!should_report(Bytes::gib(1), Bytes(0), Bytes::mib(15)));
         assert!(!should_report(Bytes::gib(100), Bytes::gib(5), Bytes::mib(6143)));

@@ -20,29 +20,29 @@ use tokio::net::TcpStream;
 
 /// The gRPC message prefix: the compression flag and the length.
 const PREFIX: usize = 5;
-const CALLS_AT_ONCE: u32 = 4096;
+const MAX_CONCURRENT_CALLS: u32 = 4096;
 const UNAVAILABLE: HeaderValue = HeaderValue::from_static("14");
 const OK: HeaderValue = HeaderValue::from_static("0");
 
 pub async fn serve(stream: TcpStream, store: Arc<RaftStore>) {
     let service = service_fn(move |request| {
         let store = store.clone();
-        async move { Ok::<_, Infallible>(answer(&store, request).await) }
+        async move { Ok::<_, Infallible>(handle(&store, request).await) }
     });
     let mut http = http2::Builder::new(TokioExecutor::new());
-    http.max_concurrent_streams(CALLS_AT_ONCE);
+    http.max_concurrent_streams(MAX_CONCURRENT_CALLS);
     // The client sees how the connection ended.
     let _ = http.serve_connection(TokioIo::new(stream), service).await;
 }
 
-async fn answer(store: &RaftStore, request: Request<Incoming>) -> Response<Message> {
+async fn handle(store: &RaftStore, request: Request<Incoming>) -> Response<Message> {
     let method = request.uri().path().rsplit('/').next().unwrap_or_default().to_owned();
     let body = request.into_body().collect().await;
     let body = body.map(http_body_util::Collected::to_bytes).unwrap_or_default();
-    let asked = body.get(PREFIX..).unwrap_or_default();
+    let payload = body.get(PREFIX..).unwrap_or_default();
     let message = match method.as_str() {
-        "Put" => put(store, asked).await,
-        "Range" => range(store, asked).await,
+        "Put" => put(store, payload).await,
+        "Range" => range(store, payload).await,
         "Status" => Some(status(store)),
         _ => None,
     };
@@ -55,23 +55,23 @@ async fn answer(store: &RaftStore, request: Request<Incoming>) -> Response<Messa
     response
 }
 
-async fn put(store: &RaftStore, asked: &[u8]) -> Option<Vec<u8>> {
-    let (key, value) = (text(asked, 1)?, text(asked, 2)?);
+async fn put(store: &RaftStore, payload: &[u8]) -> Option<Vec<u8>> {
+    let (key, value) = (text(payload, 1)?, text(payload, 2)?);
     let value = RawValue::from_string(value.to_owned()).ok()?;
     let put = Put { key: key.into(), value, index: Vec::new() };
     let revision = store.commit(Txn { puts: vec![put], ..Txn::new() }).await.ok()?;
     Some(bytes(1, &number(3, revision)))
 }
 
-async fn range(store: &RaftStore, asked: &[u8]) -> Option<Vec<u8>> {
-    let key = text(asked, 1)?;
+async fn range(store: &RaftStore, payload: &[u8]) -> Option<Vec<u8>> {
+    let key = text(payload, 1)?;
     if !store.catch_up().await {
         return None;
     }
-    let at = store.snapshot();
-    let found = at.get(key)?;
+    let state = store.snapshot();
+    let found = state.get(key)?;
     let record = [bytes(1, key.as_bytes()), bytes(5, found.value.get().as_bytes())].concat();
-    Some([bytes(1, &number(3, at.revision())), bytes(2, &record), number(4, 1)].concat())
+    Some([bytes(1, &number(3, state.revision())), bytes(2, &record), number(4, 1)].concat())
 }
 
 fn status(store: &RaftStore) -> Vec<u8> {
@@ -85,24 +85,24 @@ fn framed(message: &[u8]) -> Bytes {
     [&[0], length.as_slice(), message].concat().into()
 }
 
-/// Encodes a protobuf string field.
+/// Decodes a protobuf string field.
 fn text(mut rest: &[u8], wanted: u8) -> Option<&str> {
     loop {
-        let (tag, behind) = rest.split_first()?;
-        let (mut length, mut shift, mut body) = (0, 0, behind);
+        let (tag, remainder) = rest.split_first()?;
+        let (mut length, mut shift, mut body) = (0, 0, remainder);
         loop {
-            let (byte, behind) = body.split_first()?;
+            let (byte, remainder) = body.split_first()?;
             length |= usize::from(byte & 0x7f) << shift;
-            (shift, body) = (shift + 7, behind);
+            (shift, body) = (shift + 7, remainder);
             if byte & 0x80 == 0 {
                 break;
             }
         }
-        let (field, behind) = body.split_at_checked(length)?;
+        let (field, remainder) = body.split_at_checked(length)?;
         if *tag == wanted << 3 | 2 {
             return std::str::from_utf8(field).ok();
         }
-        rest = behind;
+        rest = remainder;
     }
 }
 

@@ -30,8 +30,8 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const LASTS: Duration = Duration::from_hours(24);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const CERTIFICATE_LIFETIME: Duration = Duration::from_hours(24);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Handles other members' calls once the store is open.
 #[derive(Default)]
@@ -66,19 +66,19 @@ async fn main() -> Result<()> {
     let (_, address) =
         (1..).zip(members).find(|(other, _)| *other == number).ok_or("no address")?;
     let listener = TcpListener::bind(address).await?;
-    let door = Arc::<EtcdApi>::default();
-    tokio::spawn(serve(listener, identity.server()?, door.clone(), CancellationToken::new()));
-    let options = Options { node: number, found: number == 1, ..Options::default() };
-    let links = Arc::new(PeerConnections::new(identity.client()?));
-    let store = RaftStore::open_member(&own.join("store"), options, links).await?;
+    let handler = Arc::<EtcdApi>::default();
+    tokio::spawn(serve(listener, identity.server()?, handler.clone(), CancellationToken::new()));
+    let options = Options { node: number, bootstrap: number == 1, ..Options::default() };
+    let connections = Arc::new(PeerConnections::new(identity.client()?));
+    let store = RaftStore::open_member(&own.join("store"), options, connections).await?;
     // Set only once, here.
-    let _ = door.0.set(store.clone());
+    let _ = handler.0.set(store.clone());
     let members: BTreeMap<u64, String> = (1..).zip(members.iter().cloned()).collect();
     let wanted = DesiredMembership { voters: members.keys().copied().collect(), members };
     while store.known_voters() != wanted.voters {
         // Only the leader applies changes, and the leader may change.
         let _ = store.step_towards(&wanted).await;
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     serve_clients(clients, store).await
 }
@@ -90,17 +90,17 @@ async fn identity(dir: &Path, own: &Path, number: u64) -> Result<Identity> {
         match Authority::load(&dir) {
             Ok(Some(ca)) => break ca,
             _ if number == 1 => break Authority::load_or_create(&dir)?,
-            _ => tokio::time::sleep(LOOK_EVERY).await,
+            _ => tokio::time::sleep(POLL_INTERVAL).await,
         }
     };
     let key = MemberKey::load_or_create(&own.join("member.key"))?;
     let names = vec![member_name(number), ANY_MEMBER.to_owned()];
-    let certificate = ca.issue(&key.public(), names, Purpose::Member, LASTS)?;
+    let certificate = ca.issue(&key.public(), names, Purpose::Member, CERTIFICATE_LIFETIME)?;
     Ok(Identity::new(ca.certificate().clone(), &key, certificate)?)
 }
 
-async fn serve_clients(at: SocketAddr, store: Arc<RaftStore>) -> Result<()> {
-    let listener = TcpListener::bind(at).await?;
+async fn serve_clients(listen_address: SocketAddr, store: Arc<RaftStore>) -> Result<()> {
+    let listener = TcpListener::bind(listen_address).await?;
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;

@@ -23,15 +23,15 @@ pub struct RealDisk {
 impl RealDisk {
     /// Creates the directory if needed and locks it.
     pub fn open(dir: &Path) -> Result<Self, OpenError> {
-        let shown = dir.display().to_string();
-        let failed = |source| OpenError::io(shown.clone(), source);
+        let display_path = dir.display().to_string();
+        let failed = |source| OpenError::io(display_path.clone(), source);
         fs::create_dir_all(dir).map_err(failed)?;
         let path = dir.join(LOCK);
         let mut options = OpenOptions::new();
         let lock = options.create(true).truncate(false).write(true).open(path).map_err(failed)?;
         if let Err(error) = rustix::fs::flock(&lock, FlockOperation::NonBlockingLockExclusive) {
             if error == rustix::io::Errno::WOULDBLOCK {
-                return Err(OpenError::Locked { dir: shown });
+                return Err(OpenError::Locked { dir: display_path });
             }
             return Err(failed(error.into()));
         }

@@ -17,9 +17,9 @@ pub struct Durable(pub(super) Arc<Mutex<Index>>);
 
 impl Durable {
     /// Waits until no entry up to this index has a pending write.
-    pub async fn upto(&self, index: u64) -> io::Result<()> {
+    pub async fn wait_durable(&self, index: u64) -> io::Result<()> {
         self.wait(|log| {
-            if !log.is_under_way(index) {
+            if !log.is_pending(index) {
                 return Some(Ok(()));
             }
             log.failure().map(|why| Err(io::Error::other(why.to_owned())))
@@ -28,14 +28,14 @@ impl Durable {
     }
 
     /// Records that other members are being told that this index is committed.
-    pub fn tell(&self, index: u64) {
+    pub fn announce_commit(&self, index: u64) {
         let mut log = index::lock(&self.0);
-        log.told = log.told.max(index);
+        log.announced_commit = log.announced_commit.max(index);
     }
 
     /// The highest commit index that this member has sent to others.
-    pub fn told(&self) -> u64 {
-        index::lock(&self.0).told
+    pub fn announced_commit(&self) -> u64 {
+        index::lock(&self.0).announced_commit
     }
 
     /// The newest vote that is on the disk.
@@ -59,14 +59,14 @@ impl Durable {
         index::lock(&self.0).has_others = others;
     }
 
-    async fn wait<T>(&self, look: impl Fn(&Index) -> Option<T>) -> T {
+    async fn wait<T>(&self, check: impl Fn(&Index) -> Option<T>) -> T {
         let progress = index::lock(&self.0).progress();
         loop {
             let mut progress = std::pin::pin!(progress.notified());
             // Register before checking, so that no notification is missed.
             progress.as_mut().enable();
-            if let Some(seen) = look(&index::lock(&self.0)) {
-                return seen;
+            if let Some(result) = check(&index::lock(&self.0)) {
+                return result;
             }
             progress.await;
         }

@@ -80,7 +80,8 @@ impl Header {
     /// Parses a header; `None` if the bytes are not a valid one.
     pub fn read(bytes: &[u8]) -> Option<Self> {
         let bytes: &[u8; HEADER] = bytes.first_chunk()?;
-        let word = |at: usize| bytes[at..].first_chunk().map(|word| u32::from_le_bytes(*word));
+        let word =
+            |offset: usize| bytes[offset..].first_chunk().map(|word| u32::from_le_bytes(*word));
         let index = u64::from_le_bytes(*bytes[8..].first_chunk()?);
         let header = Self {
             payload_crc: word(0)?,

@@ -28,15 +28,15 @@ pub struct Index {
     pub vote: Option<Vote>,
     pub committed: Option<LogId>,
     /// The highest commit index that this member has sent to others.
-    pub told: u64,
+    pub announced_commit: u64,
     /// The newest committed log id that a frame already carries.
     written_committed: Option<LogId>,
     purged: Option<LogId>,
     last: Option<LogId>,
-    /// The log index of the first element of `places`.
+    /// The log index of the first element of `locations`.
     first: u64,
     /// The locations of durable entries.
-    places: VecDeque<EntryLocation>,
+    locations: VecDeque<EntryLocation>,
     /// The newest entries, durable or not.
     recent: VecDeque<Entry>,
     /// Why the log can no longer be written.
@@ -57,12 +57,12 @@ pub fn lock(index: &Mutex<Index>) -> MutexGuard<'_, Index> {
 }
 
 impl Index {
-    /// The index of a recovered log; `places` starts after `purged`.
+    /// The index of a recovered log; `locations` starts after `purged`.
     pub fn recovered(
         purged: Option<LogId>,
         last: Option<LogId>,
         committed: Option<LogId>,
-        places: VecDeque<EntryLocation>,
+        locations: VecDeque<EntryLocation>,
     ) -> Self {
         Self {
             committed,
@@ -70,7 +70,7 @@ impl Index {
             purged,
             last: last.max(purged),
             first: purged.map_or(0, |purged| purged.index + 1),
-            places,
+            locations,
             ..Self::default()
         }
     }
@@ -99,7 +99,7 @@ impl Index {
     /// Resumes as member `node` with its stored vote. If it was the leader when it stopped, it may
     /// have replicated entries that were not on its own disk yet. Their ids must not be reused, so
     /// it never leads in that term again.
-    pub fn go_on(&mut self, node: u64, vote: Option<Vote>) {
+    pub fn resume(&mut self, node: u64, vote: Option<Vote>) {
         self.node = node;
         self.vote = vote.map(|vote| Vote {
             committed: vote.committed && vote.leader_id.node_id != node,
@@ -109,7 +109,7 @@ impl Index {
 
     /// Whether these entries are transactions that this member replicates to other voters as
     /// leader.
-    pub fn is_led(&self, entries: &[Entry]) -> bool {
+    pub fn is_replicating(&self, entries: &[Entry]) -> bool {
         let Some(vote) = self.leading().filter(|_| self.has_others) else { return false };
         entries.iter().all(|entry| {
             let is_own = entry.log_id.leader_id == vote.leader_id;
@@ -123,8 +123,8 @@ impl Index {
     }
 
     /// Whether the entry is appended but not yet durable.
-    pub fn is_under_way(&self, index: u64) -> bool {
-        let durable = self.first + self.places.len() as u64;
+    pub fn is_pending(&self, index: u64) -> bool {
+        let durable = self.first + self.locations.len() as u64;
         index >= durable && self.recent.back().is_some_and(|last| last.log_id.index >= durable)
     }
 
@@ -137,22 +137,22 @@ impl Index {
 
     pub fn find(&self, start: u64, end: u64) -> Found {
         let recent = self.recent.front().map_or(u64::MAX, |entry| entry.log_id.index);
-        let durable = self.first + self.places.len() as u64;
+        let durable = self.first + self.locations.len() as u64;
         let on_disk = start.max(self.first)..end.min(recent).min(durable);
-        let places = on_disk.filter_map(|index| self.place(index));
+        let locations = on_disk.filter_map(|index| self.location(index));
         let entries = self.recent.iter();
         let inside = entries.filter(|entry| (start..end).contains(&entry.log_id.index));
-        Found { on_disk: places.collect(), in_memory: inside.cloned().collect() }
+        Found { on_disk: locations.collect(), in_memory: inside.cloned().collect() }
     }
 
-    pub fn place(&self, index: u64) -> Option<EntryLocation> {
+    pub fn location(&self, index: u64) -> Option<EntryLocation> {
         let position = usize::try_from(index.checked_sub(self.first)?).ok()?;
-        self.places.get(position).copied()
+        self.locations.get(position).copied()
     }
 
     /// Caches entries that are about to be written, and evicts older durable ones.
     pub fn remember(&mut self, entries: Vec<Entry>) {
-        let durable = self.first + self.places.len() as u64;
+        let durable = self.first + self.locations.len() as u64;
         while self.recent.len() + entries.len() > KEEP
             && self.recent.front().is_some_and(|entry| entry.log_id.index < durable)
         {
@@ -165,11 +165,11 @@ impl Index {
     }
 
     /// Records that the entries from `first` on are durable at these locations.
-    pub fn placed(&mut self, first: Option<u64>, places: Vec<EntryLocation>) {
-        if let Some(first) = first.filter(|_| self.places.is_empty()) {
+    pub fn mark_durable(&mut self, first: Option<u64>, locations: Vec<EntryLocation>) {
+        if let Some(first) = first.filter(|_| self.locations.is_empty()) {
             self.first = first;
         }
-        self.places.extend(places);
+        self.locations.extend(locations);
         self.progress.notify_waiters();
     }
 
@@ -177,7 +177,7 @@ impl Index {
     pub fn truncate(&mut self, from: u64, last: Option<LogId>) {
         self.recent.retain(|entry| entry.log_id.index < from);
         let keep = usize::try_from(from.saturating_sub(self.first)).unwrap_or(usize::MAX);
-        self.places.truncate(keep);
+        self.locations.truncate(keep);
         self.last = last.max(self.purged);
     }
 
@@ -187,8 +187,8 @@ impl Index {
             return;
         }
         self.recent.retain(|entry| entry.log_id.index > upto.index);
-        let gone = usize::try_from(upto.index + 1 - self.first).unwrap_or(usize::MAX);
-        self.places.drain(..gone.min(self.places.len()));
+        let removed = usize::try_from(upto.index + 1 - self.first).unwrap_or(usize::MAX);
+        self.locations.drain(..removed.min(self.locations.len()));
         self.first = upto.index + 1;
         self.purged = Some(upto);
         self.last = self.last.max(Some(upto));
@@ -196,6 +196,6 @@ impl Index {
 
     /// The oldest segment that still holds an entry.
     pub fn oldest_segment(&self) -> Option<u32> {
-        self.places.front().map(|place| place.segment)
+        self.locations.front().map(|location| location.segment)
     }
 }

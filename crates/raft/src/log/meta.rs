@@ -61,10 +61,13 @@ impl Meta {
         Self::parse(&bytes, &disk.path(META)).map(Some)
     }
 
-    /// Parses the file's content; `shown` is its name for error messages.
-    pub fn parse(bytes: &[u8], shown: &str) -> Result<Self, OpenError> {
-        let damaged =
-            || OpenError::Damaged { file: shown.to_owned(), at: 0, why: "checksum".to_owned() };
+    /// Parses the file's content; `display_path` is its name for error messages.
+    pub fn parse(bytes: &[u8], display_path: &str) -> Result<Self, OpenError> {
+        let damaged = || OpenError::Damaged {
+            file: display_path.to_owned(),
+            offset: 0,
+            why: "checksum".to_owned(),
+        };
         let text = std::str::from_utf8(bytes).map_err(|_| damaged())?;
         let (crc, json) = text.split_once(' ').ok_or_else(damaged)?;
         if crc != checksum(json) {
@@ -72,7 +75,7 @@ impl Meta {
         }
         let Version { format, version } = serde_json::from_str(json).map_err(|_| damaged())?;
         if !(OLDEST..=FORMAT).contains(&format) {
-            let file = shown.to_owned();
+            let file = display_path.to_owned();
             return Err(OpenError::Format { file, found: format, known: FORMAT, version });
         }
         serde_json::from_str(json).map_err(|_| damaged())

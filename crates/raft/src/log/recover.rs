@@ -38,21 +38,22 @@ pub fn recover(
         }
         return create(disk, options).map_err(|error| OpenError::io(disk.path(META), error));
     };
-    let mut reading = Reading { disk, meta, places: VecDeque::new(), next: None, committed: None };
-    let active = reading.segments()?;
+    let mut reader =
+        LogReader { disk, meta, locations: VecDeque::new(), next: None, committed: None };
+    let active = reader.segments()?;
     for number in segments.iter().copied().filter(|number| *number > active.number) {
         if !is_unused(disk, number) {
             let why = format!("older than {}", segment_name(number));
-            return Err(OpenError::Damaged { file: disk.path(META), at: 0, why });
+            return Err(OpenError::Damaged { file: disk.path(META), offset: 0, why });
         }
     }
-    let mut index = reading.index()?;
-    index.go_on(options.node, reading.meta.vote);
-    for number in segments.into_iter().filter(|number| *number < reading.meta.first) {
+    let mut index = reader.index()?;
+    index.resume(options.node, reader.meta.vote);
+    for number in segments.into_iter().filter(|number| *number < reader.meta.first) {
         let removed = disk.remove(&segment_name(number));
         removed.map_err(|error| OpenError::io(disk.path(&segment_name(number)), error))?;
     }
-    Ok(Recovered { meta: reading.meta, index, active })
+    Ok(Recovered { meta: reader.meta, index, active })
 }
 
 fn segment_number(name: &str) -> Option<u32> {
@@ -89,31 +90,31 @@ fn begin(disk: &dyn Disk, options: &Options, meta: Meta) -> io::Result<Recovered
     disk.sync_names()?;
     meta.write(disk)?;
     let mut index = Index::default();
-    index.go_on(options.node, meta.vote);
+    index.resume(options.node, meta.vote);
     Ok(Recovered { meta, index, active })
 }
 
-struct Reading<'a> {
+struct LogReader<'a> {
     disk: &'a dyn Disk,
     meta: Meta,
-    places: VecDeque<EntryLocation>,
+    locations: VecDeque<EntryLocation>,
     /// Log index that the next entry must have; `None` before the first.
     next: Option<u64>,
     committed: Option<LogId>,
 }
 
-impl Reading<'_> {
+impl LogReader<'_> {
     /// Reads all segments; returns the last one, ready to be written.
     fn segments(&mut self) -> Result<Segment, OpenError> {
         let mut number = self.meta.first;
         loop {
             let is_last = number >= self.meta.active;
             let (file, bytes) = self.read(number)?;
-            let found =
-                scan(&bytes, number, is_last).map_err(|fault| self.refuse(number, &fault))?;
+            let found = scan(&bytes, number, is_last)
+                .map_err(|fault| self.to_open_error(number, &fault))?;
             self.check_start(number, &bytes, &found)?;
             for frame in &found.frames {
-                self.take(number, frame, &bytes)?;
+                self.apply_frame(number, frame, &bytes)?;
             }
             if is_last {
                 if found.torn {
@@ -149,34 +150,41 @@ impl Reading<'_> {
         Ok(())
     }
 
-    fn take(&mut self, number: u32, frame: &scan::Found, bytes: &[u8]) -> Result<(), OpenError> {
-        let at = frame.payload.start;
+    fn apply_frame(
+        &mut self,
+        number: u32,
+        frame: &scan::Found,
+        bytes: &[u8],
+    ) -> Result<(), OpenError> {
+        let byte_offset = frame.payload.start;
         match frame.kind {
             Kind::Start => {}
             Kind::Entry => {
                 let purged_next = self.meta.purged.map_or(0, |purged| purged.index + 1);
                 // A received snapshot purges beyond the last entry, and the log continues after it.
-                let leapt = frame.index <= purged_next && self.next < Some(frame.index);
-                if !leapt && self.next != Some(frame.index) {
-                    return Err(self.damaged(number, at, "entries are missing before it"));
+                let skipped_ahead = frame.index <= purged_next && self.next < Some(frame.index);
+                if !skipped_ahead && self.next != Some(frame.index) {
+                    return Err(self.damaged(number, byte_offset, "entries are missing before it"));
                 }
                 self.next = Some(frame.index + 1);
                 if frame.index >= purged_next {
                     // Segments are far below 4 GiB.
-                    let [offset, len] =
-                        [at, frame.payload.len()].map(|n| u32::try_from(n).unwrap_or(u32::MAX));
-                    self.places.push_back(EntryLocation { segment: number, offset, len });
+                    let [offset, len] = [byte_offset, frame.payload.len()]
+                        .map(|n| u32::try_from(n).unwrap_or(u32::MAX));
+                    self.locations.push_back(EntryLocation { segment: number, offset, len });
                 }
             }
             Kind::Committed => {
                 let committed = serde_json::from_slice(&bytes[frame.payload.clone()]);
-                let committed = committed.map_err(|_| self.damaged(number, at, "no log id"))?;
+                let committed =
+                    committed.map_err(|_| self.damaged(number, byte_offset, "no log id"))?;
                 self.committed = Some(committed);
             }
             Kind::Truncate => {
                 let next = self.next.unwrap_or(frame.index);
-                let gone = usize::try_from(next.saturating_sub(frame.index)).unwrap_or(usize::MAX);
-                self.places.truncate(self.places.len().saturating_sub(gone));
+                let removed =
+                    usize::try_from(next.saturating_sub(frame.index)).unwrap_or(usize::MAX);
+                self.locations.truncate(self.locations.len().saturating_sub(removed));
                 self.next = Some(next.min(frame.index));
             }
         }
@@ -184,30 +192,30 @@ impl Reading<'_> {
     }
 
     fn index(&mut self) -> Result<Index, OpenError> {
-        let places = std::mem::take(&mut self.places);
-        let last = match places.back() {
+        let locations = std::mem::take(&mut self.locations);
+        let last = match locations.back() {
             None => None,
-            Some(place) => {
-                let entries = read_entries(self.disk, &[*place])
-                    .map_err(|error| OpenError::io(self.path(place.segment), error))?;
+            Some(location) => {
+                let entries = read_entries(self.disk, &[*location])
+                    .map_err(|error| OpenError::io(self.path(location.segment), error))?;
                 entries.last().map(|entry| entry.log_id)
             }
         };
         let committed = self.committed.filter(|_| self.committed <= last);
-        Ok(Index::recovered(self.meta.purged, last, committed, places))
+        Ok(Index::recovered(self.meta.purged, last, committed, locations))
     }
 
-    fn refuse(&self, number: u32, fault: &Fault) -> OpenError {
+    fn to_open_error(&self, number: u32, fault: &Fault) -> OpenError {
         match *fault {
-            Fault::Damaged { at, why } => self.damaged(number, at, why),
+            Fault::Damaged { offset: byte_offset, why } => self.damaged(number, byte_offset, why),
             Fault::Format { found } => {
                 OpenError::format(self.path(number), found.into(), frame::FORMAT.into())
             }
         }
     }
 
-    fn damaged(&self, number: u32, at: usize, why: &str) -> OpenError {
-        OpenError::Damaged { file: self.path(number), at: at as u64, why: why.to_owned() }
+    fn damaged(&self, number: u32, offset: usize, why: &str) -> OpenError {
+        OpenError::Damaged { file: self.path(number), offset: offset as u64, why: why.to_owned() }
     }
 
     fn path(&self, number: u32) -> String {
@@ -223,18 +231,18 @@ fn clear(file: &dyn DiskFile, bytes: &[u8], from: usize) -> io::Result<()> {
 }
 
 /// Reads entries from their locations on disk.
-pub fn read_entries(disk: &dyn Disk, places: &[EntryLocation]) -> io::Result<Vec<Entry>> {
+pub fn read_entries(disk: &dyn Disk, locations: &[EntryLocation]) -> io::Result<Vec<Entry>> {
     let mut open: Option<(u32, Arc<dyn DiskFile>)> = None;
-    let mut entries = Vec::with_capacity(places.len());
-    for place in places {
+    let mut entries = Vec::with_capacity(locations.len());
+    for location in locations {
         let file = match &open {
-            Some((segment, file)) if *segment == place.segment => file.clone(),
-            _ => disk.open(&segment_name(place.segment))?,
+            Some((segment, file)) if *segment == location.segment => file.clone(),
+            _ => disk.open(&segment_name(location.segment))?,
         };
-        let mut payload = vec![0; place.len as usize];
-        file.read_at(&mut payload, place.offset.into())?;
+        let mut payload = vec![0; location.len as usize];
+        file.read_at(&mut payload, location.offset.into())?;
         entries.push(serde_json::from_slice(&payload)?);
-        open = Some((place.segment, file));
+        open = Some((location.segment, file));
     }
     Ok(entries)
 }

@@ -24,7 +24,7 @@ pub struct Found {
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fault {
-    Damaged { at: usize, why: &'static str },
+    Damaged { offset: usize, why: &'static str },
     Format { found: u8 },
 }
 
@@ -38,7 +38,7 @@ pub fn scan(bytes: &[u8], number: u32, is_last: bool) -> Result<Scan, Fault> {
                     return Err(Fault::Format { found: found.format });
                 }
                 let Some(kind) = found.kind() else {
-                    return Err(Fault::Damaged { at: scan.end, why: "unknown kind of frame" });
+                    return Err(Fault::Damaged { offset: scan.end, why: "unknown kind of frame" });
                 };
                 let payload = scan.end + HEADER..scan.end + HEADER + found.len as usize;
                 scan.end += frame::size(found.len as usize);
@@ -59,10 +59,10 @@ struct Bad {
     extent: Range<usize>,
 }
 
-fn frame_at(bytes: &[u8], at: usize, number: u32) -> Result<Header, Bad> {
-    let body = at + HEADER;
-    let bad_header = |why| Bad { why, extent: at..body.min(bytes.len()) };
-    let rest = bytes.get(at..).unwrap_or_default();
+fn frame_at(bytes: &[u8], offset: usize, number: u32) -> Result<Header, Bad> {
+    let body = offset + HEADER;
+    let bad_header = |why| Bad { why, extent: offset..body.min(bytes.len()) };
+    let rest = bytes.get(offset..).unwrap_or_default();
     let header = Header::read(rest).ok_or_else(|| bad_header("checksum of a header"))?;
     if header.segment != number {
         return Err(bad_header("a frame of another segment"));
@@ -76,42 +76,48 @@ fn frame_at(bytes: &[u8], at: usize, number: u32) -> Result<Header, Bad> {
 }
 
 /// Classifies the bytes after the last valid frame: `false` if unused, `true` if a torn write.
-fn is_torn(bytes: &[u8], at: usize, bad: &Bad, number: u32, is_last: bool) -> Result<bool, Fault> {
-    let rest = bytes.get(at..).unwrap_or_default();
+fn is_torn(
+    bytes: &[u8],
+    offset: usize,
+    bad: &Bad,
+    number: u32,
+    is_last: bool,
+) -> Result<bool, Fault> {
+    let rest = bytes.get(offset..).unwrap_or_default();
     if is_zero(rest) {
         return Ok(false);
     }
-    let damaged = Fault::Damaged { at, why: bad.why };
-    if !is_last || was_durable(bytes, at, number) || !has_hole(bytes, &bad.extent) {
+    let damaged = Fault::Damaged { offset, why: bad.why };
+    if !is_last || was_durable(bytes, offset, number) || !has_hole(bytes, &bad.extent) {
         return Err(damaged);
     }
     Ok(true)
 }
 
-/// Whether a later frame proves that the bytes at `at` had been synced.
-fn was_durable(bytes: &[u8], at: usize, number: u32) -> bool {
-    let later = (at + HEADER..bytes.len()).step_by(HEADER);
+/// Whether a later frame proves that the bytes at `offset` had been synced.
+fn was_durable(bytes: &[u8], byte_offset: usize, number: u32) -> bool {
+    let later = (byte_offset + HEADER..bytes.len()).step_by(HEADER);
     later
         .filter_map(|offset| Header::read(&bytes[offset..]))
-        .any(|header| header.segment == number && header.durable as usize > at)
+        .any(|header| header.segment == number && header.durable as usize > byte_offset)
 }
 
 /// Whether a sector of the extent still holds the zeros from before the write, at least from some
 /// byte on to its end.
 fn has_hole(bytes: &[u8], extent: &Range<usize>) -> bool {
     /// Fewer zeros than these at the end of a sector may be a flipped byte.
-    const SURE: usize = 8;
+    const MIN_ZERO_RUN: usize = 8;
     let mut start = extent.start;
     while start < extent.end {
         let sector_end = (start / SECTOR + 1) * SECTOR;
         let sector = &bytes[start..sector_end.min(bytes.len())];
         let zeros = sector.iter().rev().take_while(|byte| **byte == 0).count();
         // Zeros after the extent's end prove nothing about it.
-        let behind = (start + sector.len()).saturating_sub(extent.end);
-        let ours = zeros.saturating_sub(behind);
+        let trailing = (start + sector.len()).saturating_sub(extent.end);
+        let inside = zeros.saturating_sub(trailing);
         let whole = start.is_multiple_of(SECTOR) && zeros == sector.len();
-        let nothing_behind = || is_zero(&bytes[extent.end.min(bytes.len())..]);
-        if ours >= SURE || (ours > 0 && (whole || nothing_behind())) {
+        let rest_is_zero = || is_zero(&bytes[extent.end.min(bytes.len())..]);
+        if inside >= MIN_ZERO_RUN || (inside > 0 && (whole || rest_is_zero())) {
             return true;
         }
         start = sector_end;

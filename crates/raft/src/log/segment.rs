@@ -41,7 +41,7 @@ impl Segment {
     }
 
     /// Whether frames with this total size fit.
-    pub fn has_room(&self, size: usize) -> bool {
+    pub fn has_space(&self, size: usize) -> bool {
         (self.end + size) as u64 <= self.bytes
     }
 
@@ -53,22 +53,22 @@ impl Segment {
     ) -> io::Result<Vec<EntryLocation>> {
         buffer.clear();
         let start = position(self.end)?;
-        let mut places = Vec::new();
+        let mut locations = Vec::new();
         for frame in frames {
             if frame.kind == Kind::Entry {
                 let offset = position(self.end + buffer.len() + frame::HEADER)?;
                 let len = position(frame.payload.len())?;
-                places.push(EntryLocation { segment: self.number, offset, len });
+                locations.push(EntryLocation { segment: self.number, offset, len });
             }
             frame.write(buffer, self.number, start);
         }
         self.file.write_at(buffer, self.end as u64)?;
         self.file.sync()?;
         self.end += buffer.len();
-        Ok(places)
+        Ok(locations)
     }
 }
 
-fn position(at: usize) -> io::Result<u32> {
-    u32::try_from(at).map_err(io::Error::other)
+fn position(offset: usize) -> io::Result<u32> {
+    u32::try_from(offset).map_err(io::Error::other)
 }

@@ -39,7 +39,7 @@ fn the_log_passes_the_suite_of_openraft() {
 }
 
 #[tokio::test]
-async fn a_log_that_leapt_ahead_with_a_snapshot_opens_again() {
+async fn log_reopens_after_a_snapshot_skips_entries() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let options = Options { reserve_bytes: 1 << 16, ..Options::default() };
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::open(dir.path()).expect("opens"));
@@ -104,15 +104,15 @@ fn a_tail_cut_at_any_byte_is_torn_and_costs_only_the_last_group() {
 #[test]
 fn a_flipped_bit_is_damage_even_in_the_last_frame() {
     let good = written(&[vec![40, 700], vec![10], vec![2000, 5, 90]], 8192);
-    for at in 0..*good.starts.last().expect("has groups") {
-        if good.bytes[at] == 0 {
+    for offset in 0..*good.starts.last().expect("has groups") {
+        if good.bytes[offset] == 0 {
             continue;
         }
         for bit in 0..8 {
             let mut bytes = good.bytes.clone();
-            bytes[at] ^= 1 << bit;
+            bytes[offset] ^= 1 << bit;
             let Err(Fault::Damaged { .. }) = scan(&bytes, NUMBER, true) else {
-                panic!("byte {at} bit {bit} was not seen");
+                panic!("byte {offset} bit {bit} was not seen");
             };
         }
     }
@@ -142,7 +142,7 @@ fn an_older_segment_may_not_end_torn() {
 }
 
 #[test]
-fn an_unknown_format_is_told_from_damage() {
+fn unknown_format_is_distinguished_from_damage() {
     let mut good = written(&[vec![40]], 4096);
     good.bytes[25] = FORMAT + 1;
     let crc = crc32fast::hash(&good.bytes[..28]);

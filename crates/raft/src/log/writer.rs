@@ -68,7 +68,7 @@ impl Writer {
     ) -> io::Result<Started> {
         let Recovered { meta, index, active } = recovered;
         let index = Arc::new(Mutex::new(index));
-        let mut hand = WriterState {
+        let mut writer = WriterState {
             disk,
             space,
             index: index.clone(),
@@ -79,13 +79,13 @@ impl Writer {
         };
         if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
             let (sender, commands) = mpsc::unbounded_channel();
-            tokio::spawn(hand.run_here(commands));
+            tokio::spawn(writer.run_as_task(commands));
             return Ok((Self::Task(sender), index, None));
         }
         let (sender, commands) = channel();
         let spawned = std::thread::Builder::new()
             .name("store-log".to_owned())
-            .spawn(move || hand.run(&commands))?;
+            .spawn(move || writer.run(&commands))?;
         Ok((Self::Thread(sender), index, Some(spawned)))
     }
 
@@ -113,22 +113,22 @@ struct WriterState {
 impl WriterState {
     fn run(&mut self, commands: &Receiver<Command>) {
         while let Ok(command) = commands.recv() {
-            self.carry_out(command);
+            self.execute(command);
         }
     }
 
-    async fn run_here(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
+    async fn run_as_task(mut self, mut commands: mpsc::UnboundedReceiver<Command>) {
         while let Some(command) = commands.recv().await {
             match self.disk.delay() {
                 // Yield first, so that replication requests go out and followers write in parallel.
                 None => tokio::task::yield_now().await,
                 Some(delay) => tokio::time::sleep(delay).await,
             }
-            self.carry_out(command);
+            self.execute(command);
         }
     }
 
-    fn carry_out(&mut self, command: Command) {
+    fn execute(&mut self, command: Command) {
         match command {
             Command::Append { frames, callback } => {
                 let written = self.guarded(|log| log.append(&frames));
@@ -163,13 +163,13 @@ impl WriterState {
 
     fn append(&mut self, frames: &[Frame]) -> io::Result<()> {
         let size = frames.iter().map(Frame::size).sum();
-        if !self.active.has_room(size) {
+        if !self.active.has_space(size) {
             self.roll(size)?;
         }
-        let places = self.active.write(frames, &mut self.buffer)?;
+        let locations = self.active.write(frames, &mut self.buffer)?;
         let entries = frames.iter().filter(|frame| frame.kind == Kind::Entry);
         let first = entries.map(|frame| frame.index).next();
-        index::lock(&self.index).placed(first, places);
+        index::lock(&self.index).mark_durable(first, locations);
         // One large batch must not keep its buffer allocated forever.
         self.buffer.shrink_to(1 << 20);
         Ok(())
@@ -204,10 +204,13 @@ impl WriterState {
     }
 
     fn truncate(&mut self, from: u64) -> io::Result<()> {
-        let before = from.checked_sub(1).and_then(|before| index::lock(&self.index).place(before));
+        let before =
+            from.checked_sub(1).and_then(|before| index::lock(&self.index).location(before));
         let last = match before {
             None => None,
-            Some(place) => read_entries(&*self.disk, &[place])?.last().map(|entry| entry.log_id),
+            Some(location) => {
+                read_entries(&*self.disk, &[location])?.last().map(|entry| entry.log_id)
+            }
         };
         self.append(&[Frame { kind: Kind::Truncate, index: from, payload: b"{}".to_vec() }])?;
         index::lock(&self.index).truncate(from, last);
@@ -220,14 +223,14 @@ impl WriterState {
             index.purge(upto);
             index.oldest_segment().unwrap_or(self.active.number)
         };
-        let gone = self.meta.first..oldest;
+        let removed = self.meta.first..oldest;
         self.meta.purged = self.meta.purged.max(Some(upto));
         self.meta.first = oldest;
         self.write_meta()?;
-        for number in gone {
+        for number in removed {
             self.disk.remove(&segment_name(number))?;
         }
-        self.space.look();
+        self.space.refresh();
         Ok(())
     }
 }

@@ -56,15 +56,15 @@ pub struct PeerConnections {
     tls: TlsConnector,
     calls: TlsConnector,
     pipes: TlsConnector,
-    open: Mutex<BTreeMap<u64, To<SendRequest<Body>>>>,
-    lines: Mutex<BTreeMap<u64, To<RpcConnection>>>,
+    open: Mutex<BTreeMap<u64, CachedConnection<SendRequest<Body>>>>,
+    rpc_connections: Mutex<BTreeMap<u64, CachedConnection<RpcConnection>>>,
     /// Per-member locks, held while the Raft connection is being opened.
     connecting: Mutex<BTreeMap<u64, Arc<tokio::sync::Mutex<()>>>>,
 }
 
 /// A connection and its remote address.
 #[derive(Clone)]
-struct To<T> {
+struct CachedConnection<T> {
     address: String,
     connection: T,
 }
@@ -72,15 +72,16 @@ struct To<T> {
 impl PeerConnections {
     /// Creates a client that connects with this member's TLS identity.
     pub fn new(tls: ClientConfig) -> Self {
-        let speaking = |protocol: &[u8]| {
+        let with_alpn = |protocol: &[u8]| {
             let mut tls = tls.clone();
             tls.alpn_protocols = vec![protocol.to_vec()];
             tls
         };
-        let all = [speaking(rpc::PROTOCOL), speaking(PIPE), tls];
+        let all = [with_alpn(rpc::PROTOCOL), with_alpn(PIPE), tls];
         let [calls, pipes, tls] = all.map(|tls| TlsConnector::from(Arc::new(tls)));
-        let (open, lines, connecting) = (Mutex::default(), Mutex::default(), Mutex::default());
-        Self { tls, calls, pipes, open, lines, connecting }
+        let (open, rpc_connections, connecting) =
+            (Mutex::default(), Mutex::default(), Mutex::default());
+        Self { tls, calls, pipes, open, rpc_connections, connecting }
     }
 
     fn connecting(&self, to: &Peer) -> Arc<tokio::sync::Mutex<()>> {
@@ -94,13 +95,13 @@ impl PeerConnections {
         to: &Peer,
         request: Request<Body>,
     ) -> Result<Response<Incoming>, CallError> {
-        let mut sender = self.link(to).await.map_err(|error| not_sent(to, &error))?;
+        let mut sender = self.http_connection(to).await.map_err(|error| not_sent(to, &error))?;
         let sent = sender.try_send_request(request).await;
         sent.map_err(|mut refused| {
             if refused.take_message().is_some() {
                 not_sent(to, refused.error())
             } else {
-                CallError::NoAnswer(format!("{to} does not answer: {}", refused.error()))
+                CallError::NoResponse(format!("{to} does not answer: {}", refused.error()))
             }
         })
     }
@@ -110,7 +111,8 @@ impl PeerConnections {
     pub async fn tunnel(&self, to: &Peer, service: Service) -> Result<Tunnel, CallError> {
         let opened = async {
             let mut sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
-            let stream = upgraded(sender.send_request(opening(to, service)?).await?).await?;
+            let stream =
+                upgraded(sender.send_request(connect_request(to, service)?).await?).await?;
             Ok(Tunnel { stream, _connection: sender })
         };
         opened.await.map_err(|error: BoxError| not_sent(to, &error))
@@ -120,12 +122,12 @@ impl PeerConnections {
     /// caller must detect a dead peer by other means.
     pub async fn pipe(&self, to: &Peer, service: Service) -> Result<TokioIo<Upgraded>, CallError> {
         let opened = async {
-            let mut stream = reach(&self.pipes, &to.address, member_name(to.number)).await?;
+            let mut stream = connect_tls(&self.pipes, &to.address, member_name(to.number)).await?;
             stream.get_mut().1.set_buffer_limit(Some(PIPE_BYTES));
             let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
             // The task ends with the response.
             tokio::spawn(connection.with_upgrades());
-            upgraded(sender.send_request(opening(to, service)?).await?).await
+            upgraded(sender.send_request(connect_request(to, service)?).await?).await
         };
         opened.await.map_err(|error| not_sent(to, &error))
     }
@@ -142,15 +144,15 @@ impl PeerConnections {
         let request = request.map_err(|error| not_sent(to, &error))?;
         let connected = connect(&self.tls, &to.address, name).await;
         let mut sender = connected.map_err(|error| not_sent(to, &error))?;
-        let answer = sender.send_request(request).await;
-        let answer = answer.map_err(|error| not_sent(to, &error))?;
-        let status = answer.status();
+        let response = sender.send_request(request).await;
+        let response = response.map_err(|error| not_sent(to, &error))?;
+        let status = response.status();
         if !status.is_success() {
-            let why = Limited::new(answer.into_body(), REFUSAL_BYTES_MAX).collect().await;
+            let why = Limited::new(response.into_body(), REFUSAL_BYTES_MAX).collect().await;
             let why = why.map(|why| String::from_utf8_lossy(&why.to_bytes()).into_owned());
-            return Err(CallError::NoAnswer(why.unwrap_or_else(|_| status.to_string())));
+            return Err(CallError::NoResponse(why.unwrap_or_else(|_| status.to_string())));
         }
-        let pieces = answer.into_body().into_data_stream().map(move |piece| {
+        let pieces = response.into_body().into_data_stream().map(move |piece| {
             // The connection stays open only while its sender exists.
             let _open = &sender;
             piece.map_err(io::Error::other)
@@ -158,19 +160,21 @@ impl PeerConnections {
         Ok(pieces.boxed())
     }
 
-    async fn link(&self, to: &Peer) -> io::Result<SendRequest<Body>> {
+    async fn http_connection(&self, to: &Peer) -> io::Result<SendRequest<Body>> {
         if let Some(mut known) = find(&self.open, to)
             && known.ready().await.is_ok()
         {
             return Ok(known);
         }
         let sender = connect(&self.tls, &to.address, member_name(to.number)).await?;
-        keep(&self.open, to, sender.clone());
+        cache(&self.open, to, sender.clone());
         Ok(sender)
     }
 
-    async fn line(&self, to: &Peer) -> io::Result<RpcConnection> {
-        let known = || find(&self.lines, to).filter(|line| !line.over.is_cancelled());
+    async fn rpc_connection(&self, to: &Peer) -> io::Result<RpcConnection> {
+        let known = || {
+            find(&self.rpc_connections, to).filter(|connection| !connection.closed.is_cancelled())
+        };
         if let Some(known) = known() {
             return Ok(known);
         }
@@ -180,10 +184,11 @@ impl PeerConnections {
         if let Some(known) = known() {
             return Ok(known);
         }
-        let line =
-            RpcConnection::new(reach(&self.calls, &to.address, member_name(to.number)).await?);
-        keep(&self.lines, to, line.clone());
-        Ok(line)
+        let connection = RpcConnection::new(
+            connect_tls(&self.calls, &to.address, member_name(to.number)).await?,
+        );
+        cache(&self.rpc_connections, to, connection.clone());
+        Ok(connection)
     }
 }
 
@@ -195,41 +200,41 @@ impl Peers for PeerConnections {
         within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
         let call = async move {
-            let line = self.line(to).await.map_err(|error| not_sent(to, &error))?;
-            line.call(&request).await.map_err(|failure| match failure {
+            let connection = self.rpc_connection(to).await.map_err(|error| not_sent(to, &error))?;
+            connection.call(&request).await.map_err(|failure| match failure {
                 Failure::NotSent => not_sent(to, &"the connection is closed"),
-                Failure::NoAnswer => CallError::NoAnswer(format!("{to} has not answered")),
+                Failure::NoResponse => CallError::NoResponse(format!("{to} has not answered")),
             })
         };
         async move {
-            let late = |_| CallError::NoAnswer(format!("{to} has not answered in time"));
-            tokio::time::timeout(within, call).await.map_err(late)?
+            let timed_out = |_| CallError::NoResponse(format!("{to} has not answered in time"));
+            tokio::time::timeout(within, call).await.map_err(timed_out)?
         }
         .boxed()
     }
 
     /// A process has exited if its connection closed and its host now refuses new ones.
-    fn ended<'a>(&'a self, who: &'a Peer) -> BoxFuture<'a, ()> {
+    fn exited<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, ()> {
         async move {
-            let (mut pause, mut stood) = (RETRY_MIN, false);
+            let (mut backoff, mut was_connected) = (RETRY_MIN, false);
             loop {
                 let since = Instant::now();
-                if let Ok(line) = self.line(who).await {
-                    stood = true;
-                    line.over.cancelled().await;
+                if let Ok(connection) = self.rpc_connection(peer).await {
+                    was_connected = true;
+                    connection.closed.cancelled().await;
                 }
                 if since.elapsed() > RETRY_MAX {
-                    pause = RETRY_MIN;
+                    backoff = RETRY_MIN;
                 }
-                let looked = tokio::time::timeout(CONNECT, TcpStream::connect(&who.address)).await;
+                let probe = tokio::time::timeout(CONNECT, TcpStream::connect(&peer.address)).await;
                 let refused = |error: &io::Error| error.kind() == io::ErrorKind::ConnectionRefused;
                 // A member that was never reached may have another address, or be behind a
                 // firewall.
-                if stood && looked.is_ok_and(|looked| looked.as_ref().is_err_and(refused)) {
+                if was_connected && probe.is_ok_and(|probe| probe.as_ref().is_err_and(refused)) {
                     return;
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(RETRY_MAX);
+                tokio::time::sleep(backoff).await;
+                backoff = (backoff * 2).min(RETRY_MAX);
             }
         }
         .boxed()
@@ -271,27 +276,27 @@ impl AsyncWrite for Tunnel {
     }
 }
 
-fn opening(to: &Peer, service: Service) -> Result<Request<Body>, BoxError> {
-    let there = format!("{}:{}", member_name(to.number), service as u16);
-    Ok(Request::connect(there).body(full(Bytes::new()))?)
+fn connect_request(to: &Peer, service: Service) -> Result<Request<Body>, BoxError> {
+    let authority = format!("{}:{}", member_name(to.number), service as u16);
+    Ok(Request::connect(authority).body(full(Bytes::new()))?)
 }
 
-async fn upgraded(answer: Response<Incoming>) -> Result<TokioIo<Upgraded>, BoxError> {
-    if !answer.status().is_success() {
-        return Err(format!("it responded with {}", answer.status()).into());
+async fn upgraded(response: Response<Incoming>) -> Result<TokioIo<Upgraded>, BoxError> {
+    if !response.status().is_success() {
+        return Err(format!("it responded with {}", response.status()).into());
     }
-    Ok(TokioIo::new(hyper::upgrade::on(answer).await?))
+    Ok(TokioIo::new(hyper::upgrade::on(response).await?))
 }
 
-fn find<T: Clone>(known: &Mutex<BTreeMap<u64, To<T>>>, to: &Peer) -> Option<T> {
+fn find<T: Clone>(known: &Mutex<BTreeMap<u64, CachedConnection<T>>>, to: &Peer) -> Option<T> {
     let known = known.lock().unwrap_or_else(PoisonError::into_inner);
-    let there = known.get(&to.number).filter(|there| there.address == to.address);
-    there.map(|there| there.connection.clone())
+    let cached = known.get(&to.number).filter(|cached| cached.address == to.address);
+    cached.map(|cached| cached.connection.clone())
 }
 
-fn keep<T>(known: &Mutex<BTreeMap<u64, To<T>>>, to: &Peer, connection: T) {
-    let there = To { address: to.address.clone(), connection };
-    known.lock().unwrap_or_else(PoisonError::into_inner).insert(to.number, there);
+fn cache<T>(known: &Mutex<BTreeMap<u64, CachedConnection<T>>>, to: &Peer, connection: T) {
+    let cached = CachedConnection { address: to.address.clone(), connection };
+    known.lock().unwrap_or_else(PoisonError::into_inner).insert(to.number, cached);
 }
 
 fn not_sent(to: &Peer, error: &dyn std::fmt::Display) -> CallError {
@@ -305,7 +310,7 @@ pub async fn connect_pinned(address: &str, fingerprint: &str) -> io::Result<Send
     connect(&TlsConnector::from(Arc::new(tls)), address, name).await
 }
 
-async fn reach(
+async fn connect_tls(
     tls: &TlsConnector,
     address: &str,
     name: String,
@@ -316,11 +321,11 @@ async fn reach(
         let name = ServerName::try_from(name).map_err(io::Error::other)?;
         tls.connect(name, stream).await
     };
-    tokio::time::timeout(CONNECT, connecting).await.map_err(late)?
+    tokio::time::timeout(CONNECT, connecting).await.map_err(timed_out)?
 }
 
 async fn connect(tls: &TlsConnector, address: &str, name: String) -> io::Result<SendRequest<Body>> {
-    let stream = reach(tls, address, name).await?;
+    let stream = connect_tls(tls, address, name).await?;
     let connecting = async {
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
@@ -337,9 +342,9 @@ async fn connect(tls: &TlsConnector, address: &str, name: String) -> io::Result<
         tokio::spawn(connection);
         Ok(sender)
     };
-    tokio::time::timeout(CONNECT, connecting).await.map_err(late)?
+    tokio::time::timeout(CONNECT, connecting).await.map_err(timed_out)?
 }
 
-fn late(_: tokio::time::error::Elapsed) -> io::Error {
+fn timed_out(_: tokio::time::error::Elapsed) -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "the connection timed out")
 }

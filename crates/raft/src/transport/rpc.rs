@@ -26,10 +26,10 @@ const HEAD: usize = 8;
 /// them below this limit.
 const BYTES_MAX: usize = 64 << 20;
 /// A ping is sent after this long without incoming data.
-const SILENCE: Duration = Duration::from_secs(3);
+const PING_INTERVAL: Duration = Duration::from_secs(3);
 /// The connection is closed after this many unanswered pings in a row.
-const SILENCES: u32 = 3;
-const SIGN_OF_LIFE: u32 = 0;
+const MISSED_PINGS_MAX: u32 = 3;
+const KEEP_ALIVE_CALL: u32 = 0;
 /// The read buffer grows by `READ` bytes when fewer than `READ_LEAST` are free.
 const READ: usize = 64 << 10;
 const READ_LEAST: usize = 4 << 10;
@@ -59,16 +59,16 @@ impl Outbox {
 #[derive(Clone)]
 pub struct RpcConnection {
     outbox: Arc<Outbox>,
-    open: Arc<Mutex<Open>>,
+    pending: Arc<Mutex<PendingCalls>>,
     /// Cancelled when the connection closes.
-    pub over: CancellationToken,
+    pub closed: CancellationToken,
     /// Closes the connection when the last clone is dropped.
     _held: Arc<DropGuard>,
 }
 
 /// Calls that are waiting for a response.
 #[derive(Default)]
-struct Open {
+struct PendingCalls {
     last: u32,
     calls: BTreeMap<u32, oneshot::Sender<Bytes>>,
 }
@@ -77,87 +77,88 @@ struct Open {
 pub enum Failure {
     /// The message was not sent.
     NotSent,
-    NoAnswer,
+    NoResponse,
 }
 
 impl RpcConnection {
     /// Runs the protocol on a stream until the stream breaks or the last clone is dropped.
     pub fn new(stream: impl AsyncRead + AsyncWrite + Send + 'static) -> Self {
-        let (outbox, open) = (Arc::<Outbox>::default(), Arc::<Mutex<Open>>::default());
-        let (over, unheld) = (CancellationToken::new(), CancellationToken::new());
-        let line = Self {
+        let (outbox, pending) = (Arc::<Outbox>::default(), Arc::<Mutex<PendingCalls>>::default());
+        let (closed, dropped) = (CancellationToken::new(), CancellationToken::new());
+        let connection = Self {
             outbox: outbox.clone(),
-            open: open.clone(),
-            over: over.clone(),
-            _held: Arc::new(unheld.clone().drop_guard()),
+            pending: pending.clone(),
+            closed: closed.clone(),
+            _held: Arc::new(dropped.clone().drop_guard()),
         };
         tokio::spawn(async move {
-            let answered = |call, answer| {
-                if let Some(waits) = lock(&open).calls.remove(&call) {
+            let on_response = |call, response| {
+                if let Some(waiter) = lock(&pending).calls.remove(&call) {
                     // The caller may have been cancelled.
-                    let _ = waits.send(answer);
+                    let _ = waiter.send(response);
                 }
             };
-            let spoken = unheld.run_until_cancelled(speak(stream, &outbox, answered)).await;
-            if let Some(Err(error)) = spoken {
+            let result =
+                dropped.run_until_cancelled(run_connection(stream, &outbox, on_response)).await;
+            if let Some(Err(error)) = result {
                 tracing::debug!(%error, "connection to another member closed");
             }
-            over.cancel();
-            lock(&open).calls.clear();
+            closed.cancel();
+            lock(&pending).calls.clear();
         });
-        line
+        connection
     }
 
     pub async fn call(&self, message: &[u8]) -> Result<Bytes, Failure> {
-        let (answer, answered) = oneshot::channel();
+        let (response, receiver) = oneshot::channel();
         {
-            let mut open = lock(&self.open);
-            if self.over.is_cancelled() || message.len() > BYTES_MAX {
+            let mut pending = lock(&self.pending);
+            if self.closed.is_cancelled() || message.len() > BYTES_MAX {
                 return Err(Failure::NotSent);
             }
-            open.last = open.last.checked_add(1).unwrap_or(SIGN_OF_LIFE + 1);
-            let call = open.last;
-            open.calls.insert(call, answer);
+            pending.last = pending.last.checked_add(1).unwrap_or(KEEP_ALIVE_CALL + 1);
+            let call = pending.last;
+            pending.calls.insert(call, response);
             self.outbox.put(call, message);
         }
-        answered.await.map_err(|_| Failure::NoAnswer)
+        receiver.await.map_err(|_| Failure::NoResponse)
     }
 }
 
-/// The server end. If `answer` returns `None`, the connection is closed.
+/// The server end. If `response` returns `None`, the connection is closed.
 pub async fn serve(
     stream: impl AsyncRead + AsyncWrite + Send + 'static,
-    answer: impl Fn(Bytes) -> BoxFuture<'static, Option<Vec<u8>>>,
+    handler: impl Fn(Bytes) -> BoxFuture<'static, Option<Vec<u8>>>,
 ) -> io::Result<()> {
     let outbox = Arc::<Outbox>::default();
     let refused = CancellationToken::new();
-    let asked = |call, message| {
-        let (outbox, refused, answer) = (outbox.clone(), refused.clone(), answer(message));
+    let on_request = |call, message| {
+        let (outbox, refused, handling) = (outbox.clone(), refused.clone(), handler(message));
         tokio::spawn(async move {
-            match answer.await {
-                Some(answer) => outbox.put(call, &answer),
+            match handling.await {
+                Some(response) => outbox.put(call, &response),
                 None => refused.cancel(),
             }
         });
     };
-    let spoken = refused.run_until_cancelled(speak(stream, &outbox, asked)).await;
-    spoken.unwrap_or_else(|| Err(io::Error::other("a call was refused")))
+    let result = refused.run_until_cancelled(run_connection(stream, &outbox, on_request)).await;
+    result.unwrap_or_else(|| Err(io::Error::other("a call was refused")))
 }
 
-/// Writes the outbox's frames and passes incoming ones to `take`, until the stream breaks.
-async fn speak(
+/// Writes the outbox's frames and passes incoming ones to `on_frame`, until the stream breaks.
+async fn run_connection(
     stream: impl AsyncRead + AsyncWrite,
     outbox: &Outbox,
-    take: impl FnMut(u32, Bytes),
+    on_frame: impl FnMut(u32, Bytes),
 ) -> io::Result<()> {
     let (read, write) = tokio::io::split(stream);
     tokio::select! {
-        ended = listen(read, outbox, take) => ended,
-        ended = tell(write, outbox) => ended,
+        ended = read_frames(read, outbox, on_frame) => ended,
+        ended = write_frames(write, outbox) => ended,
     }
 }
 
-async fn tell(mut write: impl AsyncWrite + Unpin, outbox: &Outbox) -> io::Result<()> {
+async fn write_frames(mut write: impl AsyncWrite + Unpin, outbox: &Outbox) -> io::Result<()> {
     loop {
         outbox.more.notified().await;
         let frames = std::mem::take(&mut *lock(&outbox.frames));
@@ -166,33 +167,35 @@ async fn tell(mut write: impl AsyncWrite + Unpin, outbox: &Outbox) -> io::Result
     }
 }
 
-async fn listen(
+async fn read_frames(
     mut read: impl AsyncRead + Unpin,
     outbox: &Outbox,
-    mut take: impl FnMut(u32, Bytes),
+    mut on_frame: impl FnMut(u32, Bytes),
 ) -> io::Result<()> {
-    let (mut input, mut silences) = (BytesMut::new(), 0);
+    let (mut input, mut missed_pings) = (BytesMut::new(), 0);
     loop {
         if input.capacity() - input.len() < READ_LEAST {
             input.reserve(READ);
         }
-        match tokio::time::timeout(SILENCE, read.read_buf(&mut input)).await {
+        match tokio::time::timeout(PING_INTERVAL, read.read_buf(&mut input)).await {
             Ok(Ok(0)) => return Err(io::ErrorKind::UnexpectedEof.into()),
-            Ok(came) => {
-                came?;
-                silences = 0;
+            Ok(received) => {
+                received?;
+                missed_pings = 0;
             }
-            Err(_) if silences == SILENCES => return Err(io::ErrorKind::TimedOut.into()),
+            Err(_) if missed_pings == MISSED_PINGS_MAX => {
+                return Err(io::ErrorKind::TimedOut.into());
+            }
             Err(_) => {
-                silences += 1;
-                outbox.put(SIGN_OF_LIFE, &[]);
+                missed_pings += 1;
+                outbox.put(KEEP_ALIVE_CALL, &[]);
             }
         }
         while let Some((call, message)) = next_frame(&mut input)? {
             match (call, message.is_empty()) {
-                (SIGN_OF_LIFE, true) => outbox.put(SIGN_OF_LIFE, b"!"),
-                (SIGN_OF_LIFE, false) => {}
-                _ => take(call, message),
+                (KEEP_ALIVE_CALL, true) => outbox.put(KEEP_ALIVE_CALL, b"!"),
+                (KEEP_ALIVE_CALL, false) => {}
+                _ => on_frame(call, message),
             }
         }
     }
@@ -201,8 +204,8 @@ async fn listen(
 /// Removes a complete frame from the front of the buffer.
 fn next_frame(input: &mut BytesMut) -> io::Result<Option<(u32, Bytes)>> {
     let Some(head) = input.first_chunk::<HEAD>() else { return Ok(None) };
-    let [length, call] =
-        [0, 4].map(|at| head[at..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word)));
+    let [length, call] = [0, 4]
+        .map(|offset| head[offset..].first_chunk().map_or(0, |word| u32::from_le_bytes(*word)));
     let length = usize::try_from(length).map_err(io::Error::other)?;
     if !(4..=BYTES_MAX + 4).contains(&length) {
         return Err(io::Error::other("invalid frame length"));

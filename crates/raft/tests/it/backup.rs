@@ -45,7 +45,7 @@ async fn backed_up(dir: &Path) -> (PathBuf, String, Ledger) {
 }
 
 #[tokio::test]
-async fn a_backup_becomes_a_store_that_goes_on() {
+async fn restored_backup_accepts_writes() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let (path, before, mut ledger) = backed_up(dir.path()).await;
     let backup = Backup::read(&path).expect("reads");
@@ -59,8 +59,8 @@ async fn a_backup_becomes_a_store_that_goes_on() {
         if round == 0 {
             assert_eq!(content(&store), before);
             let beyond = store.snapshot().revision();
-            assert!(beyond > backup.head.revision + 1_000_000, "old watches must not go on");
-            ledger.leapt = beyond - backup.head.revision;
+            assert!(beyond > backup.head.revision + 1_000_000, "old watches must not resume");
+            ledger.revision_offset = beyond - backup.head.revision;
         }
         assert_eq!(ledger.check(&store), Ok(()));
         assert!(ledger.write(&store, 20).await.is_empty());
@@ -73,24 +73,24 @@ async fn a_flipped_bit_or_a_missing_end_is_found() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let (path, ..) = backed_up(dir.path()).await;
     let good = fs::read(&path).expect("reads");
-    for at in (0..good.len()).step_by(7) {
+    for offset in (0..good.len()).step_by(7) {
         let mut bad = good.clone();
-        bad[at] ^= 1 << (at % 8);
+        bad[offset] ^= 1 << (offset % 8);
         fs::write(&path, &bad).expect("writes");
         let refused = Backup::read(&path).err();
-        let refused = refused.unwrap_or_else(|| panic!("byte {at}: read as if it were good"));
+        let refused = refused.unwrap_or_else(|| panic!("byte {offset}: read as if it were good"));
         assert!(refused.to_string().contains("copy.backup"), "{refused}");
-        fs::write(&path, &good[..at]).expect("writes");
-        assert!(Backup::read(&path).is_err(), "cut at {at}");
+        fs::write(&path, &good[..offset]).expect("writes");
+        assert!(Backup::read(&path).is_err(), "cut at {offset}");
     }
     fs::write(&path, [&good[..], b"x"].concat()).expect("writes");
-    assert!(Backup::read(&path).is_err(), "something behind the end");
+    assert!(Backup::read(&path).is_err(), "trailing bytes");
     fs::write(&path, &good).expect("writes");
     Backup::read(&path).expect("reads");
 }
 
 #[tokio::test]
-async fn a_backup_of_a_newer_format_is_refused_and_says_whose_it_is() {
+async fn newer_backup_format_is_refused_with_its_version() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let (path, ..) = backed_up(dir.path()).await;
     let good = fs::read(&path).expect("reads");
@@ -107,13 +107,13 @@ async fn a_backup_of_a_newer_format_is_refused_and_says_whose_it_is() {
 }
 
 #[tokio::test]
-async fn an_older_store_is_copied_then_converted_and_the_copy_is_what_it_was() {
+async fn older_store_is_copied_unchanged_before_conversion() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let (_, before, _) = backed_up(dir.path()).await;
     let (store, key) = (dir.path().join("store"), dir.path().join("data.key"));
     fs::write(&key, [7; 32]).expect("writes");
     assert_eq!(upgrade::needed(&store).expect("reads"), None);
-    age(&store);
+    downgrade_to_format_1(&store);
     let old_meta = fs::read(store.join("meta")).expect("reads");
     assert_eq!(upgrade::needed(&store).expect("reads"), Some(1));
 
@@ -138,7 +138,7 @@ async fn a_damaged_older_store_is_not_converted() {
     let dir = tempfile::tempdir().expect("makes a directory");
     backed_up(dir.path()).await;
     let store = dir.path().join("store");
-    age(&store);
+    downgrade_to_format_1(&store);
     let meta = fs::read(store.join("meta")).expect("reads");
     fs::write(store.join("snapshot"), b"not a snapshot").expect("writes");
     let refused = RaftStore::open(&store, options()).await.err();
@@ -147,7 +147,7 @@ async fn a_damaged_older_store_is_not_converted() {
 }
 
 /// Rewrites the store in format 1, as the previous version wrote it.
-fn age(store: &Path) {
+fn downgrade_to_format_1(store: &Path) {
     let path = store.join("meta");
     let text = fs::read_to_string(&path).expect("reads");
     let mut json: serde_json::Value =

@@ -58,18 +58,19 @@ async fn a_flipped_bit_anywhere_is_refused_by_name() {
     let (dir, ledger) = filled().await;
     for path in files(dir.path()) {
         let good = fs::read(&path).expect("reads");
-        for at in 0..used(&good) {
+        for offset in 0..used(&good) {
             // Padding between frames carries nothing.
-            if good[at] == 0 {
+            if good[offset] == 0 {
                 continue;
             }
             let mut bad = good.clone();
-            bad[at] ^= 1 << (at % 8);
+            bad[offset] ^= 1 << (offset % 8);
             fs::write(&path, &bad).expect("writes");
             let refused = refusal(dir.path()).await;
-            let refused = refused.unwrap_or_else(|| panic!("{} byte {at}: opened", path.display()));
+            let refused =
+                refused.unwrap_or_else(|| panic!("{} byte {offset}: opened", path.display()));
             let named = refused.contains(&path.display().to_string());
-            assert!(named && refused.contains("restore a backup"), "byte {at}: {refused}");
+            assert!(named && refused.contains("restore a backup"), "byte {offset}: {refused}");
             assert_eq!(fs::read(&path).expect("reads"), bad, "a refused store is not touched");
         }
         fs::write(&path, &good).expect("writes");
@@ -103,12 +104,12 @@ async fn a_file_cut_anywhere_is_refused_by_name() {
 async fn a_missing_file_is_refused_by_name() {
     let (dir, ledger) = filled().await;
     for path in files(dir.path()) {
-        let away = path.with_extension("away");
-        fs::rename(&path, &away).expect("renames");
+        let moved = path.with_extension("away");
+        fs::rename(&path, &moved).expect("renames");
         let refused = refusal(dir.path()).await;
         let refused = refused.unwrap_or_else(|| panic!("opened without {}", path.display()));
         assert!(refused.contains(&path.display().to_string()), "{refused}");
-        fs::rename(&away, &path).expect("renames");
+        fs::rename(&moved, &path).expect("renames");
     }
     let store = RaftStore::open(dir.path(), options()).await.expect("opens");
     assert_eq!(ledger.check(&store), Ok(()));

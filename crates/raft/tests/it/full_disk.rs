@@ -7,7 +7,7 @@ use novacron_raft::{NoPeers, Options, RaftStore};
 use novacron_raft_sim::SimDisk;
 use novacron_store::{CommitError, Store, Txn};
 
-use crate::ledger::{Ledger, raise};
+use crate::ledger::{Ledger, set_writer};
 use crate::power_loss::small;
 
 pub async fn until(what: &str, holds: impl Fn() -> bool) {
@@ -27,11 +27,15 @@ async fn open(disk: &SimDisk) -> Arc<RaftStore> {
 
 fn deletion(n: u64) -> Txn {
     // A step of a deletion that writes first, as marking an object for deletion does.
-    if n.is_multiple_of(2) { raise(0, n + 1).freeing() } else { Txn::new().delete("writer/none") }
+    if n.is_multiple_of(2) {
+        set_writer(0, n + 1).freeing()
+    } else {
+        Txn::new().delete("writer/none")
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_full_disk_takes_deletions_only_and_recovers() {
+async fn full_disk_accepts_only_deletions_and_recovers() {
     let disk = SimDisk::new(1);
     let store = open(&disk).await;
     let mut ledger = Ledger::new(4);
@@ -44,21 +48,21 @@ async fn a_full_disk_takes_deletions_only_and_recovers() {
     let refused = ledger.write(&store, 1).await;
     assert_eq!(refused, vec![CommitError::StorageFull; 4]);
     for n in 0..200 {
-        store.commit(Txn::new().delete(format!("writer/none-{n}"))).await.expect("is taken");
+        store.commit(Txn::new().delete(format!("writer/none-{n}"))).await.expect("is accepted");
     }
     store.shutdown().await;
 
     let store = open(&disk).await;
     assert!(store.health().full, "a restart does not forget");
-    assert_eq!(store.commit(raise(0, 51)).await, Err(CommitError::StorageFull));
+    assert_eq!(store.commit(set_writer(0, 51)).await, Err(CommitError::StorageFull));
     for n in 0..20 {
-        store.commit(Txn::new().delete(format!("writer/none-{n}"))).await.expect("is taken");
+        store.commit(Txn::new().delete(format!("writer/none-{n}"))).await.expect("is accepted");
     }
 
     disk.set_capacity(u64::MAX);
     until("there is space again", || !store.health().full).await;
     assert!(store.health().free_bytes > 0);
-    store.commit(raise(0, 51)).await.expect("is taken again");
+    store.commit(set_writer(0, 51)).await.expect("is accepted again");
     store.shutdown().await;
 }
 
@@ -68,19 +72,19 @@ async fn deletions_that_outlast_the_reserve_are_refused_not_lost() {
     let store = open(&disk).await;
     disk.set_capacity(disk.used_bytes());
     until("the disk is seen to be full", || store.health().full).await;
-    let mut taken = 0;
+    let mut accepted = 0;
     let refused = loop {
-        match store.commit(deletion(taken)).await {
-            Ok(_) => taken += 1,
+        match store.commit(deletion(accepted)).await {
+            Ok(_) => accepted += 1,
             Err(error) => break error,
         }
-        if taken == 5_000 {
+        if accepted == 5_000 {
             // Snapshots freed the log faster than it grew.
             break CommitError::StorageFull;
         }
     };
     assert_eq!(refused, CommitError::StorageFull);
-    assert!(taken > 20, "only {taken} were taken");
+    assert!(accepted > 20, "only {accepted} were accepted");
     assert_eq!(store.health().failed, None);
     let before = store.snapshot().revision();
     disk.set_capacity(u64::MAX);
@@ -99,6 +103,6 @@ async fn a_disk_too_small_for_the_reserve_starts_full() {
     let store =
         RaftStore::open_on(Arc::new(disk), options, Arc::new(NoPeers)).await.expect("opens");
     assert!(store.health().full);
-    assert_eq!(store.commit(raise(0, 1)).await, Err(CommitError::StorageFull));
+    assert_eq!(store.commit(set_writer(0, 1)).await, Err(CommitError::StorageFull));
     store.shutdown().await;
 }

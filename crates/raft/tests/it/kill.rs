@@ -9,7 +9,7 @@ use novacron_raft::{Options, RaftStore};
 use novacron_raft_sim::Rng;
 use novacron_store::Store;
 
-use crate::ledger::{Ledger, raise};
+use crate::ledger::{Ledger, set_writer};
 
 const WRITERS: usize = 6;
 const ROUNDS: u64 = 12;
@@ -28,9 +28,9 @@ fn options() -> Options {
 async fn kill_9_in_a_loop_loses_nothing_that_was_acknowledged() {
     let dir = tempfile::tempdir().expect("makes a directory");
     let mut ledger = Ledger::new(WRITERS);
-    let mut chance = Rng::new(7);
+    let mut rng = Rng::new(7);
     for round in 0..ROUNDS {
-        let acknowledged = run_and_kill(dir.path(), &mut ledger, 50 + chance.below(900));
+        let acknowledged = run_and_kill(dir.path(), &mut ledger, 50 + rng.below(900));
         let store = RaftStore::open(dir.path(), options()).await.expect("opens");
         assert_eq!(ledger.check(&store), Ok(()), "round {round}");
         store.shutdown().await;
@@ -56,7 +56,7 @@ fn run_and_kill(dir: &Path, ledger: &mut Ledger, lines: u64) -> u64 {
         let [what @ ("asked" | "done"), writer, n] = words[..] else { continue };
         let (Ok(writer), Ok(n)) = (writer.parse(), n.parse()) else { continue };
         if what == "asked" {
-            ledger.asked(writer, n);
+            ledger.requested(writer, n);
         } else {
             ledger.acknowledged(writer, n);
             acknowledged += 1;
@@ -78,16 +78,16 @@ async fn a_child_that_writes() {
     let writers = (0..WRITERS).map(|writer| {
         let store = store.clone();
         tokio::spawn(async move {
-            let at = store.snapshot();
-            let start = at.get(&format!("writer/{writer}")).map_or(0, |record| {
+            let state = store.snapshot();
+            let start = state.get(&format!("writer/{writer}")).map_or(0, |record| {
                 let value: serde_json::Value =
                     serde_json::from_str(record.value.get()).expect("is JSON");
                 value["n"].as_u64().expect("is a number")
             });
             for n in start + 1.. {
-                say(&format!("asked {writer} {n}\n"));
-                store.commit(raise(writer, n)).await.expect("commits");
-                say(&format!("done {writer} {n}\n"));
+                print_line(&format!("asked {writer} {n}\n"));
+                store.commit(set_writer(writer, n)).await.expect("commits");
+                print_line(&format!("done {writer} {n}\n"));
             }
         })
     });
@@ -97,7 +97,7 @@ async fn a_child_that_writes() {
 }
 
 /// One write, so that a kill cuts no line in half.
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut out = std::io::stdout().lock();
     if out.write_all(line.as_bytes()).and_then(|()| out.flush()).is_err() {
         std::process::exit(1);

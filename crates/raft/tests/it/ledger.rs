@@ -16,13 +16,13 @@ const STREAM: &str = "events";
 #[derive(Debug, Clone)]
 pub struct Ledger {
     acknowledged: Vec<u64>,
-    asked: Vec<u64>,
+    requested: Vec<u64>,
     /// By how much a restored store's revision is ahead of what was written.
-    pub leapt: u64,
+    pub revision_offset: u64,
 }
 
 /// Raises the record of `writer` to `n`.
-pub fn raise(writer: usize, n: u64) -> Txn {
+pub fn set_writer(writer: usize, n: u64) -> Txn {
     let padding = "x".repeat(usize::try_from(n * 37 % 700).expect("fits"));
     let json = |text: String| RawValue::from_string(text).expect("is JSON");
     let put = Put {
@@ -37,15 +37,15 @@ pub fn raise(writer: usize, n: u64) -> Txn {
 
 impl Ledger {
     pub fn new(writers: usize) -> Self {
-        Self { acknowledged: vec![0; writers], asked: vec![0; writers], leapt: 0 }
+        Self { acknowledged: vec![0; writers], requested: vec![0; writers], revision_offset: 0 }
     }
 
     pub fn writers(&self) -> usize {
-        self.asked.len()
+        self.requested.len()
     }
 
-    pub fn asked(&mut self, writer: usize, n: u64) {
-        self.asked[writer] = n;
+    pub fn requested(&mut self, writer: usize, n: u64) {
+        self.requested[writer] = n;
     }
 
     pub fn acknowledged(&mut self, writer: usize, n: u64) {
@@ -58,10 +58,13 @@ impl Ledger {
         let writers = starts.into_iter().enumerate().map(|(writer, start)| {
             let store = store.clone();
             tokio::spawn(async move {
-                let (mut done, mut at) = (start, written_at(&store, writer));
+                let (mut done, mut last_revision) = (start, written_at(&store, writer));
                 while done < start + count {
-                    match store.commit(raise(writer, done + 1).require(after(writer, at))).await {
-                        Ok(revision) => at = Some(revision),
+                    match store
+                        .commit(set_writer(writer, done + 1).require(after(writer, last_revision)))
+                        .await
+                    {
+                        Ok(revision) => last_revision = Some(revision),
                         Err(error) => return (done, done + 1, Some(error)),
                     }
                     done += 1;
@@ -72,9 +75,9 @@ impl Ledger {
         let ended = futures::future::join_all(writers).await;
         let mut errors = Vec::new();
         for (writer, ended) in ended.into_iter().enumerate() {
-            let (acknowledged, asked, error) = ended.expect("no panic");
+            let (acknowledged, requested, error) = ended.expect("no panic");
             self.acknowledged[writer] = self.acknowledged[writer].max(acknowledged);
-            self.asked[writer] = self.asked[writer].max(asked);
+            self.requested[writer] = self.requested[writer].max(requested);
             errors.extend(error);
         }
         errors
@@ -85,15 +88,15 @@ impl Ledger {
     pub fn check(&self, store: &RaftStore) -> Result<(), String> {
         let stored = stored(store, self.writers());
         for (writer, n) in stored.iter().enumerate() {
-            let (least, most) = (self.acknowledged[writer], self.asked[writer]);
+            let (least, most) = (self.acknowledged[writer], self.requested[writer]);
             if !(least..=most).contains(n) {
                 return Err(format!("writer {writer}: {n} is stored, {least} was acknowledged"));
             }
         }
-        let at = store.snapshot();
+        let state = store.snapshot();
         let sum: u64 = stored.iter().sum();
-        let written = at.revision() - self.leapt;
-        let seen = (at.counter(TOTAL).cast_unsigned(), at.stream_next(STREAM) - 1, written);
+        let written = state.revision() - self.revision_offset;
+        let seen = (state.counter(TOTAL).cast_unsigned(), state.stream_next(STREAM) - 1, written);
         if seen != (sum, sum, sum) {
             return Err(format!("{sum} were stored; counter, stream and revision say {seen:?}"));
         }
@@ -103,11 +106,11 @@ impl Ledger {
 
 /// Requires that nothing was written since, so that a commit with an unknown outcome that lands
 /// late cannot be duplicated by its retry.
-fn after(writer: usize, at: Option<Revision>) -> Precondition {
+fn after(writer: usize, last_revision: Option<Revision>) -> Precondition {
     let key = format!("writer/{writer}").into();
-    match at {
+    match last_revision {
         None => Precondition::Absent(key),
-        Some(at) => Precondition::At(key, at),
+        Some(last_revision) => Precondition::At(key, last_revision),
     }
 }
 
@@ -117,9 +120,9 @@ fn written_at(store: &RaftStore, writer: usize) -> Option<Revision> {
 
 /// The value of each writer's record.
 fn stored(store: &RaftStore, writers: usize) -> Vec<u64> {
-    let at = store.snapshot();
+    let state = store.snapshot();
     let n = |writer| {
-        let record = at.get(&format!("writer/{writer}"))?;
+        let record = state.get(&format!("writer/{writer}"))?;
         serde_json::from_str::<serde_json::Value>(record.value.get()).ok()?["n"].as_u64()
     };
     (0..writers).map(|writer| n(writer).unwrap_or(0)).collect()

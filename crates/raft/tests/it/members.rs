@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use novacron_raft::{Options, RaftStore};
-use novacron_raft_sim::{Cluster, Rng, quick};
+use novacron_raft_sim::{Cluster, Rng, fast_options};
 use novacron_store::contract::Fixture;
 use novacron_store::{CommitError, Put, Store, Txn};
 
-use crate::ledger::{Ledger, raise};
+use crate::ledger::{Ledger, set_writer};
 
 /// A follower passes the `Store` contract suite.
 struct Follower {
@@ -32,12 +32,12 @@ impl Fixture for Follower {
 }
 
 /// Options that keep the first leader in place, however busy the machine is.
-pub fn loyal() -> Options {
-    Options { election: Duration::from_mins(1), ..quick() }
+pub fn stable_leader_options() -> Options {
+    Options { election: Duration::from_mins(1), ..fast_options() }
 }
 
 async fn follower() -> Follower {
-    let cluster = Cluster::of(3, loyal()).await;
+    let cluster = Cluster::of(3, stable_leader_options()).await;
     let number = cluster.follower().await;
     Follower { store: cluster.members[&number].clone(), cluster }
 }
@@ -45,21 +45,21 @@ async fn follower() -> Follower {
 novacron_store::contract_tests!(follower);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_member_takes_transactions_and_has_them_all() {
-    let cluster = Cluster::of(3, quick()).await;
+async fn every_member_accepts_and_replicates_transactions() {
+    let cluster = Cluster::of(3, fast_options()).await;
     for (writer, store) in (0_usize..).zip(cluster.members.values()) {
-        let revision = store.commit(raise(writer, 1)).await.expect("commits");
+        let revision = store.commit(set_writer(writer, 1)).await.expect("commits");
         let here = store.snapshot();
-        assert!(here.revision() >= revision, "who commits reads what he wrote");
+        assert!(here.revision() >= revision, "a writer reads its own write");
         assert!(here.get(&format!("writer/{writer}")).is_some());
     }
-    assert_eq!(cluster.level().await, 3);
+    assert_eq!(cluster.wait_converged().await, 3);
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_loss_of_the_leader_loses_nothing() {
-    let mut cluster = Cluster::of(3, quick()).await;
+    let mut cluster = Cluster::of(3, fast_options()).await;
     let mut ledger = Ledger::new(4);
     let leader = cluster.leader().await;
     ledger.write(&cluster.members[&leader].clone(), 10).await;
@@ -70,64 +70,64 @@ async fn the_loss_of_the_leader_loses_nothing() {
     let errors = ledger.write(&cluster.members[&follower].clone(), 10).await;
     assert!(errors.is_empty(), "{errors:?}");
     cluster.start(leader).await;
-    cluster.level().await;
+    cluster.wait_converged().await;
     for store in cluster.members.values() {
-        ledger.check(store).expect("holds what it must");
+        ledger.check(store).expect("has every acknowledged write");
     }
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_promises_nothing() {
-    let cluster = Cluster::of(3, quick()).await;
+async fn partitioned_leader_acknowledges_nothing() {
+    let cluster = Cluster::of(3, fast_options()).await;
     let old = cluster.leader().await;
-    cluster.members[&old].commit(raise(0, 1)).await.expect("commits");
-    cluster.board.isolate(old);
-    let cut_off = cluster.members[&old].commit(raise(0, 2)).await;
+    cluster.members[&old].commit(set_writer(0, 1)).await.expect("commits");
+    cluster.network.isolate(old);
+    let cut_off = cluster.members[&old].commit(set_writer(0, 2)).await;
     assert!(matches!(cut_off, Err(CommitError::Unknown(_) | CommitError::NoLeader)), "{cut_off:?}");
     let rest = cluster.members.iter().find(|(number, _)| **number != old).expect("others run").1;
-    rest.commit(raise(1, 1)).await.expect("the majority goes on");
-    cluster.board.heal();
-    cluster.level().await;
-    let at = cluster.members[&old].snapshot();
-    assert!(at.get("writer/1").is_some(), "what the majority did reaches it");
+    rest.commit(set_writer(1, 1)).await.expect("the majority commits");
+    cluster.network.heal();
+    cluster.wait_converged().await;
+    let state = cluster.members[&old].snapshot();
+    assert!(state.get("writer/1").is_some(), "it receives the majority's commit");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_deposed_leader_confirms_nothing_and_commits_nothing_by_way_of_the_next() {
-    let cluster = Cluster::of(3, quick()).await;
+async fn deposed_leader_neither_confirms_nor_forwards_leader_commits() {
+    let cluster = Cluster::of(3, fast_options()).await;
     let old = cluster.leader().await;
     let deposed = cluster.members[&old].clone();
     assert!(deposed.confirm_leading().await);
-    cluster.board.isolate(old);
+    cluster.network.isolate(old);
     assert!(!deposed.confirm_leading().await, "it cannot know");
     let rest = cluster.members.iter().find(|(number, _)| **number != old).expect("others run").1;
-    rest.commit(raise(1, 1)).await.expect("the majority goes on");
-    cluster.board.heal();
-    cluster.level().await;
-    let told = || async { *deposed.leader().borrow() != Some(old) };
-    cluster.until("it has heard of the next leader", told).await;
-    assert!(deposed.commit_leading(raise(0, 1)).await.is_none());
-    assert!(deposed.commit(raise(0, 1)).await.is_ok(), "any member may");
+    rest.commit(set_writer(1, 1)).await.expect("the majority commits");
+    cluster.network.heal();
+    cluster.wait_converged().await;
+    let received = || async { *deposed.leader().borrow() != Some(old) };
+    cluster.until("it knows the new leader", received).await;
+    assert!(deposed.commit_leading(set_writer(0, 1)).await.is_none());
+    assert!(deposed.commit(set_writer(0, 1)).await.is_ok(), "any member may");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_transaction_whose_answer_is_lost_is_not_sent_again() {
-    let cluster = Cluster::of(3, quick()).await;
+async fn transaction_is_not_resent_when_its_response_is_lost() {
+    let cluster = Cluster::of(3, fast_options()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    cluster.board.mute(follower, leader);
-    let lost = cluster.members[&follower].commit(raise(0, 1)).await;
+    cluster.network.mute(follower, leader);
+    let lost = cluster.members[&follower].commit(set_writer(0, 1)).await;
     assert!(matches!(lost, Err(CommitError::Unknown(_))), "{lost:?}");
-    cluster.board.heal();
-    assert_eq!(cluster.level().await, 1, "it was committed once");
+    cluster.network.heal();
+    assert_eq!(cluster.wait_converged().await, 1, "it was committed once");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_majority_nothing_is_done_and_it_is_said() {
-    let mut cluster = Cluster::of(3, quick()).await;
+async fn commits_fail_without_a_quorum() {
+    let mut cluster = Cluster::of(3, fast_options()).await;
     let follower = cluster.follower().await;
     let mut others: Vec<u64> =
         cluster.members.keys().copied().filter(|number| *number != follower).collect();
@@ -137,62 +137,62 @@ async fn without_a_majority_nothing_is_done_and_it_is_said() {
     for other in others {
         cluster.stop(other).await;
     }
-    let refused = cluster.members[&follower].commit(raise(0, 1)).await;
+    let refused = cluster.members[&follower].commit(set_writer(0, 1)).await;
     let named = matches!(refused, Err(CommitError::NoLeader | CommitError::Unknown(_)));
     assert!(named, "{refused:?}");
     assert_eq!(cluster.members[&follower].snapshot().revision(), 0);
     let seen = cluster.members[&follower].members().await;
     let there: Vec<u64> =
         seen.iter().filter(|member| member.reachable).map(|member| member.number).collect();
-    assert_eq!((seen.len(), there), (3, vec![follower]), "it says who is there");
+    assert_eq!((seen.len(), there), (3, vec![follower]), "only it is reachable");
     assert!(seen.iter().all(|member| !member.leader), "nobody leads");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_far_behind_is_brought_up_by_a_snapshot() {
-    let options = Options { snapshot_entries: 20, ..quick() };
+async fn lagging_member_catches_up_from_a_snapshot() {
+    let options = Options { snapshot_entries: 20, ..fast_options() };
     let mut cluster = Cluster::of(3, options).await;
     let mut ledger = Ledger::new(2);
-    let away = cluster.follower().await;
-    cluster.stop(away).await;
+    let lagging = cluster.follower().await;
+    cluster.stop(lagging).await;
     let leader = cluster.leader().await;
     ledger.write(&cluster.members[&leader].clone(), 120).await;
-    cluster.start(away).await;
-    cluster.level().await;
-    ledger.check(&cluster.members[&away]).expect("holds what it must");
-    cluster.stop(away).await;
-    cluster.start(away).await;
-    cluster.level().await;
-    ledger.check(&cluster.members[&away]).expect("and from its own disk");
+    cluster.start(lagging).await;
+    cluster.wait_converged().await;
+    ledger.check(&cluster.members[&lagging]).expect("has every acknowledged write");
+    cluster.stop(lagging).await;
+    cluster.start(lagging).await;
+    cluster.wait_converged().await;
+    ledger.check(&cluster.members[&lagging]).expect("and from its own disk");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_voter_that_is_gone_is_replaced() {
-    let mut cluster = Cluster::of(3, quick()).await;
+    let mut cluster = Cluster::of(3, fast_options()).await;
     let dead = cluster.follower().await;
     cluster.stop(dead).await;
     cluster.start(4).await;
     let wanted: Vec<u64> = cluster.members.keys().copied().collect();
-    cluster.want(&wanted).await;
+    cluster.set_members(&wanted).await;
     let newest = &cluster.members[&4];
-    newest.commit(raise(0, 1)).await.expect("commits");
-    cluster.level().await;
+    newest.commit(set_writer(0, 1)).await.expect("commits");
+    cluster.wait_converged().await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn watches_go_on_across_a_change_of_leaders() {
-    let mut cluster = Cluster::of(3, quick()).await;
+async fn watches_continue_across_a_leader_change() {
+    let mut cluster = Cluster::of(3, fast_options()).await;
     let leader = cluster.leader().await;
     let watcher = cluster.follower().await;
     let store = cluster.members[&watcher].clone();
     let mut watch = store.watch(novacron_store::Selection::Prefix("writer/".to_owned()), 0);
-    store.commit(raise(0, 1)).await.expect("commits");
+    store.commit(set_writer(0, 1)).await.expect("commits");
     cluster.stop(leader).await;
     cluster.leader().await;
-    store.commit(raise(1, 1)).await.expect("commits");
+    store.commit(set_writer(1, 1)).await.expect("commits");
     let mut seen = Vec::new();
     while seen.len() < 2 {
         let changes = tokio::time::timeout(Duration::from_secs(30), watch.next()).await;
@@ -212,19 +212,19 @@ fn bulky(number: usize) -> Txn {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_of_several_parts_arrives_whole() {
-    let options = Options { snapshot_entries: 5, snapshot_bytes: 1 << 20, ..quick() };
+    let options = Options { snapshot_entries: 5, snapshot_bytes: 1 << 20, ..fast_options() };
     let mut cluster = Cluster::of(3, options).await;
-    let away = cluster.follower().await;
-    cluster.stop(away).await;
+    let lagging = cluster.follower().await;
+    cluster.stop(lagging).await;
     let leader = cluster.members[&cluster.leader().await].clone();
     for number in 0..20 {
         leader.commit(bulky(number)).await.expect("commits");
     }
-    cluster.start(away).await;
-    cluster.level().await;
-    let at = cluster.members[&away].snapshot();
+    cluster.start(lagging).await;
+    cluster.wait_converged().await;
+    let state = cluster.members[&lagging].snapshot();
     let whole = |number: &usize| {
-        let record = at.get(&format!("bulk/{number}"));
+        let record = state.get(&format!("bulk/{number}"));
         record.is_some_and(|record| record.value.get().len() == (256 << 10) + 2)
     };
     assert_eq!((0..20).filter(whole).count(), 20);
@@ -232,39 +232,40 @@ async fn a_snapshot_of_several_parts_arrives_whole() {
 }
 
 /// Members stop, start and are partitioned while writers write through all of them.
-async fn storm(seed: u64) {
-    let mut chance = Rng::new(seed);
-    let mut cluster = Cluster::of(3, Options { snapshot_entries: 40, ..quick() }).await;
+async fn run_random_faults(seed: u64) {
+    let mut rng = Rng::new(seed);
+    let mut cluster = Cluster::of(3, Options { snapshot_entries: 40, ..fast_options() }).await;
     let mut ledger = Ledger::new(3);
     for _ in 0..6 {
-        let victim = 1 + chance.below(3);
-        let stopped = match chance.below(4) {
+        let victim = 1 + rng.below(3);
+        let stopped = match rng.below(4) {
             0 => {
                 cluster.stop(victim).await;
                 true
             }
             1 => {
-                cluster.board.isolate(victim);
+                cluster.network.isolate(victim);
                 false
             }
             2 => {
-                cluster.board.cut(victim, 1 + victim % 3);
+                cluster.network.cut(victim, 1 + victim % 3);
                 false
             }
             _ => {
-                cluster.board.lose_one_in(4);
+                cluster.network.lose_one_in(4);
                 false
             }
         };
-        let through = cluster.members.values().nth(usize::try_from(chance.below(2)).expect("fits"));
-        let through = through.expect("two run").clone();
-        ledger.write(&through, 5).await;
+        let entry_member =
+            cluster.members.values().nth(usize::try_from(rng.below(2)).expect("fits"));
+        let entry_member = entry_member.expect("two run").clone();
+        ledger.write(&entry_member, 5).await;
         if stopped {
             cluster.start(victim).await;
         }
-        cluster.board.heal();
+        cluster.network.heal();
         cluster.leader().await;
-        cluster.level().await;
+        cluster.wait_converged().await;
         for store in cluster.members.values() {
             ledger.check(store).unwrap_or_else(|why| panic!("seed {seed}: {why}"));
         }
@@ -273,9 +274,9 @@ async fn storm(seed: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nothing_acknowledged_is_lost_in_a_storm() {
+async fn random_faults_lose_no_acknowledged_write() {
     let seeds = if std::env::var_os("NOVACRON_NIGHTLY").is_some() { 40 } else { 2 };
     for seed in 0..seeds {
-        storm(seed).await;
+        run_random_faults(seed).await;
     }
 }

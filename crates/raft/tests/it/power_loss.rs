@@ -9,7 +9,7 @@ use novacron_raft_sim::{Faults, Rng, SimDisk};
 use novacron_store::{CommitError, Store};
 
 use crate::full_disk::until;
-use crate::ledger::{Ledger, raise};
+use crate::ledger::{Ledger, set_writer};
 
 const WRITERS: usize = 4;
 
@@ -26,12 +26,12 @@ pub fn small() -> Options {
 }
 
 /// Runs writers while the power is cut repeatedly. `Err` describes the lost data.
-async fn live_through_power_cuts(seed: u64, cuts: u64, ignore_syncs: bool) -> Result<(), String> {
-    let mut chance = Rng::new(seed);
+async fn run_with_power_cuts(seed: u64, cuts: u64, ignore_syncs: bool) -> Result<(), String> {
+    let mut rng = Rng::new(seed);
     let mut disk = SimDisk::new(seed);
     let mut ledger = Ledger::new(WRITERS);
     for _ in 0..cuts {
-        let power_off_after = Some(1 + chance.below(600));
+        let power_off_after = Some(1 + rng.below(600));
         disk.set_faults(Faults { power_off_after, ignore_syncs, ..Faults::default() });
         match RaftStore::open_on(Arc::new(disk.clone()), small(), Arc::new(NoPeers)).await {
             Ok(store) => {
@@ -53,20 +53,20 @@ async fn live_through_power_cuts(seed: u64, cuts: u64, ignore_syncs: bool) -> Re
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn power_cuts_lose_nothing_that_was_acknowledged() {
     for seed in 0..40 {
-        let lived = live_through_power_cuts(seed, 6, false).await;
-        assert_eq!(lived, Ok(()), "seed {seed}");
+        let result = run_with_power_cuts(seed, 6, false).await;
+        assert_eq!(result, Ok(()), "seed {seed}");
     }
 }
 
-/// A planted bug: without syncs, the oracle must report a loss.
+/// An injected bug: without syncs, the oracle must report a loss.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disk_that_ignores_syncs_is_caught() {
     for seed in 0..20 {
-        if live_through_power_cuts(seed, 6, true).await.is_err() {
+        if run_with_power_cuts(seed, 6, true).await.is_err() {
             return;
         }
     }
-    panic!("nobody noticed that nothing was synced");
+    panic!("the oracle missed the skipped syncs");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -90,7 +90,7 @@ async fn a_failed_sync_stops_the_store_for_good() {
     assert!(failed.contains("sim/log-000001"), "{failed}");
 
     // The disk works again, but its content is unknown, so nothing more is written.
-    let again = store.commit(raise(0, 1)).await;
+    let again = store.commit(set_writer(0, 1)).await;
     assert!(again.as_ref().is_err_and(is_unknown), "{again:?}");
     store.shutdown().await;
 

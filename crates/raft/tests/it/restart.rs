@@ -12,9 +12,9 @@ fn put(key: &str, value: u64) -> Txn {
 
 /// Everything in the store, as text.
 fn content(store: &RaftStore) -> String {
-    let at = store.snapshot();
-    let items: Vec<_> = at.state().dump().collect();
-    format!("{} {}", at.revision(), serde_json::to_string(&items).expect("serialises"))
+    let state = store.snapshot();
+    let items: Vec<_> = state.state().dump().collect();
+    format!("{} {}", state.revision(), serde_json::to_string(&items).expect("serialises"))
 }
 
 #[tokio::test]

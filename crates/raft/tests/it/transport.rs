@@ -18,14 +18,14 @@ use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use crate::ledger::raise;
-use crate::members::loyal;
+use crate::ledger::set_writer;
+use crate::members::stable_leader_options;
 
-/// Answers members only.
+/// Serves only Raft calls.
 #[derive(Default)]
-struct Door(OnceLock<Arc<RaftStore>>);
+struct StoreHandler(OnceLock<Arc<RaftStore>>);
 
-impl Handler for Door {
+impl Handler for StoreHandler {
     fn handle(
         self: Arc<Self>,
         _caller: Caller,
@@ -58,14 +58,14 @@ async fn member(ca: &Authority, number: u64) -> Member {
     let identity = identity(ca, number, &dir);
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("binds");
     let address = listener.local_addr().expect("is bound").to_string();
-    let (door, end) = (Arc::<Door>::default(), CancellationToken::new());
+    let (handler, end) = (Arc::<StoreHandler>::default(), CancellationToken::new());
     let server = identity.server().expect("serves");
-    tokio::spawn(serve(listener, server, door.clone(), end.clone()));
-    let links = Arc::new(PeerConnections::new(identity.client().expect("calls")));
-    let options = Options { node: number, found: number == 1, ..loyal() };
-    let store = RaftStore::open_member(&dir.path().join("store"), options, links).await;
+    tokio::spawn(serve(listener, server, handler.clone(), end.clone()));
+    let connections = Arc::new(PeerConnections::new(identity.client().expect("calls")));
+    let options = Options { node: number, bootstrap: number == 1, ..stable_leader_options() };
+    let store = RaftStore::open_member(&dir.path().join("store"), options, connections).await;
     let store = store.expect("opens");
-    assert!(door.0.set(store.clone()).is_ok());
+    assert!(handler.0.set(store.clone()).is_ok());
     Member { store, address, dir, end }
 }
 
@@ -91,7 +91,7 @@ async fn members_replicate_over_tls() {
     };
     tokio::time::timeout(Duration::from_mins(1), voters).await.expect("all vote");
     let follower = &members[2].store;
-    let revision = follower.commit(raise(0, 1)).await.expect("commits through the leader");
+    let revision = follower.commit(set_writer(0, 1)).await.expect("commits through the leader");
     assert!(follower.snapshot().revision() >= revision);
     let seen_there = follower.members().await;
     assert_eq!(seen_there.iter().filter(|member| member.leader).count(), 1);
@@ -102,7 +102,7 @@ async fn members_replicate_over_tls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_and_other_clusters_reach_no_member() {
+async fn anonymous_and_foreign_callers_are_rejected() {
     let made = tempfile::tempdir().expect("makes a directory");
     let ca = Authority::load_or_create(&made.path().join("one")).expect("makes a CA");
     let elsewhere = Authority::load_or_create(&made.path().join("two")).expect("makes a CA");
@@ -111,10 +111,10 @@ async fn strangers_and_other_clusters_reach_no_member() {
     let foreign = PeerConnections::new(identity(&elsewhere, 2, &made).client().expect("calls"));
     let refused = foreign.call(&peer, Vec::new(), Duration::from_secs(5)).await;
     assert!(matches!(refused, Err(CallError::NotSent(_))), "{refused:?}");
-    let mut stranger = connect_pinned(&member.address, &ca.fingerprint()).await.expect("meets");
+    let mut anonymous = connect_pinned(&member.address, &ca.fingerprint()).await.expect("meets");
     let request = Request::post(format!("https://{ANY_MEMBER}/")).body(full("x"));
-    let answer = stranger.send_request(request.expect("is one")).await.expect("answers");
-    assert_eq!(answer.status(), StatusCode::FORBIDDEN);
+    let response = anonymous.send_request(request.expect("is one")).await.expect("answers");
+    assert_eq!(response.status(), StatusCode::FORBIDDEN);
     assert!(connect_pinned(&member.address, &elsewhere.fingerprint()).await.is_err());
     member.end.cancel();
     member.store.shutdown().await;

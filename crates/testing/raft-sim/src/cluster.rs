@@ -15,14 +15,14 @@ use crate::{Faults, SimDisk, SimNetwork};
 
 /// The storage behind a member's store.
 enum Storage {
-    Folder(TempDir),
+    Directory(TempDir),
     Memory(SimDisk),
 }
 
 /// Members that can be stopped and started again, each with a disk of its own.
 pub struct Cluster {
-    pub board: SimNetwork,
-    grounds: BTreeMap<u64, Storage>,
+    pub network: SimNetwork,
+    storage: BTreeMap<u64, Storage>,
     pub members: BTreeMap<u64, Arc<RaftStore>>,
     /// The maximum clock rate error, in percent, of members started from now on.
     pub skew: u64,
@@ -30,7 +30,7 @@ pub struct Cluster {
 }
 
 /// Timeouts that are short enough for tests and long enough for a loaded machine.
-pub fn quick() -> Options {
+pub fn fast_options() -> Options {
     Options {
         heartbeat: Duration::from_millis(60),
         election: Duration::from_millis(400),
@@ -45,8 +45,8 @@ pub fn quick() -> Options {
 impl Cluster {
     /// A cluster of `count` voters, bootstrapped by member 1.
     pub async fn of(count: u64, options: Options) -> Self {
-        let folder = |_| Storage::Folder(tempfile::tempdir().expect("makes"));
-        Self::on(count, 7, folder, options).await
+        let directory = |_| Storage::Directory(tempfile::tempdir().expect("makes"));
+        Self::on(count, 7, directory, options).await
     }
 
     /// Like `of`, on in-memory disks.
@@ -55,10 +55,15 @@ impl Cluster {
         Self::on(count, seed, memory, options).await
     }
 
-    async fn on(count: u64, seed: u64, ground: impl Fn(u64) -> Storage, options: Options) -> Self {
+    async fn on(
+        count: u64,
+        seed: u64,
+        make_storage: impl Fn(u64) -> Storage,
+        options: Options,
+    ) -> Self {
         let mut cluster = Self {
-            board: SimNetwork::new(seed),
-            grounds: (1..=count).map(|number| (number, ground(number))).collect(),
+            network: SimNetwork::new(seed),
+            storage: (1..=count).map(|number| (number, make_storage(number))).collect(),
             members: BTreeMap::new(),
             skew: 0,
             options,
@@ -66,14 +71,14 @@ impl Cluster {
         for number in 1..=count {
             cluster.start(number).await;
         }
-        cluster.want(&(1..=count).collect::<Vec<_>>()).await;
+        cluster.set_members(&(1..=count).collect::<Vec<_>>()).await;
         cluster
     }
 
     /// Gives a member that has not started yet an empty in-memory disk.
     pub fn add_disk(&mut self, number: u64) {
-        let disk = SimDisk::simulated(self.board.below(u64::MAX));
-        self.grounds.insert(number, Storage::Memory(disk));
+        let disk = SimDisk::simulated(self.network.below(u64::MAX));
+        self.storage.insert(number, Storage::Memory(disk));
     }
 
     /// Starts a member, for the first time or again.
@@ -85,14 +90,14 @@ impl Cluster {
     pub async fn try_start(&mut self, number: u64) -> Result<(), OpenError> {
         // Openraft's random timeouts are not seeded, so each simulated member gets a fixed one.
         let election = self.options.election + Duration::from_millis(number * 70);
-        let options = Options { node: number, found: number == 1, ..self.options.clone() };
-        self.board.unplug(number);
-        let line = Arc::new(self.board.line(number));
-        let folder = || Storage::Folder(tempfile::tempdir().expect("makes"));
-        let store = match self.grounds.entry(number).or_insert_with(folder) {
-            Storage::Folder(dir) => RaftStore::open_member(dir.path(), options, line).await,
+        let options = Options { node: number, bootstrap: number == 1, ..self.options.clone() };
+        self.network.disconnect(number);
+        let transport = Arc::new(self.network.transport(number));
+        let directory = || Storage::Directory(tempfile::tempdir().expect("makes"));
+        let store = match self.storage.entry(number).or_insert_with(directory) {
+            Storage::Directory(dir) => RaftStore::open_member(dir.path(), options, transport).await,
             Storage::Memory(disk) => {
-                let rate = 100 - self.skew + self.board.below(2 * self.skew + 1);
+                let rate = 100 - self.skew + self.network.below(2 * self.skew + 1);
                 let run = |time: Duration| time * u32::try_from(rate).expect("fits") / 100;
                 let options = Options {
                     heartbeat: run(options.heartbeat),
@@ -100,26 +105,26 @@ impl Cluster {
                     election_spread: Duration::from_millis(1),
                     ..options
                 };
-                RaftStore::open_on(Arc::new(disk.clone()), options, line).await
+                RaftStore::open_on(Arc::new(disk.clone()), options, transport).await
             }
         };
         let store = store?;
-        self.board.plug(number, &store);
+        self.network.register(number, &store);
         self.members.insert(number, store);
         Ok(())
     }
 
     /// Stops a member; it takes no more requests while it shuts down.
     pub async fn stop(&mut self, number: u64) {
-        self.board.close(number);
+        self.network.close(number);
         let store = self.members.remove(&number).expect("runs");
         store.shutdown().await;
     }
 
     /// Cuts the power of a member with a simulated disk.
     pub fn crash(&mut self, number: u64) {
-        self.board.unplug(number);
-        if let Some(Storage::Memory(disk)) = self.grounds.get_mut(&number) {
+        self.network.disconnect(number);
+        if let Some(Storage::Memory(disk)) = self.storage.get_mut(&number) {
             *disk = disk.power_cycle();
         }
         if let Some(store) = self.members.remove(&number) {
@@ -131,49 +136,49 @@ impl Cluster {
     /// Freezes a member with a simulated disk for this long, like a paused machine.
     pub fn pause(&self, number: u64, time: Duration) {
         let until = Instant::now() + time;
-        self.board.pause(number, until);
-        if let Some(Storage::Memory(disk)) = self.grounds.get(&number) {
+        self.network.pause(number, until);
+        if let Some(Storage::Memory(disk)) = self.storage.get(&number) {
             disk.stall(until);
         }
     }
 
     /// Sets the faults of a member's simulated disk, until its power is cut.
     pub fn set_faults(&self, number: u64, faults: Faults) {
-        if let Some(Storage::Memory(disk)) = self.grounds.get(&number) {
+        if let Some(Storage::Memory(disk)) = self.storage.get(&number) {
             disk.set_faults(faults);
         }
     }
 
     /// Recovers a stopped member as the only voter, from its own store.
     pub fn recover(&mut self, number: u64) -> BTreeSet<u64> {
-        let Storage::Folder(old) = &self.grounds[&number] else { panic!("it has no folder") };
+        let Storage::Directory(old) = &self.storage[&number] else { panic!("it has no folder") };
         let survivor = Survivor::read(old.path()).expect("reads");
         let voters = survivor.voters().clone();
         let dir = tempfile::tempdir().expect("makes");
         let options = Options { node: number, ..self.options.clone() };
-        survivor.create_store(dir.path(), &options, &Txn::new()).expect("begins anew");
-        self.grounds.insert(number, Storage::Folder(dir));
+        survivor.create_store(dir.path(), &options, &Txn::new()).expect("creates the store");
+        self.storage.insert(number, Storage::Directory(dir));
         voters
     }
 
     /// Changes the membership to these members, all of them voters.
-    pub async fn want(&self, numbers: &[u64]) {
+    pub async fn set_members(&self, numbers: &[u64]) {
         let wanted = DesiredMembership {
             members: numbers.iter().map(|number| (*number, format!("m{number}"))).collect(),
             voters: numbers.iter().copied().collect(),
         };
-        let is_so = |store: &Arc<RaftStore>| {
+        let has_members = |store: &Arc<RaftStore>| {
             let known = store.known_members();
             known.len() == numbers.len() && known.iter().all(|peer| numbers.contains(&peer.number))
         };
-        self.until("the members are those wanted", || async {
+        self.until("the desired membership", || async {
             for store in self.members.values() {
                 // Only the leader applies changes, and it may lose leadership during one.
                 let _ = store.step_towards(&wanted).await;
             }
             let members = self.any().members().await;
             let voters = members.iter().filter(|member| member.voter).count();
-            voters == numbers.len() && self.members.values().all(is_so)
+            voters == numbers.len() && self.members.values().all(has_members)
         })
         .await;
     }
@@ -184,8 +189,8 @@ impl Cluster {
 
     /// The leader, according to a majority of the running members.
     pub async fn leader(&self) -> u64 {
-        let mut leads = 0;
-        self.until("somebody leads", || {
+        let mut leader = 0;
+        self.until("a leader", || {
             let claims = self.members.values().filter_map(|store| *store.leader().borrow());
             let mut counted = BTreeMap::<u64, usize>::new();
             for number in claims {
@@ -195,11 +200,11 @@ impl Cluster {
             let known = most.filter(|(number, count)| {
                 *count * 2 > self.members.len() && self.members.contains_key(number)
             });
-            leads = known.map_or(0, |(number, _)| number);
+            leader = known.map_or(0, |(number, _)| number);
             async move { known.is_some() }
         })
         .await;
-        leads
+        leader
     }
 
     /// A running member that is not the leader.
@@ -209,22 +214,26 @@ impl Cluster {
     }
 
     /// Waits until all running members have applied the same revision.
-    pub async fn level(&self) -> Revision {
+    pub async fn wait_converged(&self) -> Revision {
         let mut level = 0;
-        self.until("all members are level", || {
-            let at: BTreeSet<Revision> =
+        self.until("all members at the same revision", || {
+            let revisions: BTreeSet<Revision> =
                 self.members.values().map(|store| store.snapshot().revision()).collect();
-            level = at.last().copied().unwrap_or_default();
-            async move { at.len() == 1 }
+            level = revisions.last().copied().unwrap_or_default();
+            async move { revisions.len() == 1 }
         })
         .await;
         level
     }
 
     /// Waits for a condition, for as long as a loaded machine may need.
-    pub async fn until<F: Future<Output = bool>>(&self, what: &str, mut is: impl FnMut() -> F) {
+    pub async fn until<F: Future<Output = bool>>(
+        &self,
+        what: &str,
+        mut condition: impl FnMut() -> F,
+    ) {
         let waited = tokio::time::timeout(Duration::from_mins(1), async {
-            while !is().await {
+            while !condition().await {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });

@@ -28,7 +28,7 @@ pub struct Faults {
     pub slow: u64,
     /// No unsynced data survives a power cut, so no torn write reveals the loss.
     pub forget: bool,
-    /// A planted bug: syncs report success and do nothing.
+    /// An injected bug: syncs report success and do nothing.
     pub ignore_syncs: bool,
 }
 
@@ -47,8 +47,8 @@ struct Inner {
     off: bool,
     simulated: bool,
     /// Log writes are stalled until this time.
-    still_until: Option<Instant>,
-    chance: Rng,
+    stalled_until: Option<Instant>,
+    rng: Rng,
 }
 
 #[derive(Clone, Default)]
@@ -70,8 +70,8 @@ impl SimDisk {
             faults: Faults::default(),
             off: false,
             simulated: false,
-            still_until: None,
-            chance: Rng::new(seed),
+            stalled_until: None,
+            rng: Rng::new(seed),
         })))
     }
 
@@ -88,7 +88,7 @@ impl SimDisk {
 
     /// Stalls log writes until this time; for simulated disks.
     pub fn stall(&self, until: Instant) {
-        self.lock().still_until = Some(until);
+        self.lock().stalled_until = Some(until);
     }
 
     pub fn set_capacity(&self, bytes: u64) {
@@ -112,9 +112,9 @@ impl SimDisk {
             inner.files.iter_mut().for_each(|file| file.now.clone_from(&file.durable));
             inner.files.iter_mut().for_each(|file| file.dirty.clear());
         }
-        let mut chance = inner.chance.clone();
+        let mut rng = inner.rng.clone();
         let mut names = inner.durable_names.clone();
-        let survive = chance.below(inner.unsynced_names.len() as u64 + 1);
+        let survive = rng.below(inner.unsynced_names.len() as u64 + 1);
         for (name, file) in
             inner.unsynced_names.iter().take(usize::try_from(survive).expect("fits"))
         {
@@ -123,7 +123,7 @@ impl SimDisk {
                 None => names.remove(name),
             };
         }
-        let files = inner.files.iter().map(|file| file.after_power_loss(&mut chance)).collect();
+        let files = inner.files.iter().map(|file| file.after_power_loss(&mut rng)).collect();
         Self(Arc::new(Mutex::new(Inner {
             durable_names: names.clone(),
             names,
@@ -133,8 +133,8 @@ impl SimDisk {
             faults: Faults::default(),
             off: false,
             simulated: inner.simulated,
-            still_until: None,
-            chance,
+            stalled_until: None,
+            rng,
         })))
     }
 
@@ -148,14 +148,14 @@ impl SimDisk {
 }
 
 impl Content {
-    fn after_power_loss(&self, chance: &mut Rng) -> Self {
+    fn after_power_loss(&self, rng: &mut Rng) -> Self {
         let mut bytes = self.durable.clone();
-        if self.now.len() != bytes.len() && chance.below(2) == 0 {
+        if self.now.len() != bytes.len() && rng.below(2) == 0 {
             bytes.resize(self.now.len(), 0);
         }
         for sector in &self.dirty {
             let range = sector * SECTOR..((sector + 1) * SECTOR).min(self.now.len());
-            if chance.below(2) == 0 && range.end <= bytes.len() {
+            if rng.below(2) == 0 && range.end <= bytes.len() {
                 bytes[range.clone()].copy_from_slice(&self.now[range]);
             }
         }
@@ -278,9 +278,10 @@ impl Disk for SimDisk {
             return None;
         }
         let slow = DELAY + inner.faults.slow;
-        let delay = Duration::from_millis(inner.chance.below(slow));
-        let still = inner.still_until.map(|until| until.saturating_duration_since(Instant::now()));
-        Some(delay.max(still.unwrap_or_default()))
+        let delay = Duration::from_millis(inner.rng.below(slow));
+        let stall =
+            inner.stalled_until.map(|until| until.saturating_duration_since(Instant::now()));
+        Some(delay.max(stall.unwrap_or_default()))
     }
 }
 

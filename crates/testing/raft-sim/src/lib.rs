@@ -10,7 +10,7 @@ mod network;
 mod rng;
 mod transport;
 
-pub use cluster::{Cluster, quick};
+pub use cluster::{Cluster, fast_options};
 pub use disk::{Faults, SimDisk};
 pub use network::SimNetwork;
 pub use rng::Rng;

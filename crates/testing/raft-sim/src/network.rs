@@ -1,5 +1,5 @@
-//! The simulated network's state: which members run, and the faults between them. [`SimTransport`] applies
-//! the faults to requests.
+//! The simulated network's state: which members run, and the faults between them. [`SimTransport`]
+//! applies the faults to requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -20,7 +20,7 @@ pub struct SimNetwork(Arc<Mutex<NetworkState>>);
 struct NetworkState {
     members: BTreeMap<u64, Weak<RaftStore>>,
     /// Each member's current incarnation; messages from earlier ones are dropped.
-    lives: BTreeMap<u64, u64>,
+    incarnations: BTreeMap<u64, u64>,
     /// Requests from the first do not reach the second.
     cut: BTreeSet<(u64, u64)>,
     /// Requests from the first reach the second, but the responses are lost.
@@ -32,43 +32,43 @@ struct NetworkState {
     /// The time until which each member is paused.
     paused: BTreeMap<u64, Instant>,
     /// Members whose clocks have just jumped ahead.
-    leapt: BTreeSet<u64>,
-    /// A planted bug: every candidate is told that its vote was granted.
-    perjury: bool,
+    clock_jumped: BTreeSet<u64>,
+    /// An injected bug: every candidate is told that its vote was granted.
+    grant_all_votes: bool,
     /// Lost messages cause timeouts instead of immediate errors.
     silent: bool,
-    door: AccessCheck,
-    chance: Rng,
+    access_check: AccessCheck,
+    rng: Rng,
 }
 
 impl SimNetwork {
     pub fn new(seed: u64) -> Self {
         Self(Arc::new(Mutex::new(NetworkState {
             members: BTreeMap::new(),
-            lives: BTreeMap::new(),
+            incarnations: BTreeMap::new(),
             cut: BTreeSet::new(),
             mute: BTreeSet::new(),
             loss: 0,
             delay: 0,
             paused: BTreeMap::new(),
-            leapt: BTreeSet::new(),
-            perjury: false,
+            clock_jumped: BTreeSet::new(),
+            grant_all_votes: false,
             silent: false,
-            door: |_, _| true,
-            chance: Rng::new(seed),
+            access_check: |_, _| true,
+            rng: Rng::new(seed),
         })))
     }
 
     /// The transport of a member's current incarnation.
-    pub fn line(&self, from: u64) -> SimTransport {
-        SimTransport { from, life: self.life(from), board: self.clone() }
+    pub fn transport(&self, from: u64) -> SimTransport {
+        SimTransport { from, incarnation: self.incarnation(from), network: self.clone() }
     }
 
-    pub(crate) fn life(&self, number: u64) -> u64 {
-        self.lock().lives.get(&number).copied().unwrap_or_default()
+    pub(crate) fn incarnation(&self, number: u64) -> u64 {
+        self.lock().incarnations.get(&number).copied().unwrap_or_default()
     }
 
-    pub(crate) fn plug(&self, number: u64, store: &Arc<RaftStore>) {
+    pub(crate) fn register(&self, number: u64, store: &Arc<RaftStore>) {
         self.lock().members.insert(number, Arc::downgrade(store));
     }
 
@@ -78,11 +78,11 @@ impl SimNetwork {
     }
 
     /// Marks the member's process as exited; all further messages of this incarnation are dropped.
-    pub(crate) fn unplug(&self, number: u64) {
-        let mut lines = self.lock();
-        lines.members.remove(&number);
-        lines.paused.remove(&number);
-        *lines.lives.entry(number).or_default() += 1;
+    pub(crate) fn disconnect(&self, number: u64) {
+        let mut state = self.lock();
+        state.members.remove(&number);
+        state.paused.remove(&number);
+        *state.incarnations.entry(number).or_default() += 1;
     }
 
     pub(crate) fn pause(&self, number: u64, until: Instant) {
@@ -90,7 +90,7 @@ impl SimNetwork {
     }
 
     pub(crate) fn below(&self, bound: u64) -> u64 {
-        self.lock().chance.below(bound)
+        self.lock().rng.below(bound)
     }
 
     /// All running members.
@@ -104,11 +104,11 @@ impl SimNetwork {
     }
 
     /// A random running member.
-    pub fn any(&self, chance: &mut Rng) -> Option<Arc<RaftStore>> {
-        let lines = self.lock();
-        let count = u64::try_from(lines.members.len()).ok().filter(|count| *count > 0)?;
-        let chosen = usize::try_from(chance.below(count)).ok()?;
-        lines.members.values().nth(chosen)?.upgrade()
+    pub fn any(&self, rng: &mut Rng) -> Option<Arc<RaftStore>> {
+        let state = self.lock();
+        let count = u64::try_from(state.members.len()).ok().filter(|count| *count > 0)?;
+        let chosen = usize::try_from(rng.below(count)).ok()?;
+        state.members.values().nth(chosen)?.upgrade()
     }
 
     fn lock(&self) -> MutexGuard<'_, NetworkState> {
@@ -117,10 +117,10 @@ impl SimNetwork {
 
     /// Partitions a member from all others, in both directions.
     pub fn isolate(&self, number: u64) {
-        let mut lines = self.lock();
-        let others: Vec<u64> = lines.lives.keys().copied().collect();
+        let mut state = self.lock();
+        let others: Vec<u64> = state.incarnations.keys().copied().collect();
         for other in others {
-            lines.cut.extend([(number, other), (other, number)]);
+            state.cut.extend([(number, other), (other, number)]);
         }
     }
 
@@ -143,8 +143,8 @@ impl SimNetwork {
     }
 
     /// Makes the member's clock jump ahead, so that it considers a live leader dead.
-    pub fn leap(&self, number: u64) {
-        self.lock().leapt.insert(number);
+    pub fn jump_clock(&self, number: u64) {
+        self.lock().clock_jumped.insert(number);
     }
 
     /// From now on, a caller whose message is lost waits for its full timeout.
@@ -152,24 +152,24 @@ impl SimNetwork {
         self.lock().silent = true;
     }
 
-    /// From now on, members respond only to callers that `door` accepts.
-    pub fn guard(&self, door: AccessCheck) {
-        self.lock().door = door;
+    /// From now on, members respond only to callers that `access_check` accepts.
+    pub fn set_access_check(&self, access_check: AccessCheck) {
+        self.lock().access_check = access_check;
     }
 
     pub fn grant_all_votes(&self) {
-        self.lock().perjury = true;
+        self.lock().grant_all_votes = true;
     }
 
     pub fn heal(&self) {
-        let mut lines = self.lock();
-        lines.cut.clear();
-        lines.mute.clear();
-        (lines.loss, lines.delay) = (0, 0);
+        let mut state = self.lock();
+        state.cut.clear();
+        state.mute.clear();
+        (state.loss, state.delay) = (0, 0);
     }
 
     /// Waits while a member is paused: it sends nothing, and incoming messages wait.
-    pub async fn awake(&self, number: u64) {
+    pub async fn wait_unpaused(&self, number: u64) {
         let until =
             self.lock().paused.get(&number).copied().filter(|until| *until > Instant::now());
         if let Some(until) = until {
@@ -178,11 +178,11 @@ impl SimNetwork {
     }
 
     /// Sleeps for a random one-way latency.
-    pub async fn travel(&self) {
+    pub async fn simulate_latency(&self) {
         let time = {
-            let mut lines = self.lock();
-            let delay = lines.delay;
-            if delay == 0 { 0 } else { lines.chance.below(delay) }
+            let mut state = self.lock();
+            let delay = state.delay;
+            if delay == 0 { 0 } else { state.rng.below(delay) }
         };
         if time > 0 {
             tokio::time::sleep(Duration::from_millis(time)).await;
@@ -191,13 +191,13 @@ impl SimNetwork {
 
     /// Whether two members are partitioned in at least one direction.
     pub fn is_cut(&self, one: u64, other: u64) -> bool {
-        let lines = self.lock();
-        lines.cut.contains(&(one, other)) || lines.cut.contains(&(other, one))
+        let state = self.lock();
+        state.cut.contains(&(one, other)) || state.cut.contains(&(other, one))
     }
 
     pub(crate) fn request_is_lost(&self, from: u64, to: u64) -> bool {
-        let mut lines = self.lock();
-        lines.cut.contains(&(from, to)) || lines.lost()
+        let mut state = self.lock();
+        state.cut.contains(&(from, to)) || state.lost()
     }
 
     pub(crate) fn is_silent(&self) -> bool {
@@ -205,28 +205,28 @@ impl SimNetwork {
     }
 
     pub(crate) fn grants_all_votes(&self) -> bool {
-        self.lock().perjury
+        self.lock().grant_all_votes
     }
 
-    pub(crate) fn door(&self) -> AccessCheck {
-        self.lock().door
+    pub(crate) fn access_check(&self) -> AccessCheck {
+        self.lock().access_check
     }
 
-    /// Whether member `from` sees that the process of member `who` has exited.
-    pub(crate) fn has_ended(&self, from: u64, who: u64) -> bool {
-        let is_cut = self.is_cut(from, who);
-        let mut lines = self.lock();
-        lines.leapt.remove(&from) || (!is_cut && !lines.members.contains_key(&who))
+    /// Whether member `from` sees that the process of member `peer` has exited.
+    pub(crate) fn has_exited(&self, from: u64, peer: u64) -> bool {
+        let is_cut = self.is_cut(from, peer);
+        let mut state = self.lock();
+        state.clock_jumped.remove(&from) || (!is_cut && !state.members.contains_key(&peer))
     }
 
-    pub(crate) fn answer_is_lost(&self, from: u64, to: u64) -> bool {
-        let mut lines = self.lock();
-        lines.cut.contains(&(to, from)) || lines.mute.contains(&(from, to)) || lines.lost()
+    pub(crate) fn response_is_lost(&self, from: u64, to: u64) -> bool {
+        let mut state = self.lock();
+        state.cut.contains(&(to, from)) || state.mute.contains(&(from, to)) || state.lost()
     }
 }
 
 impl NetworkState {
     fn lost(&mut self) -> bool {
-        self.loss > 0 && self.chance.below(self.loss) == 0
+        self.loss > 0 && self.rng.below(self.loss) == 0
     }
 }

@@ -21,70 +21,76 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 #[derive(Clone)]
 pub struct SimTransport {
     pub(crate) from: u64,
-    pub(crate) life: u64,
-    pub(crate) board: SimNetwork,
+    pub(crate) incarnation: u64,
+    pub(crate) network: SimNetwork,
 }
 
 impl SimTransport {
     /// Runs `work` on another member and returns its result.
-    pub async fn carry<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
+    pub async fn call_member<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
         to: u64,
         within: Duration,
         work: impl FnOnce(Arc<RaftStore>) -> F,
     ) -> Result<T, CallError> {
         let (from, until) = (self.from, Instant::now() + within);
-        let no_way = || CallError::NotSent("no way there".to_owned());
-        let member = self.board.member(to).filter(|_| self.lives()).ok_or_else(no_way)?;
-        if self.board.request_is_lost(from, to) {
-            return Err(self.miss(until, no_way()).await);
+        let unreachable = || CallError::NotSent("unreachable".to_owned());
+        let member =
+            self.network.member(to).filter(|_| self.is_current()).ok_or_else(unreachable)?;
+        if self.network.request_is_lost(from, to) {
+            return Err(self.lost_message_error(until, unreachable()).await);
         }
         // A slow request is still delivered after the caller has timed out.
-        let answer = tokio::spawn(self.board.line(to).serve(from, work(member)));
-        let answer = timeout_at(until, answer).await.map_err(|_| too_slow())?;
-        match answer.expect("no panic") {
-            Some(answer) if !self.board.answer_is_lost(from, to) => Ok(answer),
-            _ => Err(self.miss(until, CallError::NoAnswer("the answer was lost".to_owned())).await),
+        let response = tokio::spawn(self.network.transport(to).serve(from, work(member)));
+        let response = timeout_at(until, response).await.map_err(|_| timed_out())?;
+        match response.expect("no panic") {
+            Some(response) if !self.network.response_is_lost(from, to) => Ok(response),
+            _ => Err(self
+                .lost_message_error(
+                    until,
+                    CallError::NoResponse("the response was lost".to_owned()),
+                )
+                .await),
         }
     }
 
     /// Simulates the member's process exiting by itself.
-    pub fn hang_up(&self) {
-        if self.lives() {
-            self.board.unplug(self.from);
+    pub fn exit(&self) {
+        if self.is_current() {
+            self.network.disconnect(self.from);
         }
     }
 
-    fn lives(&self) -> bool {
-        self.board.life(self.from) == self.life
+    fn is_current(&self) -> bool {
+        self.network.incarnation(self.from) == self.incarnation
     }
 
     /// The caller's error for a lost message: immediate, or a timeout if losses are silent.
-    async fn miss(&self, until: Instant, loss: CallError) -> CallError {
-        if !self.board.is_silent() {
+    async fn lost_message_error(&self, until: Instant, loss: CallError) -> CallError {
+        if !self.network.is_silent() {
             return loss;
         }
         sleep_until(until).await;
-        too_slow()
+        timed_out()
     }
 
     /// The server side; `None` if the member exited before it could respond.
     async fn serve<T>(self, caller: u64, work: impl Future<Output = T>) -> Option<T> {
-        let board = &self.board;
-        board.awake(caller).await;
-        board.travel().await;
-        board.awake(self.from).await;
-        let answer = self.lives().then_some(work)?.await;
-        board.awake(self.from).await;
-        let answer = self.lives().then_some(answer);
-        board.travel().await;
-        board.awake(caller).await;
-        answer
+        let network = &self.network;
+        network.wait_unpaused(caller).await;
+        network.simulate_latency().await;
+        network.wait_unpaused(self.from).await;
+        let response = self.is_current().then_some(work)?.await;
+        network.wait_unpaused(self.from).await;
+        let response = self.is_current().then_some(response);
+        network.simulate_latency().await;
+        network.wait_unpaused(caller).await;
+        response
     }
 }
 
-fn too_slow() -> CallError {
-    CallError::NoAnswer("too slow".to_owned())
+fn timed_out() -> CallError {
+    CallError::NoResponse("too slow".to_owned())
 }
 
 impl Peers for SimTransport {
@@ -94,24 +100,25 @@ impl Peers for SimTransport {
         request: Vec<u8>,
         within: Duration,
     ) -> BoxFuture<'a, Result<Bytes, CallError>> {
-        let (from, door, lies) = (self.from, self.board.door(), self.board.grants_all_votes());
-        let answer = move |member: Arc<RaftStore>| async move {
-            if !door(&member, from) {
+        let (from, access_check, grant_all) =
+            (self.from, self.network.access_check(), self.network.grants_all_votes());
+        let response = move |member: Arc<RaftStore>| async move {
+            if !access_check(&member, from) {
                 return Err(io::Error::other("members only"));
             }
-            let answer = member.answer(&request).await?;
-            Ok(if lies { granted(&request, answer) } else { answer })
+            let response = member.handle_request(&request).await?;
+            Ok(if grant_all { granted(&request, response) } else { response })
         };
         async move {
-            let answer = self.carry(to.number, within, answer).await?;
-            answer.map(Bytes::from).map_err(|error| CallError::NoAnswer(error.to_string()))
+            let response = self.call_member(to.number, within, response).await?;
+            response.map(Bytes::from).map_err(|error| CallError::NoResponse(error.to_string()))
         }
         .boxed()
     }
 
-    fn ended<'a>(&'a self, who: &'a Peer) -> BoxFuture<'a, ()> {
+    fn exited<'a>(&'a self, peer: &'a Peer) -> BoxFuture<'a, ()> {
         async move {
-            while !(self.lives() && self.board.has_ended(self.from, who.number)) {
+            while !(self.is_current() && self.network.has_exited(self.from, peer.number)) {
                 sleep(POLL_INTERVAL).await;
             }
         }
@@ -120,15 +127,15 @@ impl Peers for SimTransport {
 }
 
 /// Rewrites the response to a vote request as granted; other responses are unchanged.
-fn granted(request: &[u8], answer: Vec<u8>) -> Vec<u8> {
+fn granted(request: &[u8], response: Vec<u8>) -> Vec<u8> {
     let head = |message: &[u8]| serde_json::from_slice::<Value>(&message[4..]).ok();
-    let (Some(asked), Some(mut said)) = (head(request), head(&answer)) else { return answer };
-    let (Some(vote), Some(said_ok)) = (asked.pointer("/Vote/vote"), said.get_mut("Ok")) else {
-        return answer;
+    let (Some(call), Some(mut reply)) = (head(request), head(&response)) else { return response };
+    let (Some(vote), Some(reply_ok)) = (call.pointer("/Vote/vote"), reply.get_mut("Ok")) else {
+        return response;
     };
-    said_ok["vote"] = vote.clone();
-    said_ok["vote_granted"] = Value::Bool(true);
-    let text = said.to_string();
+    reply_ok["vote"] = vote.clone();
+    reply_ok["vote_granted"] = Value::Bool(true);
+    let text = reply.to_string();
     let length = u32::try_from(text.len()).expect("fits");
     [&length.to_le_bytes(), text.as_bytes()].concat()
 }

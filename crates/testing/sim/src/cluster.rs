@@ -29,7 +29,7 @@ pub struct Options {
     pub keys: Keyring,
     pub timing: Timing,
     pub shared: SharedPools,
-    pub neighbours: SimPeerNetwork,
+    pub peers: SimPeerNetwork,
     /// NUMA cells that each machine has.
     pub cells: u32,
 }
@@ -42,7 +42,7 @@ impl Default for Options {
             keys: DataKey::new([0; 32]).into(),
             timing,
             shared: SharedPools::default(),
-            neighbours: SimPeerNetwork::default(),
+            peers: SimPeerNetwork::default(),
             cells: 1,
         }
     }
@@ -72,12 +72,12 @@ impl SimNode {
         let world = SimWorld::new();
         let pools = SimPools::of(options.shared.clone(), world.clone());
         let node = Self { name, world, pools, options };
-        node.options.neighbours.add(&node);
+        node.options.peers.add(&node);
         node
     }
 
     /// Another machine with the same shared options.
-    pub fn beside(&self, name: Name) -> Self {
+    pub fn sibling(&self, name: Name) -> Self {
         Self::new(name, self.options.clone())
     }
 
@@ -88,7 +88,7 @@ impl SimNode {
 
     /// Makes an agent that was started with this machine's config reachable by other nodes.
     pub fn connected(&self, agent: AgentHandle) -> AgentHandle {
-        self.options.neighbours.connect(&self.name, &agent);
+        self.options.peers.connect(&self.name, &agent);
         agent
     }
 
@@ -112,7 +112,7 @@ impl SimNode {
                 simulated: true,
             },
             load: Arc::new(self.world.clone()),
-            neighbours: self.options.neighbours.of(&self.name),
+            peers: self.options.peers.of(&self.name),
             leasing: None,
             timing: self.options.timing,
         }
@@ -121,10 +121,10 @@ impl SimNode {
 
 /// Splits the machine into equal, equidistant NUMA cells.
 fn cells(count: u32) -> Vec<Cell> {
-    let each = CPUS / count.max(1);
+    let cpus_per_cell = CPUS / count.max(1);
     let cell = |cell: u32| Cell {
         cell,
-        cpus: (cell * each..(cell + 1) * each).collect(),
+        cpus: (cell * cpus_per_cell..(cell + 1) * cpus_per_cell).collect(),
         memory: Bytes(MEMORY.0 / u64::from(count.max(1))),
         distances: (0..count).map(|other| if other == cell { 10 } else { 21 }).collect(),
     };
@@ -165,8 +165,8 @@ pub async fn start(count: usize, store: Arc<dyn Store>, options: Options) -> Res
     let mut cluster = SimCluster { nodes: Vec::new(), agents: Vec::new() };
     for number in 1..=count {
         let node = SimNode::new(Name::new(format!("n{number}"))?, options.clone());
-        let (at, now) = (store.snapshot(), options.clock.now());
-        let txn = register(&at, now, Uuid::now_v7(), &node.name, NodeSpec::default())?;
+        let (state, now) = (store.snapshot(), options.clock.now());
+        let txn = register(&state, now, Uuid::now_v7(), &node.name, NodeSpec::default())?;
         if !txn.is_empty() {
             let done = store.commit(txn).await;
             done.map_err(|error| Error::unavailable(format!("node not registered: {error}")))?;

@@ -14,14 +14,14 @@ use crate::user::SimUser;
 
 /// Creates the missing sample objects; call it once planners and agents are running.
 pub async fn fixtures(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Result<()> {
-    let hand = SimUser { store, clock };
+    let user = SimUser { store, clock };
     let images = [
         ("debian-12", "https://images.example/debian-12.qcow2", "Debian 12"),
         ("micro", "https://images.example/micro.tar", "NovaCron micro guest"),
         ("broken", "https://images.example/missing", ""),
     ];
     for (name, url, os) in images {
-        make::<Image>(&hand, name, image(url, os)?).await?;
+        ensure::<Image>(&user, name, image(url, os)?).await?;
     }
     let volume = VolumeSpec {
         size: Bytes::gib(20),
@@ -32,16 +32,16 @@ pub async fn fixtures(store: Arc<dyn Store>, clock: Arc<dyn Clock>) -> Result<()
         limits: None,
         image_disk: None,
     };
-    make::<Volume>(&hand, "data", volume).await?;
+    ensure::<Volume>(&user, "data", volume).await?;
     let vms = [("web", Run::Running, 8080), ("db", Run::Running, 5432), ("build", Run::Stopped, 0)];
     for (name, run, port) in vms {
-        make::<Vm>(&hand, name, vm(run, port)?).await?;
+        ensure::<Vm>(&user, name, vm(run, port)?).await?;
     }
     Ok(())
 }
 
-async fn make<K: Resource>(hand: &SimUser, name: &str, spec: K::Spec) -> Result<()> {
-    match hand.create::<K>(name, spec).await {
+async fn ensure<K: Resource>(user: &SimUser, name: &str, spec: K::Spec) -> Result<()> {
+    match user.create::<K>(name, spec).await {
         Err(error) if error.code != Code::Conflict => Err(error),
         _ => Ok(()),
     }

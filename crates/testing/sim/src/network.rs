@@ -13,7 +13,7 @@ use crate::cluster::SimNode;
 use crate::pool::SimPools;
 
 /// A connection's buffer size in bytes.
-const LINE: usize = 64 << 10;
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Machines by node name. Clones share them.
 #[derive(Clone, Default)]
@@ -23,7 +23,7 @@ pub struct SimPeerNetwork(Arc<Mutex<Machines>>);
 struct Machines {
     pools: BTreeMap<Name, SimPools>,
     agents: BTreeMap<Name, AgentHandle>,
-    lost: BTreeSet<Name>,
+    partitioned: BTreeSet<Name>,
 }
 
 impl SimPeerNetwork {
@@ -37,13 +37,13 @@ impl SimPeerNetwork {
     }
 
     /// Partitions the node from all others.
-    pub fn lose(&self, node: &Name) {
-        self.lock().lost.insert(node.clone());
+    pub fn partition(&self, node: &Name) {
+        self.lock().partitioned.insert(node.clone());
     }
 
     /// Ends the node's partition.
-    pub fn find(&self, node: &Name) {
-        self.lock().lost.remove(node);
+    pub fn heal(&self, node: &Name) {
+        self.lock().partitioned.remove(node);
     }
 
     /// Routes new connections for the node to this agent.
@@ -53,12 +53,12 @@ impl SimPeerNetwork {
 
     /// A node's client for reaching the other nodes.
     pub fn of(&self, node: &Name) -> Arc<dyn PeerClient> {
-        Arc::new(Caller { around: self.clone(), node: node.clone() })
+        Arc::new(Caller { network: self.clone(), node: node.clone() })
     }
 }
 
 struct Caller {
-    around: SimPeerNetwork,
+    network: SimPeerNetwork,
     node: Name,
 }
 
@@ -68,12 +68,12 @@ impl Caller {
         node: &Name,
         of: impl Fn(&Machines) -> &BTreeMap<Name, T>,
     ) -> Result<T> {
-        let machines = self.around.lock();
-        let silent = || Error::unavailable("it does not answer");
-        if machines.lost.contains(node) || machines.lost.contains(&self.node) {
-            return Err(silent());
+        let machines = self.network.lock();
+        let unreachable = || Error::unavailable("it does not answer");
+        if machines.partitioned.contains(node) || machines.partitioned.contains(&self.node) {
+            return Err(unreachable());
         }
-        of(&machines).get(node).cloned().ok_or_else(silent)
+        of(&machines).get(node).cloned().ok_or_else(unreachable)
     }
 }
 
@@ -83,13 +83,13 @@ impl PeerClient for Caller {
         let pools = self.reach(node, |machines| &machines.pools)?;
         let (uid, spec) = (Uuid::nil(), PoolSpec::default());
         let opening = Opening { name: pool, uid, spec: &spec, node: node.as_str() };
-        pools.open(&opening).await?.ship(image).await
+        pools.open(&opening).await?.send_image(image).await
     }
 
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         let agent = self.reach(node, |machines| &machines.agents)?;
-        let (ours, theirs) = tokio::io::duplex(LINE);
-        agent.hear(self.node.clone(), Box::new(theirs));
-        Ok(Box::new(ours))
+        let (local, remote) = tokio::io::duplex(BUFFER_BYTES);
+        agent.accept_peer(self.node.clone(), Box::new(remote));
+        Ok(Box::new(local))
     }
 }

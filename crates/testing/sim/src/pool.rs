@@ -55,17 +55,17 @@ struct State {
     arrived: BTreeMap<Uuid, ImageContent>,
     images: BTreeMap<Uuid, ImageContent>,
     /// How often each volume was created.
-    made: BTreeMap<Uuid, u32>,
+    created: BTreeMap<Uuid, u32>,
     /// How often each image was copied from another node.
     adopted: BTreeMap<Uuid, u32>,
     /// The migration that created each volume that came from another node.
-    coming: BTreeMap<Uuid, Uuid>,
+    incoming: BTreeMap<Uuid, Uuid>,
     /// The sources of the copies in progress.
     read: Vec<CopySource>,
     /// The latest claimed epoch, by volume uid and VM uid.
     claims: BTreeMap<(Uuid, Uuid), u64>,
     /// Whether claims are ignored.
-    lawless: bool,
+    ignore_claims: bool,
     full: bool,
     open: BTreeSet<String>,
     /// Shared pools that have their marker.
@@ -103,9 +103,9 @@ impl SimPools {
         self.lock().full = full;
     }
 
-    /// A planted fault: disks of shared pools are opened under any epoch.
+    /// An injected bug: disks of shared pools are opened under any epoch.
     pub fn ignore_claims(&self) {
-        self.on_shared().lock().lawless = true;
+        self.on_shared().lock().ignore_claims = true;
     }
 
     /// Uids of all volumes.
@@ -129,8 +129,8 @@ impl SimPools {
     }
 
     /// How often a volume was created.
-    pub fn made(&self, uid: Uuid) -> u32 {
-        self.lock().made.get(&uid).copied().unwrap_or(0)
+    pub fn created(&self, uid: Uuid) -> u32 {
+        self.lock().created.get(&uid).copied().unwrap_or(0)
     }
 
     /// Whether a volume's current content is being copied.
@@ -178,8 +178,8 @@ impl SimPools {
     fn keep_head(&self, image: Uuid, chunk: &[u8]) {
         let mut state = self.lock();
         let head = state.heads.entry(image).or_default();
-        let room = HEAD.saturating_sub(head.len()).min(chunk.len());
-        head.extend_from_slice(&chunk[..room]);
+        let remaining = HEAD.saturating_sub(head.len()).min(chunk.len());
+        head.extend_from_slice(&chunk[..remaining]);
     }
 
     fn check_space(&self) -> Result<()> {
@@ -233,8 +233,8 @@ impl<'a> Reading<'a> {
 impl Drop for Reading<'_> {
     fn drop(&mut self) {
         let mut state = self.all.lock();
-        if let Some(at) = state.read.iter().position(|read| *read == self.original) {
-            state.read.swap_remove(at);
+        if let Some(index) = state.read.iter().position(|read| *read == self.original) {
+            state.read.swap_remove(index);
         }
     }
 }
@@ -261,7 +261,7 @@ impl Pool for SimPool {
         if let Some(node) = &self.node {
             node.check_mounted()?;
         }
-        let used: u64 = self.all.lock().volumes.values().map(|size| size.0 / 10).sum();
+        let used: u64 = self.all.lock().volumes.values().map(|size| size.0 / 10).checksum();
         let free = Bytes(TOTAL.0.saturating_sub(used));
         Ok(PoolUsage { path: self.path.display().to_string(), total: TOTAL, free, error: None })
     }
@@ -270,7 +270,7 @@ impl Pool for SimPool {
         self.all.check_space()?;
         let mut state = self.all.lock();
         if state.volumes.insert(volume.uid, volume.size).is_none() {
-            *state.made.entry(volume.uid).or_default() += 1;
+            *state.created.entry(volume.uid).or_default() += 1;
         }
         Ok(())
     }
@@ -320,7 +320,7 @@ impl Pool for SimPool {
 
     async fn check_claim(&self, uid: Uuid, claim: &Claim) -> Result<()> {
         let state = self.all.lock();
-        let latest = state.claims.get(&(uid, claim.vm)).filter(|_| !state.lawless);
+        let latest = state.claims.get(&(uid, claim.vm)).filter(|_| !state.ignore_claims);
         if latest.is_none_or(|latest| *latest <= claim.epoch) {
             return Ok(());
         }
@@ -342,7 +342,7 @@ impl Pool for SimPool {
         {
             let mut state = self.all.lock();
             state.volumes.remove(&uid);
-            state.coming.remove(&uid);
+            state.incoming.remove(&uid);
             state.claims.retain(|(volume, _), _| *volume != uid);
         }
         if let Some(world) = &self.all.world {
@@ -356,10 +356,10 @@ impl Pool for SimPool {
     async fn send_volume(&self, uid: Uuid, format: DiskFormat) -> Result<ByteStream> {
         let path = self.volume(uid, format).await?;
         let disk = self.all.world.as_ref().map(|world| world.disk(&path)).unwrap_or_default();
-        let parcel: VolumePayload = (self.all.size(uid), disk);
-        let parcel =
-            serde_json::to_vec(&parcel).map_err(|error| Error::internal(error.to_string()))?;
-        Ok(futures::stream::iter([Ok(parcel.into())]).boxed())
+        let payload: VolumePayload = (self.all.size(uid), disk);
+        let payload =
+            serde_json::to_vec(&payload).map_err(|error| Error::internal(error.to_string()))?;
+        Ok(futures::stream::iter([Ok(payload.into())]).boxed())
     }
 
     async fn receive_volume(
@@ -368,16 +368,16 @@ impl Pool for SimPool {
         mut file: ByteStream,
         keep: Adopt,
     ) -> Result<()> {
-        let mut parcel = Vec::new();
+        let mut payload = Vec::new();
         while let Some(piece) = file.next().await {
-            parcel.extend_from_slice(&piece?);
+            payload.extend_from_slice(&piece?);
         }
         for _ in 0..STEPS / 4 {
             tokio::time::sleep(STEP).await;
             self.all.check_space()?;
         }
         let cut = |_| Error::unavailable("the stream of the volume's file ended early");
-        let (size, disk): VolumePayload = serde_json::from_slice(&parcel).map_err(cut)?;
+        let (size, disk): VolumePayload = serde_json::from_slice(&payload).map_err(cut)?;
         let disk = if keep == Adopt::All { disk } else { SimDisk { written: 0, ..disk } };
         self.all.lock().volumes.insert(volume.uid, size);
         if let Some(world) = &self.all.world {
@@ -389,18 +389,18 @@ impl Pool for SimPool {
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
         {
             let state = self.all.lock();
-            let is_by_other = state.coming.get(&uid) != Some(&migration);
+            let is_by_other = state.incoming.get(&uid) != Some(&migration);
             if state.volumes.contains_key(&uid) && is_by_other {
                 return Err(Error::conflict("there is a file of it already"));
             }
         }
         self.delete_volume(uid).await?;
-        self.all.lock().coming.insert(uid, migration);
+        self.all.lock().incoming.insert(uid, migration);
         Ok(())
     }
 
     async fn discard_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
-        let is_by_this = self.all.lock().coming.get(&uid) == Some(&migration);
+        let is_by_this = self.all.lock().incoming.get(&uid) == Some(&migration);
         if is_by_this { self.delete_volume(uid).await } else { Ok(()) }
     }
 
@@ -501,7 +501,7 @@ impl Pool for SimPool {
         content.ok_or_else(|| Error::conflict("the image's content has not arrived yet"))
     }
 
-    async fn sum(&self, uid: Uuid) -> Result<String> {
+    async fn checksum(&self, uid: Uuid) -> Result<String> {
         let sum = self.all.lock().images.get(&uid).map(|content| content.sha256.clone());
         sum.ok_or_else(|| Error::unavailable(format!("image {uid} is gone")))
     }
@@ -515,7 +515,7 @@ impl Pool for SimPool {
         Ok(())
     }
 
-    async fn ship(&self, uid: Uuid) -> Result<ByteStream> {
+    async fn send_image(&self, uid: Uuid) -> Result<ByteStream> {
         let content = self.all.lock().images.get(&uid).cloned();
         let content = content.ok_or_else(|| Error::unavailable(format!("image {uid} is gone")))?;
         let files = serde_json::to_vec(&content);
@@ -523,7 +523,7 @@ impl Pool for SimPool {
         Ok(futures::stream::iter([Ok(files.into())]).boxed())
     }
 
-    async fn adopt(
+    async fn receive_image(
         &self,
         image: &ImageRequest,
         stored: Bytes,
@@ -560,7 +560,7 @@ impl Pool for SimPool {
         let iso = (content.kind == ImageKind::Iso).then(|| dir.join("cd.iso"));
         let has_disk = content.kind == ImageKind::Disk || content.machine.is_some();
         let names = content.machine.into_iter().flat_map(|machine| machine.disks);
-        let disks = names.map(|each| (each.name, disk.clone())).collect();
+        let disks = names.map(|item| (item.name, disk.clone())).collect();
         Ok(ImageFiles { disk: has_disk.then_some(disk), disks, iso, boot })
     }
 

@@ -39,26 +39,26 @@ impl SimUser {
     pub async fn act<K: Kind>(
         &self,
         name: &str,
-        mut verb: impl FnMut(&mut Request<'_>, &Object<K>) -> Result<Admitted>,
+        mut action: impl FnMut(&mut Request<'_>, &Object<K>) -> Result<Admitted>,
     ) -> Result<Option<Uuid>> {
         self.admit(|request| {
-            let home = request.project.filter(|_| K::SCOPE == Scope::Project);
-            let home = home.map(|project| project.meta.uid);
-            let object = object::expect::<K>(request.at, home, name)?;
-            verb(request, &object)
+            let project_ref = request.project.filter(|_| K::SCOPE == Scope::Project);
+            let project_ref = project_ref.map(|project| project.meta.uid);
+            let object = object::expect::<K>(request.at, project_ref, name)?;
+            action(request, &object)
         })
         .await
     }
 
     pub fn get<K: Kind>(&self, name: &str) -> Result<Option<Object<K>>> {
-        let at = self.store.snapshot();
+        let state = self.store.snapshot();
         let project = match K::SCOPE {
             Scope::Project => {
-                Some(object::expect::<Project>(&at, None, project::DEFAULT)?.meta.uid)
+                Some(object::expect::<Project>(&state, None, project::DEFAULT)?.meta.uid)
             }
             Scope::Cluster => None,
         };
-        object::get(&at, project, name)
+        object::get(&state, project, name)
     }
 
     async fn admit(
@@ -83,17 +83,17 @@ impl SimUser {
         &self,
         decide: &mut impl FnMut(&mut Request<'_>) -> Result<Admitted>,
     ) -> Result<Admitted> {
-        let at = self.store.snapshot();
-        let home = object::expect::<Project>(&at, None, project::DEFAULT)?;
+        let state = self.store.snapshot();
+        let project_ref = object::expect::<Project>(&state, None, project::DEFAULT)?;
         let mut fresh_uid = Uuid::now_v7;
         let mut request = Request {
-            at: &at,
+            at: &state,
             now: self.clock.now(),
             actor: "sim",
             owner: "sim",
             fresh_uid: &mut fresh_uid,
             seal: &|secret: &Secret| Ok(secret.clone()),
-            project: Some(&home),
+            project: Some(&project_ref),
             published: novacron_control::storage::catalogue::Published::default(),
         };
         decide(&mut request)

@@ -29,8 +29,8 @@ struct Shared {
 struct State {
     lease: Option<Lease>,
     guests: Vec<Handle>,
-    ended: Vec<Handle>,
-    idle: bool,
+    killed: Vec<Handle>,
+    disabled: bool,
 }
 
 impl SimWatchdog {
@@ -38,21 +38,21 @@ impl SimWatchdog {
     /// runtime. `rate` is its clock's speed relative to real time.
     pub fn new(world: SimWorld, rate: f64) -> Self {
         let shared = Shared { world, booted: Instant::now(), rate, state: Mutex::default() };
-        let keeper = Self(Arc::new(shared));
-        tokio::spawn(watch(Arc::downgrade(&keeper.0)));
-        keeper
+        let watchdog = Self(Arc::new(shared));
+        tokio::spawn(watch(Arc::downgrade(&watchdog.0)));
+        watchdog
     }
 
-    /// A planted fault: the lease is ignored.
+    /// An injected bug: the lease is ignored.
     pub fn ignore(&self) {
-        self.0.lock().idle = true;
+        self.0.lock().disabled = true;
     }
 }
 
-async fn watch(keeper: Weak<Shared>) {
-    while let Some(keeper) = keeper.upgrade() {
-        keeper.look();
-        drop(keeper);
+async fn watch(watchdog: Weak<Shared>) {
+    while let Some(watchdog) = watchdog.upgrade() {
+        watchdog.kill_expired();
+        drop(watchdog);
         sleep(POLL_INTERVAL).await;
     }
 }
@@ -66,14 +66,14 @@ impl Shared {
         self.booted.elapsed().mul_f64(self.rate)
     }
 
-    fn look(&self) {
+    fn kill_expired(&self) {
         let (now, mut state) = (self.now(), self.lock());
-        if state.idle || state.lease.is_some_and(|lease| lease.holds(now)) {
+        if state.disabled || state.lease.is_some_and(|lease| lease.holds(now)) {
             return;
         }
         for guest in std::mem::take(&mut state.guests) {
             if self.world.kill(&guest) {
-                state.ended.push(guest);
+                state.killed.push(guest);
             }
         }
     }
@@ -99,7 +99,7 @@ impl FencingWatchdog for SimWatchdog {
     }
 
     async fn release(&self, guest: &Handle) -> Result<()> {
-        self.0.lock().guests.retain(|each| each != guest);
+        self.0.lock().guests.retain(|item| item != guest);
         Ok(())
     }
 
@@ -112,6 +112,6 @@ impl FencingWatchdog for SimWatchdog {
     }
 
     fn has_ended(&self, guest: &Handle) -> bool {
-        self.0.lock().ended.contains(guest)
+        self.0.lock().killed.contains(guest)
     }
 }

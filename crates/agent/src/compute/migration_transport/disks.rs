@@ -26,8 +26,8 @@ use tokio_util::io::ReaderStream;
 use uuid::Uuid;
 
 use super::{
-    PIECE, StreamKind, StreamRequest, StreamResponse, TargetClient, TransferGuard, awaited,
-    respond, waiting,
+    CHUNK_BYTES, StreamKind, StreamRequest, StreamResponse, TargetClient, TransferGuard,
+    expected_vm, incoming_process, respond,
 };
 use crate::cluster::rpc::frame::{read_json, write_json};
 use crate::compute::access::Duplex;
@@ -37,50 +37,54 @@ use crate::node::Node;
 /// Interval for polling whether mirrors are in sync, or the migration is still active.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Running disk mirrors. Their data is relayed while other work runs in `beside`.
+/// Running disk mirrors. Their data is relayed while other work runs in `run_with`.
 pub(super) struct Mirrors {
-    lines: FuturesUnordered<BoxFuture<'static, ()>>,
+    relays: FuturesUnordered<BoxFuture<'static, ()>>,
     begun: Instant,
 }
 
 impl Mirrors {
     pub fn begin() -> Self {
-        Self { lines: FuturesUnordered::new(), begun: Instant::now() }
+        Self { relays: FuturesUnordered::new(), begun: Instant::now() }
     }
 
     /// Adds a mirror and returns when both sides have started.
-    pub async fn add(&mut self, mirror: Mirror, mut there: Box<dyn Duplex>) -> Result<()> {
+    pub async fn add(&mut self, mirror: Mirror, mut remote: Box<dyn Duplex>) -> Result<()> {
         let Mirror { mut line, begun } = mirror;
-        let carried = async move {
+        let relay = async move {
             // Both hypervisors see how the stream ended.
-            let _ = transfer_disks(&mut line, &mut there).await;
+            let _ = transfer_disks(&mut line, &mut remote).await;
         };
-        self.lines.push(carried.boxed());
-        self.beside(begun).await
+        self.relays.push(relay.boxed());
+        self.run_with(begun).await
     }
 
-    pub async fn beside<T>(&mut self, work: impl Future<Output = T>) -> T {
+    pub async fn run_with<T>(&mut self, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
         loop {
             tokio::select! {
                 done = &mut work => return done,
-                Some(()) = self.lines.next() => {}
+                Some(()) = self.relays.next() => {}
             }
         }
     }
 
     /// Waits until all mirrors are in sync and returns the transfer statistics.
-    pub async fn alike(&mut self, hypervisor: &dyn Hypervisor, handle: &Handle) -> Result<Passage> {
-        if self.lines.is_empty() {
+    pub async fn wait_in_sync(
+        &mut self,
+        hypervisor: &dyn Hypervisor,
+        handle: &Handle,
+    ) -> Result<Passage> {
+        if self.relays.is_empty() {
             return Ok(Passage::default());
         }
         let begun = self.begun;
-        let alike = async {
+        let in_sync = async {
             loop {
                 let transfer = hypervisor.observe(handle).await?.transfer;
                 match transfer.map(|transfer| (transfer.state, transfer.passage)) {
-                    Some((TransferState::Disks { alike: true }, passage)) => {
-                        return Ok(Passage { total_ms: millis(begun), ..passage });
+                    Some((TransferState::Disks { alike: true }, statistics)) => {
+                        return Ok(Passage { total_ms: millis(begun), ..statistics });
                     }
                     Some((TransferState::Disks { alike: false }, _)) => sleep(POLL_INTERVAL).await,
                     Some((TransferState::Failed(why), _)) => return Err(Error::unavailable(why)),
@@ -88,7 +92,7 @@ impl Mirrors {
                 }
             }
         };
-        self.beside(alike).await
+        self.run_with(in_sync).await
     }
 }
 
@@ -96,7 +100,7 @@ async fn transfer_disks(
     one: &mut Box<dyn GuestStream>,
     other: &mut Box<dyn Duplex>,
 ) -> io::Result<()> {
-    io::copy_bidirectional_with_sizes(one, other, PIECE, PIECE).await.map(drop)
+    io::copy_bidirectional_with_sizes(one, other, CHUNK_BYTES, CHUNK_BYTES).await.map(drop)
 }
 
 pub(super) fn millis(since: Instant) -> u64 {
@@ -104,109 +108,120 @@ pub(super) fn millis(since: Instant) -> u64 {
 }
 
 /// Sends disk files to the target, one at a time.
-pub(crate) fn copy_out(
+pub(crate) fn send_files(
     node: &Node,
-    family: &Key,
+    key: &Key,
     vm: Uuid,
     migration: &Migration,
     files: Vec<DiskFile>,
 ) {
-    let carriage = TransferGuard::begin(node, vm, family);
-    let way = TargetClient::of(node, family, migration);
+    let guard = TransferGuard::begin(node, vm, key);
+    let target = TargetClient::of(node, key, migration);
     node.spawn(async move {
-        carriage.bring(way.task, copy(&carriage, &way, &files)).await;
+        guard.run(target.task, send_each_file(&guard, &target, &files)).await;
     });
 }
 
-async fn copy(carriage: &TransferGuard, way: &TargetClient, files: &[DiskFile]) -> Result<Passage> {
-    let (begun, mut gone) = (Instant::now(), 0);
-    let all = files.iter().map(|file| file.used.0).sum();
+async fn send_each_file(
+    guard: &TransferGuard,
+    target: &TargetClient,
+    files: &[DiskFile],
+) -> Result<Passage> {
+    let (begun, mut sent) = (Instant::now(), 0);
+    let total = files.iter().map(|file| file.used.0).sum();
     let broken = |error: io::Error| {
-        Error::unavailable(format!("the stream to node \"{}\" broke: {error}", way.to))
+        Error::unavailable(format!("the stream to node \"{}\" broke: {error}", target.to))
     };
     for file in files {
-        let mut line = way.ask(StreamKind::File(file.uid)).await?;
+        let mut connection = target.connect(StreamKind::File(file.uid)).await?;
         let mut content = file.pool.send_volume(file.uid, file.format).await?;
-        while let Some(piece) = content.next().await {
-            let piece = piece?;
-            line.write_all(&piece).await.map_err(broken)?;
-            gone += u64::try_from(piece.len()).unwrap_or(0);
-            carriage.note(gone, all);
+        while let Some(chunk) = content.next().await {
+            let chunk = chunk?;
+            connection.write_all(&chunk).await.map_err(broken)?;
+            sent += u64::try_from(chunk.len()).unwrap_or(0);
+            guard.record_progress(sent, total);
         }
-        line.shutdown().await.map_err(broken)?;
-        let answer: StreamResponse = read_json(&mut line).await.map_err(broken)?;
-        if let Some(error) = answer.refused {
+        connection.shutdown().await.map_err(broken)?;
+        let response: StreamResponse = read_json(&mut connection).await.map_err(broken)?;
+        if let Some(error) = response.refused {
             return Err(error);
         }
     }
-    Ok(Passage { total_ms: millis(begun), downtime_ms: 0, bytes: Bytes(gone), passes: 1 })
+    Ok(Passage { total_ms: millis(begun), downtime_ms: 0, bytes: Bytes(sent), passes: 1 })
 }
 
 /// Receives a disk mirror from node `from`, if its VM is expected.
-pub(super) async fn take(
+pub(super) async fn receive_mirror(
     node: &Node,
     from: &Name,
-    order: &StreamRequest,
+    request: &StreamRequest,
     disk: Uuid,
-    mut line: Box<dyn Duplex>,
+    mut connection: Box<dyn Duplex>,
 ) -> io::Result<()> {
-    let lent =
-        async { export_disk(node, &order.vm, &awaited(node, from, order).await?, disk).await };
-    let Some(mut lent) = respond(&mut line, lent).await? else { return Ok(()) };
-    transfer_disks(&mut lent, &mut line).await
+    let export = async {
+        export_disk(node, &request.vm, &expected_vm(node, from, request).await?, disk).await
+    };
+    let Some(mut export) = respond(&mut connection, export).await? else { return Ok(()) };
+    transfer_disks(&mut export, &mut connection).await
 }
 
 /// Opens a stream that writes to a disk of the incoming process.
 async fn export_disk(
     node: &Node,
-    family: &Key,
+    key: &Key,
     vm: &Object<Vm>,
     disk: Uuid,
 ) -> Result<Box<dyn GuestStream>> {
-    let unable = || Error::unsupported("this node's driver does not support migration");
-    let power = node.config.hypervisor.migration().ok_or_else(unable)?;
-    let path = storage_migration::path(node, family, vm, disk).await?;
-    power.export_disk(&waiting(node, vm).await?, &path).await
+    let unsupported = || Error::unsupported("this node's driver does not support migration");
+    let capability = node.config.hypervisor.migration().ok_or_else(unsupported)?;
+    let path = storage_migration::path(node, key, vm, disk).await?;
+    capability.export_disk(&incoming_process(node, vm).await?, &path).await
 }
 
 /// Receives a disk file from node `from`, if its VM is expected.
-pub(super) async fn adopt(
+pub(super) async fn receive_file(
     node: &Node,
     from: &Name,
-    order: &StreamRequest,
+    request: &StreamRequest,
     disk: Uuid,
-    mut line: Box<dyn Duplex>,
+    mut connection: Box<dyn Duplex>,
 ) -> io::Result<()> {
-    let Some(vm) = respond(&mut line, awaited(node, from, order)).await? else { return Ok(()) };
+    let Some(vm) = respond(&mut connection, expected_vm(node, from, request)).await? else {
+        return Ok(());
+    };
     // Registering the transfer makes the cleanup of a rolled-back migration wait for it.
-    let _carriage = TransferGuard::begin(node, vm.meta.uid, &order.vm);
-    let (from_line, mut to_line) = io::split(line);
+    let _guard = TransferGuard::begin(node, vm.meta.uid, &request.vm);
+    let (reader, mut writer) = io::split(connection);
     let broken = |error| Error::unavailable(format!("the stream broke: {error}"));
-    let content = ReaderStream::with_capacity(from_line, PIECE);
-    let content = content.map(move |piece| piece.map_err(broken)).boxed();
-    let adopt = async {
+    let content = ReaderStream::with_capacity(reader, CHUNK_BYTES);
+    let content = content.map(move |chunk| chunk.map_err(broken)).boxed();
+    let receive = async {
         // A process opens the file once the source has reported it as sent, and never during a
         // transfer.
-        let now = awaited(node, from, order).await?.status.departure;
-        if now.is_some_and(|told| told.task == order.task && told.state != SideState::Ready) {
+        let departure = expected_vm(node, from, request).await?.status.departure;
+        if departure
+            .is_some_and(|report| report.task == request.task && report.state != SideState::Ready)
+        {
             return Err(Error::conflict("the file was already received"));
         }
-        storage_migration::receive_disk(node, &order.vm, &vm, disk, content).await
+        storage_migration::receive_disk(node, &request.vm, &vm, disk, content).await
     };
-    let adopted = tokio::select! {
-        adopted = adopt => adopted,
-        () = undone(node, order) => Err(Error::conflict("the migration is being rolled back")),
+    let result = tokio::select! {
+        result = receive => result,
+        () = rolled_back(node, request) => {
+            Err(Error::conflict("the migration is being rolled back"))
+        }
     };
-    write_json(&mut to_line, &StreamResponse { refused: adopted.err() }).await
+    write_json(&mut writer, &StreamResponse { refused: result.err() }).await
 }
 
 /// Returns once the migration is rolled back or gone.
-async fn undone(node: &Node, order: &StreamRequest) {
+async fn rolled_back(node: &Node, request: &StreamRequest) {
     loop {
         sleep(POLL_INTERVAL).await;
-        let vm = object::by_key::<Vm>(&node.store.snapshot(), order.vm.as_str());
+        let vm = object::by_key::<Vm>(&node.store.snapshot(), request.vm.as_str());
         let migration = vm.ok().flatten().and_then(|vm| vm.status.migration);
-        let migration = migration.filter(|migration| migration.task == order.task);
+        let migration = migration.filter(|migration| migration.task == request.task);
         if migration.is_none_or(|migration| !migration.step.is_going()) {
             return;
         }

@@ -17,8 +17,8 @@ use std::time::Duration;
 
 use futures::{StreamExt, future, stream};
 use novacron_driver::{
-    Duplex as GuestStream, Migration as Power, MigrationParams, MigrationProgress, Streams,
-    TransferState,
+    Duplex as GuestStream, Migration as MigrationCapability, MigrationParams, MigrationProgress,
+    Streams, TransferState,
 };
 use novacron_driver::{Handle, Hypervisor};
 use novacron_model::compute::vm::{Migration, Passage};
@@ -32,19 +32,19 @@ use uuid::Uuid;
 
 use super::disks::{Mirrors, millis};
 use super::{
-    HaltNotice, PIECE, StreamKind, StreamRequest, TargetClient, TransferGuard, awaited, respond,
-    waiting,
+    CHUNK_BYTES, HaltNotice, StreamKind, StreamRequest, TargetClient, TransferGuard, expected_vm,
+    incoming_process, respond,
 };
 use crate::cluster::rpc::frame::{read_frame, read_json, write_frame, write_json};
 use crate::compute::access::Duplex;
 use crate::node::Node;
 
 /// Maximum bytes of serial console history that are sent with the guest.
-const HISTORY: u64 = 1 << 20;
+const SERIAL_HISTORY_BYTES: u64 = 1 << 20;
 /// Interval for polling a transfer, and between post-copy reconnection attempts.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// A post-copy that makes no progress for this long gets a new stream.
-const STALL: Duration = Duration::from_secs(15);
+const STALL_TIMEOUT: Duration = Duration::from_secs(15);
 /// A target that accepts no stream for this long has given up or is gone.
 const SERVE_TIMEOUT: Duration = Duration::from_mins(2);
 /// Poll interval after a stream closes: streams end just before their transfer does.
@@ -54,28 +54,30 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// statistics of the earlier snapshot transfer.
 pub(crate) fn send_memory(
     node: &Node,
-    family: &Key,
+    key: &Key,
     migration: &Migration,
-    (handle, sending): (Handle, MigrationParams),
+    (handle, params): (Handle, MigrationParams),
     disks: Vec<(Uuid, PathBuf)>,
     seeded: Passage,
 ) {
-    let source = Source::begin(node, family, migration, handle);
+    let source = Source::begin(node, key, migration, handle);
     node.spawn(async move {
-        source.carriage.bring(source.way.task, source.bring(&sending, &disks, seeded)).await;
+        source.guard.run(source.target.task, source.send_guest(&params, &disks, seeded)).await;
     });
 }
 
 /// Resumes a post-copy whose stream broke. Fails with [`Code::Timeout`] if it cannot reconnect.
-pub(crate) fn serve(node: &Node, family: &Key, migration: &Migration, handle: Handle) {
-    let source = Source::begin(node, family, migration, handle);
-    node.spawn(async move { source.carriage.bring(source.way.task, source.serve()).await });
+pub(crate) fn resume_post_copy(node: &Node, key: &Key, migration: &Migration, handle: Handle) {
+    let source = Source::begin(node, key, migration, handle);
+    node.spawn(
+        async move { source.guard.run(source.target.task, source.resume_post_copy()).await },
+    );
 }
 
 struct Source {
-    carriage: TransferGuard,
+    guard: TransferGuard,
     hypervisor: Arc<dyn Hypervisor>,
-    way: TargetClient,
+    target: TargetClient,
     handle: Handle,
     /// Notified when a stream ends.
     closed: Notify,
@@ -83,51 +85,51 @@ struct Source {
 
 /// The control connection and memory streams between the hypervisors; closed on drop.
 struct Link {
-    news: Box<dyn Duplex>,
+    control: Box<dyn Duplex>,
     streams: Streams,
 }
 
 impl Source {
-    fn begin(node: &Node, family: &Key, migration: &Migration, handle: Handle) -> Self {
-        let carriage = TransferGuard::begin(node, handle.uid, family);
-        let (hypervisor, way) =
-            (node.config.hypervisor.clone(), TargetClient::of(node, family, migration));
-        Self { carriage, hypervisor, way, handle, closed: Notify::new() }
+    fn begin(node: &Node, key: &Key, migration: &Migration, handle: Handle) -> Self {
+        let guard = TransferGuard::begin(node, handle.uid, key);
+        let (hypervisor, target) =
+            (node.config.hypervisor.clone(), TargetClient::of(node, key, migration));
+        Self { guard, hypervisor, target, handle, closed: Notify::new() }
     }
 
-    async fn bring(
+    async fn send_guest(
         &self,
-        sending: &MigrationParams,
+        params: &MigrationParams,
         disks: &[(Uuid, PathBuf)],
         seeded: Passage,
     ) -> Result<Passage> {
-        let power = migration_capability(&*self.hypervisor)?;
+        let capability = migration_capability(&*self.hypervisor)?;
         let mut mirrors = Mirrors::begin();
         for (disk, path) in disks {
-            let there = self.way.ask(StreamKind::Disk(*disk)).await?;
-            mirrors.add(power.mirror(&self.handle, sending.id, path).await?, there).await?;
+            let remote = self.target.connect(StreamKind::Disk(*disk)).await?;
+            mirrors.add(capability.mirror(&self.handle, params.id, path).await?, remote).await?;
         }
-        let before = mirrors.alike(&*self.hypervisor, &self.handle).await?.after(seeded);
+        let before = mirrors.wait_in_sync(&*self.hypervisor, &self.handle).await?.after(seeded);
         let rest = async {
-            let news = self.way.ask(StreamKind::Guest).await?;
-            let link = Link { news, streams: power.send(&self.handle, sending).await? };
-            self.carry(link, before, HISTORY).await
+            let control = self.target.connect(StreamKind::Control).await?;
+            let link = Link { control, streams: capability.send(&self.handle, params).await? };
+            self.run_link(link, before, SERIAL_HISTORY_BYTES).await
         };
-        mirrors.beside(rest).await
+        mirrors.run_with(rest).await
     }
 
-    async fn serve(&self) -> Result<Passage> {
-        let begun = Instant::now();
+    async fn resume_post_copy(&self) -> Result<Passage> {
+        let started = Instant::now();
         loop {
             sleep(POLL_INTERVAL).await;
             match self.reconnect().await {
                 // The target may already have the serial history.
-                Ok(link) => return self.carry(link, Passage::default(), 0).await,
-                Err(error) if begun.elapsed() > SERVE_TIMEOUT => {
+                Ok(link) => return self.run_link(link, Passage::default(), 0).await,
+                Err(error) if started.elapsed() > SERVE_TIMEOUT => {
                     return Err(Error::new(Code::Timeout, error.message));
                 }
                 Err(error) => {
-                    tracing::debug!(vm = %self.way.family, %error, "post-copy retry failed");
+                    tracing::debug!(vm = %self.target.key, %error, "post-copy retry failed");
                 }
             }
             if !matches!(self.transfer().await?.state, TransferState::PostCopy { .. }) {
@@ -137,18 +139,18 @@ impl Source {
     }
 
     async fn reconnect(&self) -> Result<Link> {
-        let news = self.way.ask(StreamKind::Rest).await?;
+        let control = self.target.connect(StreamKind::ResumeControl).await?;
         Ok(Link {
-            news,
+            control,
             streams: migration_capability(&*self.hypervisor)?
                 .resume_post_copy(&self.handle)
                 .await?,
         })
     }
 
-    async fn carry(&self, link: Link, before: Passage, history: u64) -> Result<Passage> {
+    async fn run_link(&self, link: Link, before: Passage, history: u64) -> Result<Passage> {
         tokio::select! {
-            passage = self.follow(link.news, before, history) => passage,
+            statistics = self.report_progress(link.control, before, history) => statistics,
             error = self.pipe(link.streams) => Err(error),
         }
     }
@@ -159,10 +161,12 @@ impl Source {
         let (mut streams, mut pipes) = (streams.chain(stream::pending()), JoinSet::new());
         loop {
             tokio::select! {
-                Some(stream) = streams.next() => match self.way.ask(StreamKind::Memory).await {
-                    Ok(pipe) => drop(pipes.spawn(relay(stream, pipe))),
-                    Err(error) => return error,
-                },
+                Some(stream) = streams.next() => {
+                    match self.target.connect(StreamKind::Memory).await {
+                        Ok(pipe) => drop(pipes.spawn(relay(stream, pipe))),
+                        Err(error) => return error,
+                    }
+                }
                 Some(_) = pipes.join_next() => self.closed.notify_one(),
             }
         }
@@ -170,66 +174,68 @@ impl Source {
 
     /// Reports progress to the target until the transfer is complete. `before` holds the statistics
     /// of the disk transfer.
-    async fn follow(
+    async fn report_progress(
         &self,
-        mut news: Box<dyn Duplex>,
+        mut control: Box<dyn Duplex>,
         before: Passage,
         history: u64,
     ) -> Result<Passage> {
-        let mut transfer = self.beyond(&mut news, TransferState::Active).await?;
+        let mut transfer = self.wait_for_change(&mut control, TransferState::Active).await?;
         transfer.passage.downtime_ms =
             transfer.passage.downtime_ms.max(self.halted().map_or(0, millis));
-        write_json(&mut news, &transfer.passage.after(before)).await.map_err(broken)?;
+        write_json(&mut control, &transfer.passage.after(before)).await.map_err(broken)?;
         let history = match self.hypervisor.serial() {
             Some(serial) => serial.tail(self.handle.uid, history).await.unwrap_or_default(),
             None => Vec::new(),
         };
-        write_frame(&mut news, &history).await.map_err(broken)?;
+        write_frame(&mut control, &history).await.map_err(broken)?;
         while transfer.state != TransferState::Done {
-            transfer = self.beyond(&mut news, transfer.state).await?;
+            transfer = self.wait_for_change(&mut control, transfer.state).await?;
         }
-        let passage = transfer.passage.after(before);
-        write_json(&mut news, &passage).await.map_err(broken)?;
-        news.shutdown().await.map_err(broken)?;
+        let statistics = transfer.passage.after(before);
+        write_json(&mut control, &statistics).await.map_err(broken)?;
+        control.shutdown().await.map_err(broken)?;
         // The target closes, cleanly or not, when it has read everything.
-        let _ = news.read_u8().await;
-        Ok(passage)
+        let _ = control.read_u8().await;
+        Ok(statistics)
     }
 
     /// Waits until the transfer has left `state`.
-    async fn beyond(
+    async fn wait_for_change(
         &self,
-        news: &mut Box<dyn Duplex>,
+        control: &mut Box<dyn Duplex>,
         state: TransferState,
     ) -> Result<MigrationProgress> {
         let uid = self.handle.uid;
         let mut events = self.hypervisor.events().filter(|event| future::ready(event.uid == uid));
-        let (mut pause, mut sent, mut moved) = (POLL_INTERVAL, None, Instant::now());
+        let (mut delay, mut sent, mut last_progress) = (POLL_INTERVAL, None, Instant::now());
         loop {
             let transfer = self.transfer().await?;
             if sent.replace(transfer.passage.bytes) != Some(transfer.passage.bytes) {
-                moved = Instant::now();
+                last_progress = Instant::now();
             }
             match &transfer.state {
                 TransferState::Failed(why) => return Err(broken(why)),
                 TransferState::PostCopy { broken: true } => return Err(broken("its stream broke")),
                 now if *now != state => return Ok(transfer),
                 TransferState::Active if self.halted().is_none() => {}
-                _ if moved.elapsed() > STALL => return Err(broken("its stream stalled")),
+                _ if last_progress.elapsed() > STALL_TIMEOUT => {
+                    return Err(broken("its stream stalled"));
+                }
                 _ => {}
             }
             tokio::select! {
-                _ = news.read_u8() => return Err(broken("the connection broke")),
-                () = self.closed.notified() => pause = FAST_POLL_INTERVAL,
+                _ = control.read_u8() => return Err(broken("the connection broke")),
+                () = self.closed.notified() => delay = FAST_POLL_INTERVAL,
                 Some(_) = events.next() => {}
-                () = sleep(pause) => pause = (pause * 2).min(POLL_INTERVAL),
+                () = sleep(delay) => delay = (delay * 2).min(POLL_INTERVAL),
             }
         }
     }
 
     /// When this daemon halted the guest for post-copy.
     fn halted(&self) -> Option<Instant> {
-        self.carriage.carriers.lock().get(&self.handle.uid)?.halted
+        self.guard.transfers.lock().get(&self.handle.uid)?.halted
     }
 
     async fn transfer(&self) -> Result<MigrationProgress> {
@@ -239,56 +245,58 @@ impl Source {
 }
 
 /// Makes the incoming process listen for the guest, then reads the control connection.
-pub(super) async fn hear(
+pub(super) async fn receive_control(
     node: &Node,
     from: &Name,
-    order: &StreamRequest,
-    mut news: Box<dyn Duplex>,
+    request: &StreamRequest,
+    mut control: Box<dyn Duplex>,
 ) -> io::Result<()> {
-    let Some(carriage) = respond(&mut news, listen(node, from, order)).await? else {
+    let Some(guard) = respond(&mut control, listen(node, from, request)).await? else {
         return Ok(());
     };
-    let follow = async {
-        let halted = read_json(&mut news).await?;
-        let heard = HaltNotice { task: order.task, passage: halted, at: Instant::now() };
-        carriage.hear(heard);
-        let history = read_frame(&mut news).await?;
+    let read_control = async {
+        let halted = read_json(&mut control).await?;
+        let halt_notice =
+            HaltNotice { task: request.task, passage: halted, received_at: Instant::now() };
+        guard.record_halt(halt_notice);
+        let history = read_frame(&mut control).await?;
         if let Some(serial) = node.config.hypervisor.serial().filter(|_| !history.is_empty())
-            && let Err(error) = serial.prepend_log(carriage.vm, &history).await
+            && let Err(error) = serial.prepend_log(guard.vm, &history).await
         {
-            tracing::warn!(vm = %order.vm, %error, "serial console history was lost");
+            tracing::warn!(vm = %request.vm, %error, "serial console history was lost");
         }
-        let passage = Passage { downtime_ms: halted.downtime_ms, ..read_json(&mut news).await? };
-        carriage.hear(HaltNotice { passage, ..heard });
+        let statistics =
+            Passage { downtime_ms: halted.downtime_ms, ..read_json(&mut control).await? };
+        guard.record_halt(HaltNotice { passage: statistics, ..halt_notice });
         Ok(())
     };
-    carriage.stop.run_until_cancelled(follow).await.unwrap_or(Ok(()))
+    guard.stop.run_until_cancelled(read_control).await.unwrap_or(Ok(()))
 }
 
-async fn listen(node: &Node, from: &Name, order: &StreamRequest) -> Result<TransferGuard> {
-    let (vm, hypervisor) = (awaited(node, from, order).await?, &*node.config.hypervisor);
-    let handle = waiting(node, &vm).await?;
-    if let StreamKind::Rest = order.cargo {
+async fn listen(node: &Node, from: &Name, request: &StreamRequest) -> Result<TransferGuard> {
+    let (vm, hypervisor) = (expected_vm(node, from, request).await?, &*node.config.hypervisor);
+    let handle = incoming_process(node, &vm).await?;
+    if let StreamKind::ResumeControl = request.kind {
         // The source may notice first that the previous connection is dead.
-        node.carriers.stop(handle.uid).await;
-        hypervisor.post_copy().ok_or_else(unable)?.recover_post_copy(&handle).await?;
+        node.transfers.stop(handle.uid).await;
+        hypervisor.post_copy().ok_or_else(unsupported)?.recover_post_copy(&handle).await?;
     } else {
         let method = vm.status.migration.map(|migration| migration.method);
         migration_capability(hypervisor)?.receive(&handle, method.unwrap_or_default()).await?;
     }
-    Ok(TransferGuard::begin(node, handle.uid, &order.vm))
+    Ok(TransferGuard::begin(node, handle.uid, &request.vm))
 }
 
 /// Relays a memory stream to the incoming process while the control connection lasts.
-pub(super) async fn take(
+pub(super) async fn receive_stream(
     node: &Node,
     from: &Name,
-    order: &StreamRequest,
+    request: &StreamRequest,
     mut pipe: Box<dyn Duplex>,
 ) -> io::Result<()> {
     let admit = async {
-        let handle = waiting(node, &awaited(node, from, order).await?).await?;
-        let stop = node.carriers.lock().get(&handle.uid).map(|carried| carried.stop.clone());
+        let handle = incoming_process(node, &expected_vm(node, from, request).await?).await?;
+        let stop = node.transfers.lock().get(&handle.uid).map(|entry| entry.stop.clone());
         let stop = stop.ok_or_else(|| broken("the connection broke"))?;
         Ok((stop, migration_capability(&*node.config.hypervisor)?.connect_incoming(&handle).await?))
     };
@@ -302,25 +310,25 @@ pub(super) async fn take(
 /// has rejected a write.
 async fn relay(stream: Box<dyn GuestStream>, pipe: Box<dyn Duplex>) {
     let ((from_stream, to_stream), (from_pipe, to_pipe)) = (io::split(stream), io::split(pipe));
-    tokio::join!(pass(from_stream, to_pipe), pass(from_pipe, to_stream));
+    tokio::join!(copy_stream(from_stream, to_pipe), copy_stream(from_pipe, to_stream));
 }
 
 /// Copies one direction. Errors are ignored, because both hypervisors see how the stream ended.
-async fn pass(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
-    let mut piece = vec![0; PIECE];
-    while let Ok(read @ 1..) = from.read(&mut piece).await {
-        if to.write_all(&piece[..read]).await.is_err() || to.flush().await.is_err() {
+async fn copy_stream(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
+    let mut chunk = vec![0; CHUNK_BYTES];
+    while let Ok(read @ 1..) = from.read(&mut chunk).await {
+        if to.write_all(&chunk[..read]).await.is_err() || to.flush().await.is_err() {
             return;
         }
     }
     let _ = to.shutdown().await;
 }
 
-fn migration_capability(hypervisor: &dyn Hypervisor) -> Result<&dyn Power> {
-    hypervisor.migration().ok_or_else(unable)
+fn migration_capability(hypervisor: &dyn Hypervisor) -> Result<&dyn MigrationCapability> {
+    hypervisor.migration().ok_or_else(unsupported)
 }
 
-fn unable() -> Error {
+fn unsupported() -> Error {
     Error::unsupported("this node's driver does not support this migration method")
 }
 

@@ -26,45 +26,45 @@ use super::view::{
 use super::{bridges, cpu, initial_runtime, lease};
 use crate::actors::ActorSlot;
 use crate::assignments;
-use crate::cluster::hold;
 use crate::cluster::lease::LeaseState;
 use crate::cluster::rejoin;
+use crate::cluster::stop_guests;
 use crate::node::Node;
 use crate::report;
 use crate::storage::image::replicate;
 
-const PAUSE_MIN: Duration = Duration::from_millis(200);
-const PAUSE_MAX: Duration = Duration::from_secs(15);
+const BACKOFF_MIN: Duration = Duration::from_millis(200);
+const BACKOFF_MAX: Duration = Duration::from_secs(15);
 
 /// Owns one guest for as long as it needs attention.
 struct Actor {
     node: Arc<Node>,
-    seat: ActorSlot,
+    slot: ActorSlot,
     /// The uid of the guest's VM; another VM may reuse the name later.
     uid: Option<Uuid>,
     /// The epoch of the VM's placement here; `None` while it is placed on another node.
     epoch: Option<u64>,
     /// The actor's current runtime status. The store may lag behind it while its disk is full.
     runtime: Runtime,
-    memory: ActorState,
+    local_state: ActorState,
     /// The handle of the most recently started process, until it is reported.
-    fresh: Option<Handle>,
+    started_handle: Option<Handle>,
     probe: GuestAgentProbe,
-    born: Instant,
+    started_at: Instant,
     /// The retry back-off; grows with consecutive failures.
-    pause: Duration,
+    backoff: Duration,
 }
 
 /// The observations of one reconcile pass.
-struct Seen {
+struct Observations {
     guest: Option<Guest>,
-    last_words: Option<String>,
+    exit_message: Option<String>,
     unready: Vec<Unready>,
     snapshots: Vec<SnapshotWork>,
     cpu: Option<Cpu>,
     nics: Vec<Nic>,
     lease: GuestLease,
-    lapsed: bool,
+    lease_expired: bool,
 }
 
 /// What the loop does after one pass.
@@ -73,186 +73,202 @@ enum Next {
     /// Sleep until a wake-up or the timeout.
     Wait(Option<Duration>),
     /// Back off after a failure.
-    Pause,
+    BackOff,
     Leave,
 }
 
-pub(crate) async fn run(node: Arc<Node>, seat: ActorSlot) {
+pub(crate) async fn run(node: Arc<Node>, slot: ActorSlot) {
     let mut actor = Actor {
         node,
-        seat,
+        slot,
         uid: None,
         epoch: None,
         runtime: Runtime::default(),
-        memory: ActorState::default(),
-        fresh: None,
+        local_state: ActorState::default(),
+        started_handle: None,
         probe: GuestAgentProbe::default(),
-        born: Instant::now(),
-        pause: PAUSE_MIN,
+        started_at: Instant::now(),
+        backoff: BACKOFF_MIN,
     };
-    while !actor.node.ending.is_cancelled() {
-        actor.seat.look();
-        let next = actor.turn().await.unwrap_or_else(|error| {
-            tracing::warn!(vm = %actor.seat.object_key(), %error, "cannot reconcile VM; retrying");
-            Next::Pause
+    while !actor.node.shutdown.is_cancelled() {
+        actor.slot.clear_wakeup();
+        let next = actor.reconcile().await.unwrap_or_else(|error| {
+            tracing::warn!(vm = %actor.slot.object_key(), %error, "cannot reconcile VM; retrying");
+            Next::BackOff
         });
-        if !matches!(next, Next::Pause) {
-            actor.pause = PAUSE_MIN;
+        if !matches!(next, Next::BackOff) {
+            actor.backoff = BACKOFF_MIN;
         }
         match next {
             Next::Wait(time) => actor.wait(time).await,
-            Next::Pause => {
-                let pause = actor.pause;
-                actor.pause = (pause * 2).min(PAUSE_MAX);
-                actor.wait(Some(pause)).await;
+            Next::BackOff => {
+                let backoff = actor.backoff;
+                actor.backoff = (backoff * 2).min(BACKOFF_MAX);
+                actor.wait(Some(backoff)).await;
             }
-            Next::Leave if actor.seat.leave() => return,
+            Next::Leave if actor.slot.try_release() => return,
             Next::Leave | Next::Again => {}
         }
     }
 }
 
 impl Actor {
-    async fn turn(&mut self) -> Result<Next> {
+    async fn reconcile(&mut self) -> Result<Next> {
         let node = self.node.clone();
         // Read the lease before the state; the `lease` module explains why.
-        let standing = node.standings.now();
-        let at = node.store.snapshot();
-        let family = self.seat.object_key().clone();
-        let vm = object::by_key::<Vm>(&at, family.as_str())?;
+        let lease_state = node.leases.now();
+        let state = node.store.snapshot();
+        let key = self.slot.object_key().clone();
+        let vm = object::by_key::<Vm>(&state, key.as_str())?;
         let left =
             |vm: &Object<Vm>| vm.status.left.iter().any(|left| left.node == node.config.node);
-        let Some(vm) = vm.filter(|vm| left(vm) || !report::is_cleaned(&at, &family)) else {
+        let Some(vm) = vm.filter(|vm| left(vm) || !report::is_cleaned(&state, &key)) else {
             self.clear_progress();
             self.uid.inspect(|uid| node.vm_logs.forget(*uid));
             return Ok(Next::Leave);
         };
-        self.take_on(&vm);
+        self.load_runtime(&vm);
         // Read this before observing the guest, so that a transfer that completes in between is not
         // mistaken for a broken one.
-        self.memory.moving.carrying = node.carriers.is_under_way(vm.meta.uid);
-        let seen = self.see(&at, &vm, standing).await?;
-        self.record_migration(&at, &vm, seen.guest.as_ref());
-        let (before, memory) = (self.runtime.clone(), self.memory.clone());
-        let hold = hold::of(&node, &at);
-        let mut view = Self::view(&node, self.born.elapsed(), &vm, &seen, &before, &memory);
+        self.local_state.migration.transferring = node.transfers.is_active(vm.meta.uid);
+        let observations = self.observe(&state, &vm, lease_state).await?;
+        self.record_migration(&state, &vm, observations.guest.as_ref());
+        let (before, local_state) = (self.runtime.clone(), self.local_state.clone());
+        let hold = stop_guests::active_hold(&node, &state);
+        let mut view =
+            Self::view(&node, self.started_at.elapsed(), &vm, &observations, &before, &local_state);
         view.hold = hold.as_ref();
         let Decision { runtime, then } = decide(&view);
         // Only the node that owns the VM reports its status.
-        let silent = matches!(then, Step::Leave | Step::Do(Effect::CleanUp)) || !view.is_ours();
-        if !silent && vm.meta.deleting.is_none() {
-            if let Err(error) = self.report(&at, &vm, &runtime, &then).await {
-                report::warn(&family, &error);
-                return Ok(Next::Pause);
+        let skip_report =
+            matches!(then, Step::Leave | Step::Do(Effect::CleanUp)) || !view.is_placed_here();
+        if !skip_report && vm.meta.deleting.is_none() {
+            if let Err(error) = self.report(&state, &vm, &runtime, &then).await {
+                report::warn(&key, &error);
+                return Ok(Next::BackOff);
             }
             self.runtime = runtime.clone();
         }
-        self.show(&vm, seen.guest.as_ref());
+        self.publish_progress(&vm, observations.guest.as_ref());
         let effect = match then {
             Step::Leave => {
                 self.clear_progress();
                 return Ok(Next::Leave);
             }
             // Keep the progress entry: a later actor continues from it.
-            Step::Wait(None) if seen.guest.is_none() => return Ok(Next::Leave),
+            Step::Wait(None) if observations.guest.is_none() => return Ok(Next::Leave),
             Step::Wait(time) => return Ok(Next::Wait(time)),
             Step::Do(effect) => effect,
         };
-        let handle = seen.guest.as_ref().map(|guest| &guest.handle);
-        let (vm, lease) = (&vm, seen.lease);
-        let scene = EffectContext {
+        let handle = observations.guest.as_ref().map(|guest| &guest.handle);
+        let (vm, lease) = (&vm, observations.lease);
+        let context = EffectContext {
             node: &node,
-            at: &at,
-            family: &family,
+            state: &state,
+            key: &key,
             vm,
             runtime: &runtime,
             handle,
             lease,
         };
         node.vm_logs.write(vm.meta.uid, &format!("{effect}"));
-        let done = effect::perform(scene, &effect).await;
-        let error = done.as_ref().err();
-        if let Ok(Some(handle)) = &done {
-            self.fresh = Some(handle.clone());
+        let result = effect::perform(context, &effect).await;
+        let error = result.as_ref().err();
+        if let Ok(Some(handle)) = &result {
+            self.started_handle = Some(handle.clone());
         }
         (view.runtime, view.now) = (&runtime, node.now());
-        let (runtime, memory) = outcome::after(&view, &effect, error);
-        (self.runtime, self.memory) = (runtime, memory);
-        Ok(self.after(&effect, error))
+        let (runtime, local_state) = outcome::after(&view, &effect, error);
+        (self.runtime, self.local_state) = (runtime, local_state);
+        Ok(self.next_after_effect(&effect, error))
     }
 
-    async fn see(&mut self, at: &Snapshot, vm: &Object<Vm>, standing: LeaseState) -> Result<Seen> {
+    async fn observe(
+        &mut self,
+        state: &Snapshot,
+        vm: &Object<Vm>,
+        lease_state: LeaseState,
+    ) -> Result<Observations> {
         // The stored handle may name another node's process, from before the guest came here.
         let placement = vm.status.placement.as_ref().filter(|_| self.epoch.is_some());
-        let ours = |handle: &Handle| placement.is_some_and(|now| now.is_of(handle.epoch));
+        let is_current = |handle: &Handle| placement.is_some_and(|now| now.is_of(handle.epoch));
         let stored = observe::handle(&self.runtime);
-        let known = self.fresh.take().or_else(|| stored.clone().filter(ours));
-        let sight = observe::guest(&self.node, vm.meta.uid, known.clone()).await?;
-        let (guest, last_words) = match sight {
+        let known = self.started_handle.take().or_else(|| stored.clone().filter(is_current));
+        let process = observe::guest(&self.node, vm.meta.uid, known.clone()).await?;
+        let (guest, exit_message) = match process {
             ProcessState::Live(guest) => (Some(*guest), None),
-            ProcessState::Gone { last_words } => (None, last_words),
+            ProcessState::Gone { exit_message } => (None, exit_message),
         };
-        let standings = &self.node.standings;
-        let gone = known.or(stored).filter(|_| guest.is_none());
-        if let Some(gone) = gone.as_ref().filter(|gone| standings.guards(gone)) {
-            standings.release(gone).await?;
+        let leases = &self.node.leases;
+        let exited = known.or(stored).filter(|_| guest.is_none());
+        if let Some(exited) = exited.as_ref().filter(|exited| leases.guards(exited)) {
+            leases.release(exited).await?;
         }
-        let lapsed = gone.is_some_and(|gone| standings.has_ended(&gone));
-        let guarded = guest.as_ref().is_some_and(|guest| standings.guards(&guest.handle));
-        let lease = lease::of(standing, vm.spec.ha, guarded);
-        self.note_guest(guest.as_ref());
-        let family = self.seat.object_key();
-        let ours = self.epoch.is_some();
+        let lease_expired = exited.is_some_and(|exited| leases.has_ended(&exited));
+        let guarded = guest.as_ref().is_some_and(|guest| leases.guards(&guest.handle));
+        let lease = lease::for_guest(lease_state, vm.spec.ha, guarded);
+        self.track_guest(guest.as_ref());
+        let key = self.slot.object_key();
+        let is_local = self.epoch.is_some();
         let mut unready = Vec::new();
-        if ours {
-            unready = machine::unready(&self.node, at, family, vm);
+        if is_local {
+            unready = machine::unready(&self.node, state, key, vm);
         }
-        let wanted = ours || migration::is_awaited(&self.node.config.node, vm);
-        let missing = if wanted { replicate::missing(&self.node, at, family, vm)? } else { vec![] };
+        let wanted = is_local || migration::is_incoming(&self.node.config.node, vm);
+        let missing = if wanted { replicate::missing(&self.node, state, key, vm)? } else { vec![] };
         for missing in missing {
             // The image's actor wakes this one when the image arrives.
             assignments::wake(&self.node, &missing.image);
             unready.push(machine::without_image(vm, missing)?);
         }
         if guest.is_none()
-            && let Some(reason) = rejoin::barred(self.node.name(), at)
+            && let Some(reason) = rejoin::start_blocker(self.node.name(), state)
         {
-            let (disk, state) = (Name::new(vm.name())?, Disks::Waiting(reason));
-            unready.insert(0, Unready { disk, state });
+            let (disk, disk_state) = (Name::new(vm.name())?, Disks::Waiting(reason));
+            unready.insert(0, Unready { disk, state: disk_state });
         }
-        let snapshots = observe::snapshots(at, family, vm)?;
+        let snapshots = observe::snapshots(state, key, vm)?;
         let nics = match &guest {
-            Some(guest) => bridges::nics(&self.node, at, family, vm, &guest.handle).await,
+            Some(guest) => bridges::nics(&self.node, state, key, vm, &guest.handle).await,
             None => Vec::new(),
         };
-        let starts = ours && guest.is_none();
-        let cpu = if starts { cpu::of(&self.node, at, vm) } else { None };
-        Ok(Seen { guest, last_words, unready, snapshots, cpu, nics, lease, lapsed })
+        let starts = is_local && guest.is_none();
+        let cpu = if starts { cpu::baseline(&self.node, state, vm) } else { None };
+        Ok(Observations {
+            guest,
+            exit_message,
+            unready,
+            snapshots,
+            cpu,
+            nics,
+            lease,
+            lease_expired,
+        })
     }
 
     fn view<'a>(
         node: &'a Node,
         uptime: Duration,
         vm: &'a Object<Vm>,
-        seen: &'a Seen,
+        observations: &'a Observations,
         runtime: &'a Runtime,
-        memory: &'a ActorState,
+        local_state: &'a ActorState,
     ) -> View<'a> {
         View {
             node: node.name(),
             boot_id: &node.config.host.boot_id,
             vm,
             runtime,
-            guest: seen.guest.as_ref(),
-            last_words: seen.last_words.as_deref(),
-            unready: &seen.unready,
-            snapshots: &seen.snapshots,
-            cpu: seen.cpu.as_ref(),
-            nics: &seen.nics,
+            guest: observations.guest.as_ref(),
+            exit_message: observations.exit_message.as_deref(),
+            unready: &observations.unready,
+            snapshots: &observations.snapshots,
+            cpu: observations.cpu.as_ref(),
+            nics: &observations.nics,
             hold: None,
-            lease: seen.lease,
-            lapsed: seen.lapsed,
-            memory,
+            lease: observations.lease,
+            lease_expired: observations.lease_expired,
+            local_state,
             now: node.now(),
             uptime,
         }
@@ -260,43 +276,48 @@ impl Actor {
 
     /// Initialises the runtime from the last report, once per VM and each time the VM is placed
     /// here. While another node owns the VM, it tracks that node's reports.
-    fn take_on(&mut self, vm: &Object<Vm>) {
-        let ours = vm.status.placement.as_ref();
-        let ours = ours.filter(|now| now.node.as_ref() == Some(&self.node.config.node));
-        let epoch = ours.map(|placement| placement.epoch);
+    fn load_runtime(&mut self, vm: &Object<Vm>) {
+        let placement = vm.status.placement.as_ref();
+        let placement = placement.filter(|now| now.node.as_ref() == Some(&self.node.config.node));
+        let epoch = placement.map(|placement| placement.epoch);
         let same = (self.uid, self.epoch) == (Some(vm.meta.uid), epoch);
         if same && epoch.is_some() {
             return;
         }
-        self.runtime = initial_runtime::begin(vm);
+        self.runtime = initial_runtime::for_vm(vm);
         if same {
             return;
         }
         (self.uid, self.epoch) = (Some(vm.meta.uid), epoch);
-        self.memory = ActorState::default();
-        self.seat.register_guest(vm.meta.uid);
+        self.local_state = ActorState::default();
+        self.slot.register_guest(vm.meta.uid);
     }
 
-    fn record_migration(&mut self, at: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
-        let (moving, carriers) = (&mut self.memory.moving, &self.node.carriers);
-        moving.heard = carriers.heard(vm.meta.uid);
-        moving.ended = carriers.ended(vm.meta.uid);
-        moving.gone = carriers.gone(vm.meta.uid);
-        moving.prepared = at.get(&key::section(self.seat.object_key().as_str(), SWITCH)).is_some();
-        let fed = moving.carrying && (moving.heard.is_some() || !vm.status.is_handed_over());
-        let early = vm.status.migration.as_ref().is_some_and(|migration| !migration.split);
-        let starves = !early && !fed && guest.is_some_and(|guest| guest.observed.partial);
-        moving.starving = starves.then(|| moving.starving.unwrap_or(self.born.elapsed()));
+    fn record_migration(&mut self, state: &Snapshot, vm: &Object<Vm>, guest: Option<&Guest>) {
+        let (migration_state, transfers) = (&mut self.local_state.migration, &self.node.transfers);
+        migration_state.halt_notice = transfers.halt_notice(vm.meta.uid);
+        migration_state.outcome = transfers.outcome(vm.meta.uid);
+        migration_state.file_progress = transfers.file_progress(vm.meta.uid);
+        migration_state.prepared =
+            state.get(&key::section(self.slot.object_key().as_str(), SWITCH)).is_some();
+        let has_stream = migration_state.transferring
+            && (migration_state.halt_notice.is_some() || !vm.status.is_handed_over());
+        let pre_copy = vm.status.migration.as_ref().is_some_and(|migration| !migration.split);
+        let is_starved =
+            !pre_copy && !has_stream && guest.is_some_and(|guest| guest.observed.partial);
+        migration_state.starved_since =
+            is_starved.then(|| migration_state.starved_since.unwrap_or(self.started_at.elapsed()));
     }
 
-    fn note_guest(&mut self, guest: Option<&Guest>) {
+    fn track_guest(&mut self, guest: Option<&Guest>) {
         let handle = guest.map(|guest| &guest.handle);
-        if let (true, Some(handle), Some(uid)) = (self.probe.follow(handle), handle, self.uid) {
+        if let (true, Some(handle), Some(uid)) = (self.probe.set_process(handle), handle, self.uid)
+        {
             let text = format!("the guest is process {}", handle.pid);
             self.node.vm_logs.write(uid, &text);
         }
         if let Some(uid) = self.uid {
-            self.node.meter.follow(uid, handle);
+            self.node.metrics.set_process(uid, handle);
         }
         let Some(guest) = guest else { return };
         if guest.observed.agent.is_some() && self.runtime.started.is_some() {
@@ -307,61 +328,61 @@ impl Actor {
     /// Commits a changed runtime status, with the resulting events.
     async fn report(
         &self,
-        at: &Snapshot,
+        state: &Snapshot,
         vm: &Object<Vm>,
         runtime: &Runtime,
         then: &Step,
     ) -> Result<(), CommitError> {
         let stored = vm.status.runtime.as_ref();
         let starts = matches!(then, Step::Do(Effect::Start { .. }));
-        let attaches = matches!(then, Step::Do(Effect::Change(LiveChange::Attach(_))));
+        let attaches = matches!(then, Step::Do(Effect::Hotplug(LiveChange::Attach(_))));
         // A halted guest may since have been started on, or migrated to, another node.
-        let takes_back = matches!(then, Step::Do(Effect::TakeBack));
-        let wakes = takes_back || matches!(then, Step::Do(Effect::Resume)) && runtime.leased;
-        if stored == Some(runtime) && !starts && !attaches && !wakes {
+        let rolls_back = matches!(then, Step::Do(Effect::RollBack));
+        let resumes = rolls_back || matches!(then, Step::Do(Effect::Resume)) && runtime.leased;
+        if stored == Some(runtime) && !starts && !attaches && !resumes {
             return Ok(());
         }
         let node = &self.node;
         let unwritable = |error: Error| CommitError::Unknown(error.message);
-        let family = self.seat.object_key();
-        let mut txn = report::section(at, family, "runtime", runtime).map_err(unwritable)?;
+        let key = self.slot.object_key();
+        let mut txn = report::section(state, key, "runtime", runtime).map_err(unwritable)?;
         // A node that no longer owns the VM must not report on it.
-        let placement = key::section(family.as_str(), "placement");
-        txn.preconditions.push(report::unchanged(at, &placement));
-        if takes_back {
-            let migration = key::section(family.as_str(), "migration");
-            txn.preconditions.push(report::unchanged(at, &migration));
+        let placement = key::section(key.as_str(), "placement");
+        txn.preconditions.push(report::unchanged(state, &placement));
+        if rolls_back {
+            let migration = key::section(key.as_str(), "migration");
+            txn.preconditions.push(report::unchanged(state, &migration));
         }
         if starts || attaches {
             // From this commit on, the guest counts as using its disks, which protects them. A
             // concurrent edit may have removed one.
-            txn.preconditions.push(Precondition::At(family.clone(), vm.meta.revision));
+            txn.preconditions.push(Precondition::At(key.clone(), vm.meta.revision));
         }
         if starts {
             // A concurrent hold on the node's guests, or a fence of the node, must also prevent the
             // start.
-            txn.preconditions.push(hold::unchanged(node, at));
-            txn.preconditions.push(rejoin::unfenced(node.name(), at));
+            txn.preconditions.push(stop_guests::unchanged(node, state));
+            txn.preconditions.push(rejoin::unfenced(node.name(), state));
         }
         let old = stored.cloned().unwrap_or_default();
-        let happenings = events::between(vm.name(), &old, runtime);
-        for events::RuntimeEvent { level, kind, text } in &happenings {
+        let new_events = events::between(vm.name(), &old, runtime);
+        for events::RuntimeEvent { level, kind, text } in &new_events {
             report::add_event(&mut txn, node, vm, *level, kind, text.clone())
                 .map_err(unwritable)?;
         }
         if step_of(runtime.state).is_none() {
-            report::add_log(&mut txn, node, at, family, vm.meta.uid).map_err(unwritable)?;
+            report::add_log(&mut txn, node, state, key, vm.meta.uid).map_err(unwritable)?;
         }
         node.commit(txn).await?;
-        self.note(&old, runtime, &happenings);
+        self.log_changes(&old, runtime, &new_events);
         Ok(())
     }
 
     /// Writes the reported changes to the VM's log.
-    fn note(&self, old: &Runtime, new: &Runtime, happenings: &[events::RuntimeEvent]) {
+    fn log_changes(&self, old: &Runtime, new: &Runtime, new_events: &[events::RuntimeEvent]) {
         let Some(uid) = self.uid else { return };
-        for happening in happenings {
-            self.node.vm_logs.write(uid, &happening.text);
+        for event in new_events {
+            self.node.vm_logs.write(uid, &event.text);
         }
         if (old.state, &old.reason) != (new.state, &new.reason) {
             let reason = new.reason.as_ref().map(|reason| format!(": {reason}"));
@@ -371,50 +392,53 @@ impl Actor {
     }
 
     /// Publishes the VM's current step to the progress tracker.
-    fn show(&self, vm: &Object<Vm>, guest: Option<&Guest>) {
-        let (board, uid) = (&self.node.board, vm.meta.uid);
+    fn publish_progress(&self, vm: &Object<Vm>, guest: Option<&Guest>) {
+        let (progress, uid) = (&self.node.progress, vm.meta.uid);
         if let Some(migration) = &vm.status.migration {
-            return board.set(uid, migration::live(migration, guest, self.memory.moving.gone));
+            return progress.set(
+                uid,
+                migration::progress(migration, guest, self.local_state.migration.file_progress),
+            );
         }
-        let going_on = match vm.meta.deleting {
+        let current_step = match vm.meta.deleting {
             Some(_) => Some(step::CLEAN_UP),
             None => step_of(self.runtime.state),
         };
-        match going_on {
-            Some(step) => board.step(uid, step),
-            None => board.clear(uid),
+        match current_step {
+            Some(step) => progress.step(uid, step),
+            None => progress.clear(uid),
         }
     }
 
     /// Clears the VM's progress entry, because this node has no more work for it.
     fn clear_progress(&self) {
         if let Some(uid) = self.uid {
-            self.node.board.clear(uid);
+            self.node.progress.clear(uid);
         }
     }
 
-    fn after(&self, effect: &Effect, error: Option<&Error>) -> Next {
+    fn next_after_effect(&self, effect: &Effect, error: Option<&Error>) -> Next {
         let Some(error) = error else {
             return if *effect == Effect::CleanUp { Next::Leave } else { Next::Again };
         };
-        tracing::warn!(vm = %self.seat.object_key(), ?effect, %error, "VM operation failed");
+        tracing::warn!(vm = %self.slot.object_key(), ?effect, %error, "VM operation failed");
         if let Some(uid) = self.uid {
-            self.node.board.write(uid, error.to_string());
+            self.node.progress.write(uid, error.to_string());
             self.node.vm_logs.write(uid, &format!("{effect} failed: {error}"));
         }
         match effect {
             Effect::Destroy
-            | Effect::GiveUp(_)
+            | Effect::AbortPostCopy(_)
             | Effect::CleanUp
             | Effect::Snapshot(_)
-            | Effect::Guard
-            | Effect::Release
-            | Effect::Plug
-            | Effect::TakeBack
-            | Effect::LetGo
-            | Effect::Measure
-            | Effect::Tell(..)
-            | Effect::Change(_) => Next::Pause,
+            | Effect::RegisterWithWatchdog
+            | Effect::UnregisterFromWatchdog
+            | Effect::AttachNics
+            | Effect::RollBack
+            | Effect::CleanUpSource
+            | Effect::MeasureMigration
+            | Effect::ReportMigration(..)
+            | Effect::Hotplug(_) => Next::BackOff,
             _ => Next::Again,
         }
     }
@@ -425,10 +449,10 @@ impl Actor {
         let observe = node.config.timing.observe;
         let time = time.map_or(observe, |time| time.min(observe));
         tokio::select! {
-            () = node.ending.cancelled() => {}
-            () = self.seat.wait_for_wakeup() => {}
+            () = node.shutdown.cancelled() => {}
+            () = self.slot.wait_for_wakeup() => {}
             () = sleep(time) => {}
-            agent = self.probe.answer(&node) => {
+            agent = self.probe.next_response(&node) => {
                 if self.runtime.started.is_some() {
                     self.runtime.agent = Some(agent);
                 }

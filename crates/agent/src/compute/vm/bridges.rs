@@ -16,37 +16,37 @@ pub(crate) async fn check(node: &Node, bridge: &str) -> Result<()> {
         None => Err(Error::unsupported(BRIDGES_NEED)
             .hint("run the node's server as root, or use a network of kind user")),
     };
-    checked.map_err(|error| Error { message: here(node, &error.message), ..error })
+    checked.map_err(|error| Error { message: with_node_name(node, &error.message), ..error })
 }
 
 /// The NICs of a live guest. If they cannot be observed, this logs the error and returns none,
 /// because nothing else about the guest depends on them.
 pub(super) async fn nics(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     handle: &Handle,
 ) -> Vec<Nic> {
-    seen(node, at, family, vm, handle).await.unwrap_or_else(|error| {
-        tracing::warn!(vm = %family, %error, "cannot observe the guest's NICs");
+    observe_nics(node, state, key, vm, handle).await.unwrap_or_else(|error| {
+        tracing::warn!(vm = %key, %error, "cannot observe the guest's NICs");
         Vec::new()
     })
 }
 
-async fn seen(
+async fn observe_nics(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     handle: &Handle,
 ) -> Result<Vec<Nic>> {
-    let ports = ports(at, family, vm)?;
-    let on_any = ports.iter().any(|port| port.bridge.is_some());
+    let ports = ports(state, key, vm)?;
+    let uses_bridge = ports.iter().any(|port| port.bridge.is_some());
     let plugs = match node.config.hypervisor.bridges() {
-        Some(bridges) if on_any => bridges.plugs(handle, &ports).await?,
+        Some(bridges) if uses_bridge => bridges.plugs(handle, &ports).await?,
         // An earlier daemon had the privileges for bridges; this one does not.
-        None if on_any => {
+        None if uses_bridge => {
             let lost = |port: &NicPort| match port.bridge {
                 Some(_) => NicLink::Cut(BRIDGES_NEED.to_owned()),
                 None => NicLink::In,
@@ -59,7 +59,7 @@ async fn seen(
         mac: port.mac.map(|byte| format!("{byte:02x}")).join(":"),
         bridge: port.bridge,
         plug: match plug {
-            NicLink::Cut(reason) => NicLink::Cut(here(node, &reason)),
+            NicLink::Cut(reason) => NicLink::Cut(with_node_name(node, &reason)),
             plug => plug,
         },
     };
@@ -67,12 +67,12 @@ async fn seen(
 }
 
 /// The NICs that the live guest has; the spec may have changed since.
-pub(super) fn ports(at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<Vec<NicPort>> {
-    let given = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
-    let nics = given.map(|hardware| hardware.nics.as_slice()).or(vm.spec.nics.as_deref());
-    machine::nics(at, family, vm, nics.unwrap_or_default())
+pub(super) fn ports(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Vec<NicPort>> {
+    let hardware = vm.status.runtime.as_ref().and_then(|runtime| runtime.hardware.as_ref());
+    let nics = hardware.map(|hardware| hardware.nics.as_slice()).or(vm.spec.nics.as_deref());
+    machine::nics(state, key, vm, nics.unwrap_or_default())
 }
 
-fn here(node: &Node, text: &str) -> String {
+fn with_node_name(node: &Node, text: &str) -> String {
     format!("{text} on node \"{}\"", node.name())
 }

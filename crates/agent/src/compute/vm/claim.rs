@@ -12,38 +12,40 @@ use crate::node::Node;
 use crate::storage::pool::Claim;
 
 /// Records the VM's epoch next to these disks; fails if a later epoch is recorded.
-pub(super) async fn make(
+pub(super) async fn record(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     disks: &[Disk],
 ) -> Result<()> {
-    for volume in machine::volumes(at, family, disks)? {
-        let pool = node.pool(at, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
-        let made = pool.claim(volume.meta.uid, &of(vm)).await;
-        made.map_err(|error| about(&volume, error))?;
+    for volume in machine::volumes(state, key, disks)? {
+        let pool =
+            node.pool(state, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
+        let result = pool.claim(volume.meta.uid, &claim_of(vm)).await;
+        result.map_err(|error| with_volume_name(&volume, error))?;
     }
     Ok(())
 }
 
 /// Checks the claims without writing them. This is for an incoming process, whose guest still runs
 /// on the source and may stay there.
-pub(super) async fn check(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<()> {
-    for volume in machine::volumes(at, family, &vm.spec.disks)? {
-        let pool = node.pool(at, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
-        let checked = pool.check_claim(volume.meta.uid, &of(vm)).await;
-        checked.map_err(|error| about(&volume, error))?;
+pub(super) async fn check(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<()> {
+    for volume in machine::volumes(state, key, &vm.spec.disks)? {
+        let pool =
+            node.pool(state, storage_migration::pool_here(node, vm, &volume).as_str()).await?;
+        let checked = pool.check_claim(volume.meta.uid, &claim_of(vm)).await;
+        checked.map_err(|error| with_volume_name(&volume, error))?;
     }
     Ok(())
 }
 
-fn of(vm: &Object<Vm>) -> Claim {
+fn claim_of(vm: &Object<Vm>) -> Claim {
     let epoch = vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
     Claim { vm: vm.meta.uid, epoch }
 }
 
-fn about(volume: &Object<Volume>, error: Error) -> Error {
+fn with_volume_name(volume: &Object<Volume>, error: Error) -> Error {
     let message = format!("volume \"{}\": {}", volume.name(), error.message);
     Error { message, ..error }
 }

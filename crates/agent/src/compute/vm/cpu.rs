@@ -9,18 +9,18 @@ use crate::node::Node;
 
 /// The baseline CPU that this node shares with all nodes the guest could migrate to; `None` for the
 /// host's own CPU. A node that joins later affects only guests that start later.
-pub(super) fn of(node: &Node, at: &Snapshot, vm: &Object<Vm>) -> Option<Cpu> {
-    let here = node.config.hypervisor.capabilities();
-    let own = here.cpu.as_ref().filter(|_| vm.spec.cpu_model == CpuModel::Baseline)?;
-    let nodes = object::list::<NodeKind>(at, None);
-    let reports = nodes.iter().filter(|node| takes_vms(at, node));
+pub(super) fn baseline(node: &Node, state: &Snapshot, vm: &Object<Vm>) -> Option<Cpu> {
+    let local = node.config.hypervisor.capabilities();
+    let own = local.cpu.as_ref().filter(|_| vm.spec.cpu_model == CpuModel::Baseline)?;
+    let nodes = object::list::<NodeKind>(state, None);
+    let reports = nodes.iter().filter(|node| takes_vms(state, node));
     let drivers = reports.flat_map(|node| node.status.report.iter().flat_map(|it| &it.hypervisors));
-    let alike = drivers
-        .filter(|there| there.driver == here.driver && there.accelerator == here.accelerator);
-    Some(own.in_common(alike.filter_map(|there| there.cpu.as_ref())))
+    let compatible = drivers
+        .filter(|remote| remote.driver == local.driver && remote.accelerator == local.accelerator);
+    Some(own.in_common(compatible.filter_map(|remote| remote.cpu.as_ref())))
 }
 
-fn takes_vms(at: &Snapshot, node: &Object<NodeKind>) -> bool {
-    let member = object::get::<Member>(at, None, node.name()).ok().flatten();
+fn takes_vms(state: &Snapshot, node: &Object<NodeKind>) -> bool {
+    let member = object::get::<Member>(state, None, node.name()).ok().flatten();
     member.is_none_or(|member| member.spec.role != MemberRole::Witness)
 }

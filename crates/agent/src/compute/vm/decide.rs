@@ -8,8 +8,8 @@
 //!
 //! The actor commits the report before it acts, acts once, observes again and decides again. So a
 //! crash at any point leaves either the old report with the old state, or a report that announces
-//! the pending action. [`Hypervisor::find`](novacron_driver::Hypervisor::find) covers the gap between
-//! a start and the report of its handle.
+//! the pending action. [`Hypervisor::find`](novacron_driver::Hypervisor::find) covers the gap
+//! between a start and the report of its handle.
 
 use novacron_driver::Phase;
 use novacron_model::compute::vm::{Exit, ExitCause, Run, Runtime, VmState};
@@ -21,10 +21,10 @@ use super::{migration, policy, running, stopped};
 pub fn decide(view: &View<'_>) -> Decision {
     let placement = view.vm.status.placement.clone().unwrap_or_default();
     let is_older = |guest: &Guest| {
-        let goes_on = view.is_ours() && placement.is_of(guest.handle.epoch);
-        guest.handle.epoch < placement.epoch && !goes_on
+        let still_valid = view.is_placed_here() && placement.is_of(guest.handle.epoch);
+        guest.handle.epoch < placement.epoch && !still_valid
     };
-    if view.guest.is_some_and(is_older) && !migration::serves(view) {
+    if view.guest.is_some_and(is_older) && !migration::is_serving_memory(view) {
         return unchanged(view, destroy());
     }
     if let Some(decision) = migration::decide(view) {
@@ -32,7 +32,7 @@ pub fn decide(view: &View<'_>) -> Decision {
     }
     match view.guest {
         Some(guest) if guest.handle.epoch > placement.epoch => unchanged(view, Step::Leave),
-        _ if !view.is_ours() => unchanged(view, Step::Leave),
+        _ if !view.is_placed_here() => unchanged(view, Step::Leave),
         Some(_) if view.vm.meta.deleting.is_some() => unchanged(view, destroy()),
         None if view.vm.meta.deleting.is_some() => unchanged(view, Step::Do(Effect::CleanUp)),
         Some(guest) => with_guest(view, guest),
@@ -71,9 +71,9 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
     }
     match guest.observed.phase {
         Phase::ShutDown | Phase::Crashed => {
-            let cause = ended_by(view, guest.observed.phase);
-            let said = guest.observed.reason.clone().filter(|_| cause == ExitCause::Crash);
-            end_run(&mut runtime, view, cause, said);
+            let cause = exit_cause(view, guest.observed.phase);
+            let detail = guest.observed.reason.clone().filter(|_| cause == ExitCause::Crash);
+            end_run(&mut runtime, view, cause, detail);
             Decision { runtime, then: destroy() }
         }
         _ => running::decide(view, guest, runtime),
@@ -81,13 +81,13 @@ pub(super) fn with_guest(view: &View<'_>, guest: &Guest) -> Decision {
 }
 
 /// The exit cause of a guest whose process still exists.
-fn ended_by(view: &View<'_>, phase: Phase) -> ExitCause {
+fn exit_cause(view: &View<'_>, phase: Phase) -> ExitCause {
     match phase {
         _ if running::stop_wanted(view).is_some() => ExitCause::Requested,
         Phase::Crashed => ExitCause::Crash,
         _ if view.vm.spec.run == Run::Stopped => ExitCause::Requested,
         // This includes a guest that complies after the stop has timed out.
-        _ if view.hold.is_some() || running::pressed_lately(view) => ExitCause::Requested,
+        _ if view.hold.is_some() || running::pressed_recently(view) => ExitCause::Requested,
         _ => ExitCause::Guest,
     }
 }

@@ -18,8 +18,8 @@ use crate::report;
 #[derive(Clone, Copy)]
 pub(super) struct EffectContext<'a> {
     pub node: &'a Node,
-    pub at: &'a Snapshot,
-    pub family: &'a Key,
+    pub state: &'a Snapshot,
+    pub key: &'a Key,
     pub vm: &'a Object<Vm>,
     /// The runtime as just reported; the store's copy may lag behind it.
     pub runtime: &'a Runtime,
@@ -28,97 +28,99 @@ pub(super) struct EffectContext<'a> {
 }
 
 /// Executes the effect and returns the handle of the process that it started, if any.
-pub(super) async fn perform(scene: EffectContext<'_>, effect: &Effect) -> Result<Option<Handle>> {
-    let (turns, volumes) = (&scene.node.turns, touched(scene, effect)?);
+pub(super) async fn perform(context: EffectContext<'_>, effect: &Effect) -> Result<Option<Handle>> {
+    let (volume_locks, volumes) = (&context.node.volume_locks, affected_volumes(context, effect)?);
     // With a live guest, wait only briefly: a stop request may arrive meanwhile.
-    let _turn = match scene.handle {
-        Some(_) => turns.try_lock_briefly(volumes).await?,
-        None => turns.take(volumes).await,
+    let _locks = match context.handle {
+        Some(_) => volume_locks.try_lock_briefly(volumes).await?,
+        None => volume_locks.lock(volumes).await,
     };
-    let done = match effect {
-        Effect::Start { paused } => return start(scene, *paused).await.map(Some),
-        Effect::Expect => return migration_effects::start_incoming(scene).await.map(Some),
-        Effect::CleanUp => clean_up(scene).await,
-        Effect::Snapshot(work) => snapshot::perform(scene, work).await,
-        Effect::Restore { snapshot } => restore(scene, snapshot).await,
-        Effect::Press(how) => press_power_button(scene, *how).await,
-        Effect::Destroy | Effect::GiveUp(_) => destroy(scene).await,
-        Effect::Pause => control(scene)?.pause(live(scene)?).await,
-        Effect::Resume => resume(scene).await,
-        Effect::Guard => scene.node.standings.guard(live(scene)?).await,
-        Effect::Release => scene.node.standings.release(live(scene)?).await,
-        Effect::Reset => control(scene)?.reset(live(scene)?).await,
-        Effect::Plug => plug(scene).await,
-        Effect::Change(change) => hotplug::perform(scene, change).await,
-        Effect::Measure => migration_effects::measure(scene).await,
-        Effect::Send => migration_effects::send(scene).await,
-        Effect::Ship => migration_effects::send_files(scene).await,
-        Effect::Split => migration_effects::start_post_copy(scene).await,
-        Effect::Serve => migration_effects::resume_post_copy(scene),
-        Effect::Switch => migration_effects::switch_over(scene).await,
-        Effect::TakeBack => migration_effects::roll_back(scene).await,
-        Effect::LetGo => migration_effects::clean_up_source(scene).await,
-        Effect::Tell(side, told) => migration_effects::report_side(scene, *side, told).await,
+    let result = match effect {
+        Effect::Start { paused } => return start(context, *paused).await.map(Some),
+        Effect::StartIncoming => return migration_effects::start_incoming(context).await.map(Some),
+        Effect::CleanUp => clean_up(context).await,
+        Effect::Snapshot(work) => snapshot::perform(context, work).await,
+        Effect::Restore { snapshot } => restore(context, snapshot).await,
+        Effect::PressPowerButton(how) => press_power_button(context, *how).await,
+        Effect::Destroy | Effect::AbortPostCopy(_) => destroy(context).await,
+        Effect::Pause => control(context)?.pause(live_handle(context)?).await,
+        Effect::Resume => resume(context).await,
+        Effect::RegisterWithWatchdog => context.node.leases.guard(live_handle(context)?).await,
+        Effect::UnregisterFromWatchdog => context.node.leases.release(live_handle(context)?).await,
+        Effect::Reset => control(context)?.reset(live_handle(context)?).await,
+        Effect::AttachNics => plug(context).await,
+        Effect::Hotplug(change) => hotplug::perform(context, change).await,
+        Effect::MeasureMigration => migration_effects::measure(context).await,
+        Effect::SendGuest => migration_effects::send(context).await,
+        Effect::SendDiskFiles => migration_effects::send_files(context).await,
+        Effect::StartPostCopy => migration_effects::start_post_copy(context).await,
+        Effect::ResumePostCopy => migration_effects::resume_post_copy(context),
+        Effect::SwitchOver => migration_effects::switch_over(context).await,
+        Effect::RollBack => migration_effects::roll_back(context).await,
+        Effect::CleanUpSource => migration_effects::clean_up_source(context).await,
+        Effect::ReportMigration(side, side_report) => {
+            migration_effects::report_side(context, *side, side_report).await
+        }
     };
-    done.map(|()| None)
+    result.map(|()| None)
 }
 
 /// Uids of the volumes whose files the effect accesses.
-fn touched(scene: EffectContext<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
+fn affected_volumes(context: EffectContext<'_>, effect: &Effect) -> Result<Vec<Uuid>> {
     match effect {
-        Effect::Start { .. } | Effect::Restore { .. } => uids(scene, &scene.vm.spec.disks),
-        Effect::Snapshot(_) => uids(scene, &snapshot::disks(scene)),
-        Effect::Change(change) => Ok(hotplug::volume(scene, change).into_iter().collect()),
-        Effect::LetGo => {
-            let files = scene.vm.status.left.iter().flat_map(|left| &left.files);
+        Effect::Start { .. } | Effect::Restore { .. } => uids(context, &context.vm.spec.disks),
+        Effect::Snapshot(_) => uids(context, &snapshot::disks(context)),
+        Effect::Hotplug(change) => Ok(hotplug::volume(context, change).into_iter().collect()),
+        Effect::CleanUpSource => {
+            let files = context.vm.status.left.iter().flat_map(|left| &left.files);
             Ok(files.map(|file| file.volume).collect())
         }
         _ => Ok(Vec::new()),
     }
 }
 
-fn uids(scene: EffectContext<'_>, disks: &[Disk]) -> Result<Vec<Uuid>> {
-    let volumes = machine::volumes(scene.at, scene.family, disks)?;
+fn uids(context: EffectContext<'_>, disks: &[Disk]) -> Result<Vec<Uuid>> {
+    let volumes = machine::volumes(context.state, context.key, disks)?;
     Ok(volumes.iter().map(|volume| volume.meta.uid).collect())
 }
 
-pub(super) fn live(scene: EffectContext<'_>) -> Result<&Handle> {
-    scene
+pub(super) fn live_handle(context: EffectContext<'_>) -> Result<&Handle> {
+    context
         .handle
-        .ok_or_else(|| Error::conflict(format!("VM \"{}\" is not running", scene.vm.name())))
+        .ok_or_else(|| Error::conflict(format!("VM \"{}\" is not running", context.vm.name())))
 }
 
-pub(super) fn control(scene: EffectContext<'_>) -> Result<&dyn Control> {
-    scene.node.config.hypervisor.control().ok_or_else(|| {
-        let driver = scene.node.config.hypervisor.capabilities().driver;
+pub(super) fn control(context: EffectContext<'_>) -> Result<&dyn Control> {
+    context.node.config.hypervisor.control().ok_or_else(|| {
+        let driver = context.node.config.hypervisor.capabilities().driver;
         Error::unsupported(format!("driver {driver} cannot pause, resume or reset guests"))
     })
 }
 
 /// Kills the process and unregisters it from the fencing watchdogs. No report names an incoming
 /// process, so nothing else would unregister it.
-async fn destroy(scene: EffectContext<'_>) -> Result<()> {
-    let (node, guest) = (scene.node, live(scene)?);
+async fn destroy(context: EffectContext<'_>) -> Result<()> {
+    let (node, guest) = (context.node, live_handle(context)?);
     node.config.hypervisor.destroy(guest).await?;
-    if node.standings.guards(guest) { node.standings.release(guest).await } else { Ok(()) }
+    if node.leases.guards(guest) { node.leases.release(guest).await } else { Ok(()) }
 }
 
-async fn press_power_button(scene: EffectContext<'_>, how: Stop) -> Result<()> {
-    let hypervisor = &scene.node.config.hypervisor;
-    let pressed = hypervisor.stop(live(scene)?, how).await;
+async fn press_power_button(context: EffectContext<'_>, how: Stop) -> Result<()> {
+    let hypervisor = &context.node.config.hypervisor;
+    let pressed = hypervisor.stop(live_handle(context)?, how).await;
     if pressed.is_err() && how == Stop::Agent {
-        return hypervisor.stop(live(scene)?, Stop::PowerButton).await;
+        return hypervisor.stop(live_handle(context)?, Stop::PowerButton).await;
     }
     pressed
 }
 
-async fn start(scene: EffectContext<'_>, paused: bool) -> Result<Handle> {
-    let EffectContext { node, family, vm, lease, runtime, .. } = scene;
+async fn start(context: EffectContext<'_>, paused: bool) -> Result<Handle> {
+    let EffectContext { node, key, vm, lease, runtime, .. } = context;
     let permit = node.starts.acquire().await;
     let _permit = permit.map_err(|_| Error::unavailable("the agent is shutting down"))?;
     // A volume's limits may have changed while this actor waited for its lock.
-    let at = &node.store.snapshot();
-    let machine = machine::build(node, at, family, vm, paused || lease.needed).await?;
+    let state = &node.store.snapshot();
+    let machine = machine::build(node, state, key, vm, paused || lease.needed).await?;
     let machine = Machine { cpu: machine::cpu(runtime), ..machine };
     for bridge in machine.nics.iter().filter_map(|nic| nic.bridge.as_deref()) {
         bridges::check(node, bridge).await?;
@@ -126,10 +128,11 @@ async fn start(scene: EffectContext<'_>, paused: bool) -> Result<Handle> {
     if !node.config.host.simulated {
         check_ports(&machine)?;
     }
-    claim::make(node, at, family, vm, &vm.spec.disks).await?;
+    claim::record(node, state, key, vm, &vm.spec.disks).await?;
     let handle = node.config.hypervisor.ensure(&machine).await?;
     if lease.needed
-        && let Err(error) = begin(EffectContext { handle: Some(&handle), ..scene }, paused).await
+        && let Err(error) =
+            register_and_resume(EffectContext { handle: Some(&handle), ..context }, paused).await
     {
         node.config.hypervisor.destroy(&handle).await?;
         return Err(error);
@@ -138,24 +141,24 @@ async fn start(scene: EffectContext<'_>, paused: bool) -> Result<Handle> {
 }
 
 /// Registers a guest that was started paused with the fencing watchdogs, then lets it run.
-async fn begin(scene: EffectContext<'_>, paused: bool) -> Result<()> {
-    scene.node.standings.guard(live(scene)?).await?;
-    if paused { Ok(()) } else { resume(scene).await }
+async fn register_and_resume(context: EffectContext<'_>, paused: bool) -> Result<()> {
+    context.node.leases.guard(live_handle(context)?).await?;
+    if paused { Ok(()) } else { resume(context).await }
 }
 
-pub(super) async fn resume(scene: EffectContext<'_>) -> Result<()> {
-    if scene.lease.needed {
+pub(super) async fn resume(context: EffectContext<'_>) -> Result<()> {
+    if context.lease.needed {
         let none = || Error::unavailable("the node has lost contact with the cluster");
-        scene.node.standings.check(scene.lease.held.ok_or_else(none)?)?;
+        context.node.leases.check(context.lease.held.ok_or_else(none)?)?;
     }
-    control(scene)?.resume(live(scene)?).await
+    control(context)?.resume(live_handle(context)?).await
 }
 
-async fn plug(scene: EffectContext<'_>) -> Result<()> {
-    let EffectContext { node, at, family, vm, .. } = scene;
-    let nics = bridges::ports(at, family, vm)?;
+async fn plug(context: EffectContext<'_>) -> Result<()> {
+    let EffectContext { node, state, key, vm, .. } = context;
+    let nics = bridges::ports(state, key, vm)?;
     match node.config.hypervisor.bridges() {
-        Some(bridges) => bridges.plug(live(scene)?, &nics).await,
+        Some(bridges) => bridges.plug(live_handle(context)?, &nics).await,
         None => Err(Error::unsupported(BRIDGES_NEED)),
     }
 }
@@ -191,33 +194,33 @@ fn port_error(address: IpAddr, port: u16, error: &std::io::Error) -> Error {
     }
 }
 
-async fn clean_up(scene: EffectContext<'_>) -> Result<()> {
-    let EffectContext { node, at, family, vm, .. } = scene;
+async fn clean_up(context: EffectContext<'_>) -> Result<()> {
+    let EffectContext { node, state, key, vm, .. } = context;
     node.config.hypervisor.forget(vm.meta.uid).await?;
-    node.meter.forget(vm.meta.uid);
+    node.metrics.forget(vm.meta.uid);
     node.config.cidata.remove(vm.meta.uid).await?;
-    for work in observe::snapshots(at, family, vm)? {
-        node.board.clear(work.uid);
+    for work in observe::snapshots(state, key, vm)? {
+        node.progress.clear(work.uid);
     }
-    node.commit(report::cleaned(node, at, family, vm.meta.uid, "runtime")?).await.map_err(|error| {
-        report::warn(family, &error);
+    node.commit(report::cleaned(node, state, key, vm.meta.uid, "runtime")?).await.map_err(|error| {
+        report::warn(key, &error);
         Error::unavailable(error.to_string())
     })
 }
 
-async fn restore(scene: EffectContext<'_>, name: &str) -> Result<()> {
-    let EffectContext { node, at, family, vm, .. } = scene;
-    let snapshot = object::expect::<VmSnapshot>(at, Some(project_of(family)?), name)?;
+async fn restore(context: EffectContext<'_>, name: &str) -> Result<()> {
+    let EffectContext { node, state, key, vm, .. } = context;
+    let snapshot = object::expect::<VmSnapshot>(state, Some(project_of(key)?), name)?;
     let snapshots = node.config.hypervisor.snapshots().ok_or_else(no_snapshots)?;
     let covered = snapshot.status.data.as_ref().map_or(&[][..], |data| &data.volumes);
     let mut disks = vm.spec.disks.clone();
     // Disks attached after the snapshot stay unchanged.
     disks.retain(|disk| disk.volume.as_ref().is_some_and(|name| covered.contains(name)));
-    let drives = machine::drives(node, at, family, vm, &disks).await?;
+    let drives = machine::drives(node, state, key, vm, &disks).await?;
     snapshots.restore(&drives, snapshot.meta.uid).await?;
     // A restore shrinks a disk to its size at the time of the snapshot.
-    for volume in machine::volumes(at, family, &disks)? {
-        let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    for volume in machine::volumes(state, key, &disks)? {
+        let pool = node.pool(state, volume.spec.pool.as_str()).await?;
         pool.grow_volume(volume.meta.uid, volume.spec.format, volume.spec.size).await?;
     }
     Ok(())
@@ -268,9 +271,9 @@ mod tests {
     }
 
     #[test]
-    fn a_port_that_a_stranger_holds_is_named() {
-        let stranger = TcpListener::bind("127.0.0.1:0").unwrap();
-        let port = stranger.local_addr().unwrap().port();
+    fn port_in_use_is_named_in_the_error() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
         let error = check_ports(&machine(port, Protocol::Tcp)).unwrap_err();
         assert_eq!(error.message, format!("port {port} on 127.0.0.1 is in use on the host"));
         // Port zero is any free one.

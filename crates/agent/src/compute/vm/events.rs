@@ -13,40 +13,40 @@ pub struct RuntimeEvent {
 
 /// What happened between two reports of the VM called `name`.
 pub fn between(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
-    let mut happenings = Vec::new();
+    let mut new_events = Vec::new();
     if new.exit != old.exit
         && let Some(exit) = &new.exit
     {
-        happenings.push(ended(name, old, exit));
+        new_events.push(exit_event(name, old, exit));
     }
     if old.started.is_none() && new.started.is_some() {
         let text = format!("VM \"{name}\" started");
-        happenings.push(RuntimeEvent { level: Level::Info, kind: "vm.started", text });
+        new_events.push(RuntimeEvent { level: Level::Info, kind: "vm.started", text });
     }
     if new.failure != old.failure
         && let Some(failure) = &new.failure
     {
         let text = format!("VM \"{name}\": {}", failure.error.message);
-        happenings.push(RuntimeEvent { level: Level::Warning, kind: "vm.failed", text });
+        new_events.push(RuntimeEvent { level: Level::Warning, kind: "vm.failed", text });
     }
-    happenings.extend(plugs(name, old, new));
-    happenings.extend(changes(name, old, new));
+    new_events.extend(nic_events(name, old, new));
+    new_events.extend(hotplug_events(name, old, new));
     let paused_by_itself =
         new.state == novacron_model::compute::vm::VmState::Paused && new.reason.is_some();
     if paused_by_itself && old.state != new.state {
         let reason = new.reason.as_deref().unwrap_or_default();
         let text = format!("VM \"{name}\" was paused: {reason}");
-        happenings.push(RuntimeEvent { level: Level::Error, kind: "vm.halted", text });
+        new_events.push(RuntimeEvent { level: Level::Error, kind: "vm.halted", text });
     }
-    happenings
+    new_events
 }
 
 /// Events for hot-plug changes that the live guest accepted or refused.
-fn changes(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
+fn hotplug_events(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
     let machines = old.hardware.as_ref().zip(new.hardware.as_ref());
     let machines = machines.filter(|_| old.started.is_some() && old.started == new.started);
-    let made = machines.map(|(old, new)| old.differences(new)).unwrap_or_default();
-    let made = made.into_iter().map(|difference| RuntimeEvent {
+    let applied = machines.map(|(old, new)| old.differences(new)).unwrap_or_default();
+    let applied = applied.into_iter().map(|difference| RuntimeEvent {
         level: Level::Info,
         kind: "vm.changed",
         text: format!("VM \"{name}\": {}", difference.text),
@@ -62,11 +62,11 @@ fn changes(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
         kind: "vm.change_refused",
         text: format!("VM \"{name}\": {device} changes at the next start: {}", error.message),
     });
-    made.chain(refused).collect()
+    applied.chain(refused).collect()
 }
 
 /// Events for NICs that were detached from their bridges or reattached.
-fn plugs(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
+fn nic_events(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
     let pairs = new.nics.iter().enumerate().map(|(n, nic)| (n, old.nics.get(n), nic));
     let changed = pairs.filter_map(|(n, old, nic)| {
         let was = old.and_then(|old| old.unplugged.as_ref());
@@ -85,7 +85,7 @@ fn plugs(name: &str, old: &Runtime, new: &Runtime) -> Vec<RuntimeEvent> {
     changed.collect()
 }
 
-fn ended(name: &str, old: &Runtime, exit: &Exit) -> RuntimeEvent {
+fn exit_event(name: &str, old: &Runtime, exit: &Exit) -> RuntimeEvent {
     let detail = exit.detail.as_ref().map(|detail| format!(": {detail}")).unwrap_or_default();
     let (level, kind, what) = match exit.cause {
         ExitCause::Guest => (Level::Info, "vm.stopped", "shut itself down"),

@@ -21,27 +21,30 @@ use novacron_model::{Code, Error};
 use super::view::{ActorState, Disks, RejectedChanges, View};
 
 /// Retry delay, doubled with each refusal. A guest may release a disk long after the request.
-const TRY_AGAIN: Duration = Duration::from_secs(10);
-const TRY_AGAIN_MAX: Duration = Duration::from_mins(10);
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+const RETRY_DELAY_MAX: Duration = Duration::from_mins(10);
 
 /// Returns the next change and announces it in `runtime`.
 pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange> {
     let wanted = view.vm.spec.hardware();
-    let changes = note_unwanted(runtime, &wanted)?;
-    runtime.refused.retain(|refused| changes.iter().any(|each| each.device() == refused.device));
-    note_failed_disks(view, runtime, &changes);
-    let back = rollback_change(view, runtime);
-    if let Some((disk, Duration::ZERO)) = back {
+    let changes = pending_changes(runtime, &wanted)?;
+    runtime.refused.retain(|refused| changes.iter().any(|item| item.device() == refused.device));
+    record_failed_disks(view, runtime, &changes);
+    let rollback = rollback_change(view, runtime);
+    if let Some((disk, Duration::ZERO)) = rollback {
         return Some(LiveChange::Detach(disk.clone()));
     }
-    let coming = runtime.plugging.clone().map(LiveChange::Attach);
-    let may = |change: &LiveChange| {
+    let attaching = runtime.plugging.clone().map(LiveChange::Attach);
+    let is_allowed = |change: &LiveChange| {
         // Disks are attached one at a time.
-        let bars = matches!(change, LiveChange::Attach(_))
-            && (back.is_some() || coming.as_ref().is_some_and(|coming| coming != change));
-        !bars && state(view, change) == &Disks::Ready && pause(view, runtime, change).is_none()
+        let blocked = matches!(change, LiveChange::Attach(_))
+            && (rollback.is_some()
+                || attaching.as_ref().is_some_and(|attaching| attaching != change));
+        !blocked
+            && disk_readiness(view, change) == &Disks::Ready
+            && backoff(view, runtime, change).is_none()
     };
-    let change = changes.into_iter().find(may)?;
+    let change = changes.into_iter().find(is_allowed)?;
     if let LiveChange::Attach(disk) = &change {
         runtime.plugging = Some(disk.clone());
     }
@@ -58,14 +61,18 @@ pub fn next_change(view: &View<'_>, runtime: &mut Runtime) -> Option<LiveChange>
 fn rollback_change<'a>(view: &View<'_>, runtime: &'a Runtime) -> Option<(&'a Disk, Duration)> {
     let disk = runtime.plugging.as_ref()?;
     runtime.refused.iter().find(|refused| refused.device == disk.name.as_str())?;
-    let tried = view.memory.refused.get(disk.name.as_str()).and_then(|had| had.taken_back);
+    let tried = view
+        .local_state
+        .refused
+        .get(disk.name.as_str())
+        .and_then(|previous| previous.rolled_back_at);
     let since = tried.map(|tried| view.uptime.saturating_sub(tried));
-    Some((disk, since.map_or(Duration::ZERO, |since| TRY_AGAIN.saturating_sub(since))))
+    Some((disk, since.map_or(Duration::ZERO, |since| RETRY_DELAY.saturating_sub(since))))
 }
 
 /// The pending changes. A disk that may have been attached and is no longer wanted counts as
 /// attached, and is detached like any other.
-fn note_unwanted(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveChange>> {
+fn pending_changes(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveChange>> {
     let Runtime { hardware, begun, .. } = runtime;
     let hardware = hardware.as_mut()?;
     let changes = hardware.live_changes_after(begun, wanted);
@@ -81,9 +88,9 @@ fn note_unwanted(runtime: &mut Runtime, wanted: &Hardware) -> Option<Vec<LiveCha
 }
 
 /// Reports a failed disk in the same way as a change that the guest refused.
-fn note_failed_disks(view: &View<'_>, runtime: &mut Runtime, changes: &[LiveChange]) {
+fn record_failed_disks(view: &View<'_>, runtime: &mut Runtime, changes: &[LiveChange]) {
     for change in changes {
-        if let Disks::Failed(reason) = state(view, change) {
+        if let Disks::Failed(reason) = disk_readiness(view, change) {
             let (device, error) = (change.device(), Error::conflict(reason.clone()));
             refuse(view, runtime, device, error);
         }
@@ -99,7 +106,7 @@ fn refuse(view: &View<'_>, runtime: &mut Runtime, device: String, error: Error) 
 }
 
 /// The readiness of the disk or medium that a change needs.
-fn state<'a>(view: &View<'a>, change: &LiveChange) -> &'a Disks {
+fn disk_readiness<'a>(view: &View<'a>, change: &LiveChange) -> &'a Disks {
     let name = match change {
         LiveChange::Attach(disk) => &disk.name,
         LiveChange::Medium(cdrom) => &cdrom.name,
@@ -113,12 +120,12 @@ fn state<'a>(view: &View<'a>, change: &LiveChange) -> &'a Disks {
 pub fn wait(view: &View<'_>, runtime: &Runtime) -> Option<Duration> {
     let hardware = runtime.hardware.as_ref()?;
     let changes = hardware.live_changes_after(&runtime.begun, &view.vm.spec.hardware());
-    let pauses = changes.iter().filter_map(|change| pause(view, runtime, change));
-    pauses.chain(rollback_change(view, runtime).map(|(_, left)| left)).min()
+    let backoffs = changes.iter().filter_map(|change| backoff(view, runtime, change));
+    backoffs.chain(rollback_change(view, runtime).map(|(_, left)| left)).min()
 }
 
 /// The remaining back-off of a refused change; `None` if it may be tried now.
-fn pause(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Duration> {
+fn backoff(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Duration> {
     let device = change.device();
     let refused = runtime.refused.iter().find(|refused| refused.device == device)?;
     if refused.generation < view.vm.meta.generation {
@@ -127,28 +134,28 @@ fn pause(view: &View<'_>, runtime: &Runtime, change: &LiveChange) -> Option<Dura
     if refused.error.code == Code::Unsupported {
         return Some(Duration::MAX);
     }
-    let RejectedChanges { count, last, .. } = view.memory.refused.get(&device)?;
-    let pause = TRY_AGAIN * 2_u32.saturating_pow(count.saturating_sub(1).min(6));
+    let RejectedChanges { count, last, .. } = view.local_state.refused.get(&device)?;
+    let backoff = RETRY_DELAY * 2_u32.saturating_pow(count.saturating_sub(1).min(6));
     let since = view.uptime.saturating_sub(*last);
-    Some(pause.min(TRY_AGAIN_MAX).saturating_sub(since)).filter(|left| !left.is_zero())
+    Some(backoff.min(RETRY_DELAY_MAX).saturating_sub(since)).filter(|left| !left.is_zero())
 }
 
 /// Records the result of a change.
-pub fn note(
+pub fn record_result(
     view: &View<'_>,
     runtime: &mut Runtime,
-    memory: &mut ActorState,
+    local_state: &mut ActorState,
     change: &LiveChange,
     error: Option<&Error>,
 ) {
     let device = change.device();
     // The error of a failed attach is kept after its rollback.
-    let takes_back =
+    let rolls_back =
         matches!(change, LiveChange::Detach(disk) if runtime.plugging.as_ref() == Some(disk));
     match error {
-        _ if takes_back => {
-            let refused = RejectedChanges { count: 1, last: view.uptime, taken_back: None };
-            memory.refused.entry(device).or_insert(refused).taken_back = Some(view.uptime);
+        _ if rolls_back => {
+            let refused = RejectedChanges { count: 1, last: view.uptime, rolled_back_at: None };
+            local_state.refused.entry(device).or_insert(refused).rolled_back_at = Some(view.uptime);
             if error.is_none() {
                 runtime.plugging = None;
             }
@@ -156,10 +163,14 @@ pub fn note(
         Some(error) => {
             let before = runtime.refused.iter().find(|refused| refused.device == device);
             let again = before.is_some_and(|refused| refused.generation == view.vm.meta.generation);
-            let count = memory.refused.get(&device).filter(|_| again).map_or(0, |had| had.count);
+            let count = local_state
+                .refused
+                .get(&device)
+                .filter(|_| again)
+                .map_or(0, |previous| previous.count);
             let refusals =
-                RejectedChanges { count: count + 1, last: view.uptime, taken_back: None };
-            memory.refused.insert(device.clone(), refusals);
+                RejectedChanges { count: count + 1, last: view.uptime, rolled_back_at: None };
+            local_state.refused.insert(device.clone(), refusals);
             refuse(view, runtime, device, error.clone());
         }
         None => {
@@ -169,7 +180,7 @@ pub fn note(
             runtime.begun.retain(|begun| begun.device() != device);
             runtime.refused.retain(|refused| refused.device != device);
             // This change may have freed resources for the refused ones.
-            memory.refused.clear();
+            local_state.refused.clear();
             if let Some(hardware) = &mut runtime.hardware {
                 hardware.follow(change);
             }

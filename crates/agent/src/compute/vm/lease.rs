@@ -10,21 +10,21 @@ use novacron_model::compute::vm::{Ha, Runtime};
 use super::view::{Effect, GuestLease};
 use crate::cluster::lease::LeaseState;
 
-pub(super) fn of(standing: LeaseState, ha: Ha, guarded: bool) -> GuestLease {
-    let held = match standing {
+pub(super) fn for_guest(lease_state: LeaseState, ha: Ha, guarded: bool) -> GuestLease {
+    let held = match lease_state {
         LeaseState::Leased(lease) => Some(lease.number),
-        LeaseState::Alone | LeaseState::Lacking => None,
+        LeaseState::Alone | LeaseState::Missing => None,
     };
-    GuestLease { needed: ha == Ha::Restart && standing != LeaseState::Alone, held, guarded }
+    GuestLease { needed: ha == Ha::Restart && lease_state != LeaseState::Alone, held, guarded }
 }
 
 /// Binds a live guest to the lease, or releases it.
 pub(super) fn bind(lease: GuestLease, runtime: &mut Runtime) -> Option<Effect> {
     match (lease.needed, lease.guarded) {
-        (true, false) => lease.held.map(|_| Effect::Guard),
+        (true, false) => lease.held.map(|_| Effect::RegisterWithWatchdog),
         (false, true) => {
             runtime.leased = false;
-            Some(Effect::Release)
+            Some(Effect::UnregisterFromWatchdog)
         }
         (bound, _) => {
             runtime.leased = bound;

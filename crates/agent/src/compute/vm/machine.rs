@@ -21,13 +21,13 @@ use crate::storage::volume::backing;
 use crate::storage::volume_clone;
 
 /// The disks of a VM that are not ready here, in their order.
-pub(crate) fn unready(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Vec<Unready> {
+pub(crate) fn unready(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Vec<Unready> {
     let unready = |disk: &Disk| {
-        let state = match volume_of(at, family, disk) {
+        let disk_state = match volume_of(state, key, disk) {
             Err(error) => Disks::Failed(error.message),
-            Ok(volume) => readiness(node, at, family, vm, &volume),
+            Ok(volume) => readiness(node, state, key, vm, &volume),
         };
-        (state != Disks::Ready).then(|| Unready { disk: disk.name.clone(), state })
+        (disk_state != Disks::Ready).then(|| Unready { disk: disk.name.clone(), state: disk_state })
     };
     vm.spec.disks.iter().filter_map(unready).collect()
 }
@@ -40,8 +40,8 @@ pub(crate) fn without_image(vm: &Object<Vm>, missing: replicate::Missing) -> Res
 
 fn readiness(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     volume: &Object<Volume>,
 ) -> Disks {
@@ -51,7 +51,7 @@ fn readiness(
         return Disks::Failed(format!("volume \"{name}\" is not attached to this VM"));
     }
     let Some(data) = &status.data else {
-        let missing = replicate::missing_base(node, at, family, &volume.spec).ok().flatten();
+        let missing = replicate::missing_base(node, state, key, &volume.spec).ok().flatten();
         let waiting = || format!("waiting for volume \"{name}\"");
         return Disks::Waiting(missing.map_or_else(waiting, |missing| missing.reason));
     };
@@ -61,22 +61,22 @@ fn readiness(
     if status.location.as_ref().is_none_or(|location| location.node != node.config.node) {
         return Disks::Failed(format!("volume \"{name}\" is stored on another node"));
     }
-    if let Some(copy) = volume_clone::in_progress(at, volume) {
+    if let Some(copy) = volume_clone::in_progress(state, volume) {
         return Disks::Waiting(format!("volume \"{name}\" is being copied into \"{copy}\""));
     }
     Disks::Ready
 }
 
-pub(super) fn volume_of(at: &Snapshot, family: &Key, disk: &Disk) -> Result<Object<Volume>> {
+pub(super) fn volume_of(state: &Snapshot, key: &Key, disk: &Disk) -> Result<Object<Volume>> {
     let volume = disk.volume.as_ref();
     let volume =
         volume.ok_or_else(|| Error::internal(format!("disk \"{}\" has no volume", disk.name)))?;
-    object::expect::<Volume>(at, Some(project_of(family)?), volume.as_str())
+    object::expect::<Volume>(state, Some(project_of(key)?), volume.as_str())
 }
 
 /// The volumes of a VM's disks, in their order.
-pub(crate) fn volumes(at: &Snapshot, family: &Key, disks: &[Disk]) -> Result<Vec<Object<Volume>>> {
-    disks.iter().map(|disk| volume_of(at, family, disk)).collect()
+pub(crate) fn volumes(state: &Snapshot, key: &Key, disks: &[Disk]) -> Result<Vec<Object<Volume>>> {
+    disks.iter().map(|disk| volume_of(state, key, disk)).collect()
 }
 
 /// The CPU that a guest has, or is about to be started with.
@@ -88,8 +88,8 @@ pub(super) fn cpu(runtime: &Runtime) -> Option<Cpu> {
 /// runtime.
 pub(crate) async fn build(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     paused: bool,
 ) -> Result<Machine> {
@@ -102,12 +102,12 @@ pub(crate) async fn build(
         cpu: None,
         memory: vm.spec.memory,
         cells: affinity::cells(&node.config.host.cells, vm),
-        seats: affinity::of(node, at, vm),
-        boot: boot(node, at, family, vm).await?,
-        drives: drives(node, at, family, vm, &vm.spec.disks).await?,
-        cdroms: cdroms(node, at, family, vm).await?,
-        cidata: cidata(node, family, vm).await?,
-        nics: nics(at, family, vm, vm.spec.nics.as_deref().unwrap_or_default())?,
+        seats: affinity::for_new_guest(node, state, vm),
+        boot: boot(node, state, key, vm).await?,
+        drives: drives(node, state, key, vm, &vm.spec.disks).await?,
+        cdroms: cdroms(node, state, key, vm).await?,
+        cidata: cidata(node, key, vm).await?,
+        nics: nics(state, key, vm, vm.spec.nics.as_deref().unwrap_or_default())?,
         preset: vm.spec.preset,
         firmware: vm.spec.firmware,
         tpm: vm.spec.tpm,
@@ -122,41 +122,41 @@ fn boot_index(spec: &VmSpec, name: &str) -> u32 {
     let all = disks.chain(spec.cdroms.iter().map(|cdrom| cdrom.name.as_str()));
     let rest = all.filter(|drive| !spec.boot.iter().any(|named| named == drive));
     let mut order = spec.boot.iter().map(String::as_str).chain(rest);
-    let place = order.position(|each| each == name).unwrap_or(spec.disks.len());
-    u32::try_from(place + 1).unwrap_or(u32::MAX)
+    let position = order.position(|item| item == name).unwrap_or(spec.disks.len());
+    u32::try_from(position + 1).unwrap_or(u32::MAX)
 }
 
 async fn cdroms(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
 ) -> Result<Vec<CdromDrive>> {
     let mut drives = Vec::with_capacity(vm.spec.cdroms.len());
     for drive in &vm.spec.cdroms {
-        drives.push(cdrom(node, at, family, &vm.spec, drive).await?);
+        drives.push(cdrom(node, state, key, &vm.spec, drive).await?);
     }
     Ok(drives)
 }
 
 pub(super) async fn cdrom(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     spec: &VmSpec,
     cdrom: &Cdrom,
 ) -> Result<CdromDrive> {
     let medium = match &cdrom.image {
-        Some(name) => Some(iso(node, at, family, name.as_str()).await?),
+        Some(name) => Some(iso(node, state, key, name.as_str()).await?),
         None => None,
     };
     let name = cdrom.name.as_str();
     Ok(CdromDrive { name: name.to_owned(), medium, boot_index: boot_index(spec, name) })
 }
 
-async fn iso(node: &Node, at: &Snapshot, family: &Key, name: &str) -> Result<PathBuf> {
-    let image = object::expect::<Image>(at, Some(project_of(family)?), name)?;
-    let pool = node.pool(at, image.spec.pool.as_str()).await?;
+async fn iso(node: &Node, state: &Snapshot, key: &Key, name: &str) -> Result<PathBuf> {
+    let image = object::expect::<Image>(state, Some(project_of(key)?), name)?;
+    let pool = node.pool(state, image.spec.pool.as_str()).await?;
     let files = pool.image(image.meta.uid).await?;
     files.iso.ok_or_else(|| Error::conflict(format!("image \"{name}\" is not an ISO image")))
 }
@@ -164,30 +164,30 @@ async fn iso(node: &Node, at: &Snapshot, family: &Key, name: &str) -> Result<Pat
 /// The drives for the given disks of a VM, in order.
 pub(crate) async fn drives(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     disks: &[Disk],
 ) -> Result<Vec<Drive>> {
     let mut drives = Vec::with_capacity(disks.len());
     for disk in disks {
-        drives.push(drive(node, at, family, vm, disk).await?);
+        drives.push(drive(node, state, key, vm, disk).await?);
     }
     Ok(drives)
 }
 
 pub(super) async fn drive(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     disk: &Disk,
 ) -> Result<Drive> {
-    let mut volume = volume_of(at, family, disk)?;
+    let mut volume = volume_of(state, key, disk)?;
     volume.spec.pool = storage_migration::pool_here(node, vm, &volume);
-    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     let format = volume.spec.format;
-    let backing = backing(node, at, family, &volume.spec).await?;
+    let backing = backing(node, state, key, &volume.spec).await?;
     Ok(Drive {
         serial: disk.name.as_str().chars().take(20).collect(),
         bus: disk.bus.unwrap_or_else(|| vm.spec.preset.disk_bus()),
@@ -202,49 +202,49 @@ pub(super) async fn drive(
 /// The path of a disk's file.
 pub(super) async fn disk_path(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     disk: &Disk,
 ) -> Result<PathBuf> {
-    let volume = volume_of(at, family, disk)?;
-    let pool = node.pool(at, volume.spec.pool.as_str()).await?;
+    let volume = volume_of(state, key, disk)?;
+    let pool = node.pool(state, volume.spec.pool.as_str()).await?;
     pool.volume(volume.meta.uid, volume.spec.format).await
 }
 
-async fn boot(node: &Node, at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<Boot> {
+async fn boot(node: &Node, state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Boot> {
     let Some(name) = &vm.spec.image else { return Ok(Boot::Firmware) };
-    let Some(image) = object::get::<Image>(at, Some(project_of(family)?), name.as_str())? else {
+    let Some(image) = object::get::<Image>(state, Some(project_of(key)?), name.as_str())? else {
         // A disk's image may be gone once its volume no longer needs it.
         return Ok(Boot::Firmware);
     };
     if image.status.content.as_ref().is_none_or(|content| content.kind != ImageKind::Bundle) {
         return Ok(Boot::Firmware);
     }
-    let pool = node.pool(at, image.spec.pool.as_str()).await?;
+    let pool = node.pool(state, image.spec.pool.as_str()).await?;
     Ok(pool.image(image.meta.uid).await?.boot)
 }
 
-async fn cidata(node: &Node, family: &Key, vm: &Object<Vm>) -> Result<Option<PathBuf>> {
+async fn cidata(node: &Node, key: &Key, vm: &Object<Vm>) -> Result<Option<PathBuf>> {
     let Some(cloud_init) = vm.spec.cloud_init.clone() else { return Ok(None) };
     let password = match &cloud_init.password {
-        Some(secret) => Some(node.config.secrets.open(family, secret).await?),
+        Some(secret) => Some(node.config.secrets.open(key, secret).await?),
         None => None,
     };
     let (uid, name) = (vm.meta.uid, vm.meta.name.clone());
-    let order = CidataRequest { uid, name, cloud_init, password };
-    node.config.cidata.build(&order).await.map(Some)
+    let request = CidataRequest { uid, name, cloud_init, password };
+    node.config.cidata.build(&request).await.map(Some)
 }
 
 /// Resolves NICs, from the VM's spec or its live guest, to ports with their bridges.
 pub(super) fn nics(
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
     nics: &[Nic],
 ) -> Result<Vec<NicPort>> {
     let port = |(index, nic): (usize, &Nic)| {
         let name = nic.network.as_ref().map_or(network::DEFAULT, Name::as_str);
-        let network = object::expect::<Network>(at, Some(project_of(family)?), name)?;
+        let network = object::expect::<Network>(state, Some(project_of(key)?), name)?;
         Ok(NicPort {
             mac: mac(vm.meta.uid, index),
             model: nic.model.unwrap_or_else(|| vm.spec.preset.nic_model()),
@@ -255,8 +255,8 @@ pub(super) fn nics(
     nics.iter().enumerate().map(port).collect()
 }
 
-/// Locally administered; the same for the life of the VM. The tail of a `UUIDv7` is random, its head
-/// is a time that many VMs share.
+/// Locally administered; the same for the life of the VM. The tail of a `UUIDv7` is random, its
+/// head is a time that many VMs share.
 fn mac(uid: Uuid, index: usize) -> [u8; 6] {
     let tail = &uid.as_bytes()[11..];
     let last = tail[4].wrapping_add(u8::try_from(index).unwrap_or(u8::MAX));
@@ -284,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn drives_boot_in_their_own_order_unless_told() {
+    fn drives_boot_in_spec_order_by_default() {
         let spec = |boot: &[&str]| -> VmSpec {
             serde_json::from_value(serde_json::json!({
                 "disks": [{"name": "root"}, {"name": "data"}], "cdroms": [{"name": "cd"}],

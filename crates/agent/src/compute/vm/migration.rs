@@ -30,35 +30,37 @@ const FAST_POLL_INTERVAL: Duration = Duration::from_millis(2);
 pub fn decide(view: &View<'_>) -> Option<Decision> {
     let status = &view.vm.status;
     let here = |name: &Name| name.as_str() == view.node;
-    let ours = view.is_ours();
+    let is_local = view.is_placed_here();
     match &status.migration {
-        Some(migration) if serves(view) => {
+        Some(migration) if is_serving_memory(view) => {
             Some(post_copy::source(&Reporter::new(view, migration, Side::Source)))
         }
-        Some(migration) if ours && here(&migration.to) && migration.split => {
+        Some(migration) if is_local && here(&migration.to) && migration.split => {
             post_copy::target(&Reporter::new(view, migration, Side::Target))
         }
-        Some(migration) if !ours && here(&migration.to) => Some(target(view, migration)),
-        Some(migration) if ours && here(&migration.from) => Some(source(view, migration)),
-        _ if !ours && status.left.iter().any(|left| here(&left.node)) => Some(leave(view)),
+        Some(migration) if !is_local && here(&migration.to) => Some(target(view, migration)),
+        Some(migration) if is_local && here(&migration.from) => Some(source(view, migration)),
+        _ if !is_local && status.left.iter().any(|left| here(&left.node)) => {
+            Some(clean_up_source(view))
+        }
         // The migration ended while this node was lost.
-        None if ours => {
-            let away = view.guest.filter(|guest| {
+        None if is_local => {
+            let stranded = view.guest.filter(|guest| {
                 let ended = matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed);
-                !ended && is_away(guest, guest.observed.transfer.as_ref())
+                !ended && needs_rollback(guest, guest.observed.transfer.as_ref())
             });
-            away.map(|guest| roll_back(view, guest)).or_else(|| post_copy::abandoned(view))
+            stranded.map(|guest| roll_back(view, guest)).or_else(|| post_copy::abandoned(view))
         }
         _ => None,
     }
 }
 
 /// Whether the VM has left this node but may still need memory from its process here.
-pub fn serves(view: &View<'_>) -> bool {
+pub fn is_serving_memory(view: &View<'_>) -> bool {
     let status = &view.vm.status;
-    let is_whole = status.arrival.as_ref().is_some_and(|told| told.state == SideState::Whole);
+    let is_whole = status.arrival.as_ref().is_some_and(|report| report.state == SideState::Whole);
     let has_left = |it: &Migration| it.split && it.from.as_str() == view.node;
-    !view.is_ours() && !is_whole && status.migration.as_ref().is_some_and(has_left)
+    !view.is_placed_here() && !is_whole && status.migration.as_ref().is_some_and(has_left)
 }
 
 /// Resumes the guest on the source. After a cluster recovery it may have run elsewhere, so it
@@ -67,27 +69,32 @@ fn roll_back(view: &View<'_>, guest: &Guest) -> Decision {
     let epoch = view.vm.status.placement.as_ref().map_or(0, |placement| placement.epoch);
     let recovered = guest.observed.phase == Phase::Sent && guest.handle.epoch < epoch;
     let halted = guest.observed.phase == Phase::Serving;
-    let effect = if recovered || halted { Effect::Destroy } else { Effect::TakeBack };
+    let effect = if recovered || halted { Effect::Destroy } else { Effect::RollBack };
     unchanged(view, Step::Do(effect))
 }
 
 /// Whether the VM is migrating to this node. A migration that is being rolled back does not count.
-pub fn is_awaited(node: &Name, vm: &Object<Vm>) -> bool {
+pub fn is_incoming(node: &Name, vm: &Object<Vm>) -> bool {
     let placement = vm.status.placement.as_ref();
     let is_here = placement.is_some_and(|placement| placement.node.as_ref() == Some(node));
-    let comes = |migration: &Migration| migration.to == *node && migration.step.is_going();
-    !is_here && vm.status.migration.as_ref().is_some_and(comes)
+    let targets_node = |migration: &Migration| migration.to == *node && migration.step.is_going();
+    !is_here && vm.status.migration.as_ref().is_some_and(targets_node)
 }
 
-/// A migration's progress as this node sees it. `gone` is the file bytes sent and their total.
-pub fn live(migration: &Migration, guest: Option<&Guest>, gone: (u64, u64)) -> Live {
+/// A migration's progress as this node sees it. `file_progress` is the file bytes sent and their
+/// total.
+pub fn progress(migration: &Migration, guest: Option<&Guest>, file_progress: (u64, u64)) -> Live {
     let transfer = guest.and_then(|guest| transfer(guest, migration));
     let (sent, left) = transfer.map_or((0, 0), |it| (it.passage.bytes.0, it.left.0));
     let so_far = |step| Live::at(step, sent, sent + left);
     match (migration.step, transfer.map(|transfer| &transfer.state)) {
         (MigrationStep::Prepare, _) => Live::at(step::PREPARE_NODES, 0, 0),
-        (MigrationStep::Snapshots, _) => Live::at(step::COPY_SNAPSHOTS, gone.0, gone.1),
-        (MigrationStep::Copy, _) if migration.still => Live::at(step::COPY_DISKS, gone.0, gone.1),
+        (MigrationStep::Snapshots, _) => {
+            Live::at(step::COPY_SNAPSHOTS, file_progress.0, file_progress.1)
+        }
+        (MigrationStep::Copy, _) if migration.still => {
+            Live::at(step::COPY_DISKS, file_progress.0, file_progress.1)
+        }
         (MigrationStep::Copy, None | Some(TransferState::Disks { .. }))
             if !migration.disks.is_empty() =>
         {
@@ -101,80 +108,89 @@ pub fn live(migration: &Migration, guest: Option<&Guest>, gone: (u64, u64)) -> L
 }
 
 fn source(view: &View<'_>, migration: &Migration) -> Decision {
-    let teller = Reporter::new(view, migration, Side::Source);
+    let reporter = Reporter::new(view, migration, Side::Source);
     let has_halted = view.guest.is_none_or(|guest| guest.observed.phase == Phase::Serving);
     if migration.step == MigrationStep::PostCopy && has_halted {
-        return post_copy::source(&teller);
+        return post_copy::source(&reporter);
     }
-    if let Some(error) = teller.trouble() {
-        return teller.fails(error);
+    if let Some(error) = reporter.local_error() {
+        return reporter.report_failure(error);
     }
     if migration.still {
-        return offline::source(view, &teller);
+        return offline::source(view, &reporter);
     }
     match (migration.step, view.guest) {
-        (step, None) if step.is_going() => teller.fails(ended()),
-        (MigrationStep::Prepare, Some(guest)) => make_ready(view, guest, &teller),
-        (MigrationStep::Snapshots, _) => offline::send_files(&teller, SideState::Seeded),
-        (MigrationStep::Copy | MigrationStep::PostCopy, Some(guest)) => send(view, guest, &teller),
+        (step, None) if step.is_going() => reporter.report_failure(guest_exited()),
+        (MigrationStep::Prepare, Some(guest)) => prepare_source(view, guest, &reporter),
+        (MigrationStep::Snapshots, _) => offline::send_files(&reporter, SideState::Seeded),
+        (MigrationStep::Copy | MigrationStep::PostCopy, Some(guest)) => {
+            send(view, guest, &reporter)
+        }
         (MigrationStep::Release, Some(guest))
-            if is_away(guest, transfer(guest, migration)) || view.memory.moving.carrying =>
+            if needs_rollback(guest, transfer(guest, migration))
+                || view.local_state.migration.transferring =>
         {
             roll_back(view, guest)
         }
         (MigrationStep::Release, None) if migration.split => {
-            teller.tells(SideState::Back, Some(ended()), None)
+            reporter.report_with(SideState::Back, Some(guest_exited()), None)
         }
-        (MigrationStep::Release, _) => teller.is(SideState::Back),
+        (MigrationStep::Release, _) => reporter.report_state(SideState::Back),
         // Wait until the target's process is gone.
         _ => unchanged(view, Step::Wait(None)),
     }
 }
 
-fn ended() -> Error {
+fn guest_exited() -> Error {
     Error::conflict("the guest has exited")
 }
 
-/// Completes requests from before the migration first. The `Measure` effect then reports the source
-/// as ready.
-fn make_ready(view: &View<'_>, guest: &Guest, teller: &Reporter<'_>) -> Decision {
+/// Completes requests from before the migration first. The `MeasureMigration` effect then reports
+/// the source as ready.
+fn prepare_source(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
     if !matches!(guest.observed.phase, Phase::Running | Phase::Paused) {
-        return teller.fails(Error::conflict("the guest is no longer running"));
+        return reporter.report_failure(Error::conflict("the guest is no longer running"));
     }
-    if teller.told.is_some() {
+    if reporter.report.is_some() {
         return unchanged(view, Step::Wait(None));
     }
     let before = with_guest(view, guest);
-    let followed = before.runtime.observed_generation >= view.vm.meta.generation;
+    let reconciled = before.runtime.observed_generation >= view.vm.meta.generation;
     match before.then {
-        Step::Wait(_) if followed => Decision { then: Step::Do(Effect::Measure), ..before },
+        Step::Wait(_) if reconciled => {
+            Decision { then: Step::Do(Effect::MeasureMigration), ..before }
+        }
         _ => before,
     }
 }
 
-fn send(view: &View<'_>, guest: &Guest, teller: &Reporter<'_>) -> Decision {
+fn send(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
     let ended = matches!(guest.observed.phase, Phase::ShutDown | Phase::Crashed);
-    let to = &teller.migration.to;
-    match transfer(guest, teller.migration).map(|transfer| (&transfer.state, transfer.passage)) {
-        Some((TransferState::Done, passage)) => teller.tells(SideState::Done, None, Some(passage)),
-        _ if ended => teller.fails(Error::conflict("the guest has shut itself down")),
+    let to = &reporter.migration.to;
+    match transfer(guest, reporter.migration).map(|transfer| (&transfer.state, transfer.passage)) {
+        Some((TransferState::Done, statistics)) => {
+            reporter.report_with(SideState::Done, None, Some(statistics))
+        }
+        _ if ended => reporter.report_failure(Error::conflict("the guest has shut itself down")),
         Some((TransferState::Failed(why), _)) => {
             let message = format!("the guest could not be sent to node \"{to}\": {why}");
-            teller.fails(Error::unavailable(message))
+            reporter.report_failure(Error::unavailable(message))
         }
-        Some((TransferState::Active, passage))
-            if view.memory.moving.carrying && teller.migration.method.post_copy =>
+        Some((TransferState::Active, statistics))
+            if view.local_state.migration.transferring && reporter.migration.method.post_copy =>
         {
-            post_copy::approach(teller, passage)
+            post_copy::before_halt(reporter, statistics)
         }
-        _ if view.memory.moving.carrying => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
-        under_way => match (teller.failure(), under_way) {
-            (Some(error), _) => teller.fails(error),
-            (None, None) => unchanged(view, Step::Do(Effect::Send)),
+        _ if view.local_state.migration.transferring => {
+            unchanged(view, Step::Wait(Some(POLL_INTERVAL)))
+        }
+        current => match (reporter.failure(), current) {
+            (Some(error), _) => reporter.report_failure(error),
+            (None, None) => unchanged(view, Step::Do(Effect::SendGuest)),
             // The previous daemon died, which broke the stream.
             (None, Some(_)) => {
                 let message = format!("the stream to node \"{to}\" broke");
-                teller.fails(Error::unavailable(message))
+                reporter.report_failure(Error::unavailable(message))
             }
         },
     }
@@ -185,7 +201,7 @@ fn transfer<'a>(guest: &'a Guest, migration: &Migration) -> Option<&'a Migration
 }
 
 /// Whether the guest cannot continue here by itself, or its disks are still being mirrored.
-fn is_away(guest: &Guest, transfer: Option<&MigrationProgress>) -> bool {
+fn needs_rollback(guest: &Guest, transfer: Option<&MigrationProgress>) -> bool {
     let active = |transfer: &MigrationProgress| {
         transfer.state == TransferState::Active || transfer.mirrors > 0
     };
@@ -193,86 +209,91 @@ fn is_away(guest: &Guest, transfer: Option<&MigrationProgress>) -> bool {
 }
 
 fn target(view: &View<'_>, migration: &Migration) -> Decision {
-    let teller = Reporter::new(view, migration, Side::Target);
-    if let Some(error) = teller.trouble() {
-        return teller.fails(error);
+    let reporter = Reporter::new(view, migration, Side::Target);
+    if let Some(error) = reporter.local_error() {
+        return reporter.report_failure(error);
     }
-    let undone = matches!(migration.step, MigrationStep::Undo | MigrationStep::Release);
-    let takes_files = migration.step == MigrationStep::Prepare || undone && view.guest.is_none();
+    let rolled_back = matches!(migration.step, MigrationStep::Undo | MigrationStep::Release);
+    let takes_files =
+        migration.step == MigrationStep::Prepare || rolled_back && view.guest.is_none();
     if migration.still || migration.has_snapshots() && takes_files {
-        return offline::target(view, &teller);
+        return offline::target(view, &reporter);
     }
     match (migration.step, view.guest) {
         (MigrationStep::Resume, _) => unchanged(view, Step::Wait(None)),
         (MigrationStep::Undo | MigrationStep::Release, Some(_)) => {
             unchanged(view, Step::Do(Effect::Destroy))
         }
-        (MigrationStep::Undo | MigrationStep::Release, None) => teller.is(SideState::Back),
+        (MigrationStep::Undo | MigrationStep::Release, None) => {
+            reporter.report_state(SideState::Back)
+        }
         (MigrationStep::Snapshots, _)
-            if view.memory.moving.carrying
-                || teller.other().is_none_or(|source| source.state != SideState::Seeded) =>
+            if view.local_state.migration.transferring
+                || reporter.other().is_none_or(|source| source.state != SideState::Seeded) =>
         {
             unchanged(view, Step::Wait(None))
         }
-        (MigrationStep::Snapshots, None) if !teller.has_reported(SideState::Seeded) => {
-            expect(view, &teller)
+        (MigrationStep::Snapshots, None) if !reporter.has_reported(SideState::Seeded) => {
+            start_incoming(view, &reporter)
         }
-        (_, None) if teller.told.is_none() => expect(view, &teller),
-        (_, None) => teller.fails(Error::unavailable(format!(
+        (_, None) if reporter.report.is_none() => start_incoming(view, &reporter),
+        (_, None) => reporter.report_failure(Error::unavailable(format!(
             "the incoming process on node \"{}\" has exited",
             view.node
         ))),
-        (MigrationStep::Snapshots, Some(_)) => teller.is(SideState::Seeded),
-        (_, Some(guest)) => receive(view, guest, &teller),
+        (MigrationStep::Snapshots, Some(_)) => reporter.report_state(SideState::Seeded),
+        (_, Some(guest)) => receive(view, guest, &reporter),
     }
 }
 
-fn receive(view: &View<'_>, guest: &Guest, teller: &Reporter<'_>) -> Decision {
-    let (moving, task) = (&view.memory.moving, teller.migration.task);
-    let heard = moving.heard.is_some_and(|heard| heard.task == task);
-    if let Some(error) = post_copy::starved(teller) {
-        return teller.fails(error);
+fn receive(view: &View<'_>, guest: &Guest, reporter: &Reporter<'_>) -> Decision {
+    let (migration_state, task) = (&view.local_state.migration, reporter.migration.task);
+    let halted = migration_state.halt_notice.is_some_and(|notice| notice.task == task);
+    if let Some(error) = post_copy::starved(reporter) {
+        return reporter.report_failure(error);
     }
     if guest.observed.phase == Phase::Arriving {
-        let ready = teller.is(SideState::Ready);
+        let ready = reporter.report_state(SideState::Ready);
         // No event signals that the device state of a post-copy has arrived, so poll.
-        let soon = if heard && moving.carrying { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
-        return if guest.observed.partial { within(ready, soon) } else { ready };
+        let soon =
+            if halted && migration_state.transferring { FAST_POLL_INTERVAL } else { POLL_INTERVAL };
+        return if guest.observed.partial { cap_wait(ready, soon) } else { ready };
     }
-    if heard && moving.tried != Some(task) {
+    if halted && migration_state.tried != Some(task) {
         let may_run = !view.lease.needed || view.lease.held.is_some();
-        let then = if may_run { Step::Do(Effect::Switch) } else { Step::Wait(Some(POLL_INTERVAL)) };
+        let then =
+            if may_run { Step::Do(Effect::SwitchOver) } else { Step::Wait(Some(POLL_INTERVAL)) };
         return unchanged(view, then);
     }
-    if moving.carrying && !heard {
+    if migration_state.transferring && !halted {
         // The control connection will report whether the source is done too.
         return unchanged(view, Step::Wait(Some(POLL_INTERVAL)));
     }
-    teller.is(SideState::Done)
+    reporter.report_state(SideState::Done)
 }
 
-/// Caps the decision's wait time at `most`.
-fn within(decision: Decision, most: Duration) -> Decision {
+/// Caps the decision's wait time at `limit`.
+fn cap_wait(decision: Decision, limit: Duration) -> Decision {
     let Step::Wait(time) = decision.then else { return decision };
-    Decision { then: Step::Wait(Some(time.map_or(most, |time| time.min(most)))), ..decision }
+    Decision { then: Step::Wait(Some(time.map_or(limit, |time| time.min(limit)))), ..decision }
 }
 
 /// Starts the incoming process once the VM's boot images and media are on this node.
-fn expect(view: &View<'_>, teller: &Reporter<'_>) -> Decision {
+fn start_incoming(view: &View<'_>, reporter: &Reporter<'_>) -> Decision {
     match view.disks() {
-        Disks::Ready => unchanged(view, Step::Do(Effect::Expect)),
+        Disks::Ready => unchanged(view, Step::Do(Effect::StartIncoming)),
         Disks::Waiting(_) => unchanged(view, Step::Wait(None)),
-        Disks::Failed(reason) => teller.fails(Error::unavailable(reason.clone())),
+        Disks::Failed(reason) => reporter.report_failure(Error::unavailable(reason.clone())),
     }
 }
 
 /// Cleans up after the VM has moved to another node.
-fn leave(view: &View<'_>) -> Decision {
+fn clean_up_source(view: &View<'_>) -> Decision {
     let then = match view.guest {
         // The transfer is still sending its final messages.
-        _ if view.memory.moving.carrying => Step::Wait(Some(POLL_INTERVAL)),
+        _ if view.local_state.migration.transferring => Step::Wait(Some(POLL_INTERVAL)),
         Some(_) => Step::Do(Effect::Destroy),
-        None => Step::Do(Effect::LetGo),
+        None => Step::Do(Effect::CleanUpSource),
     };
     unchanged(view, then)
 }
@@ -282,61 +303,66 @@ struct Reporter<'a> {
     view: &'a View<'a>,
     migration: &'a Migration,
     side: Side,
-    told: Option<&'a MigrationSide>,
+    report: Option<&'a MigrationSide>,
 }
 
 impl<'a> Reporter<'a> {
     fn new(view: &'a View<'a>, migration: &'a Migration, side: Side) -> Self {
         let status = &view.vm.status;
-        let told = match side {
+        let report = match side {
             Side::Source => &status.departure,
             Side::Target => &status.arrival,
         };
-        let told = told.as_ref().filter(|told| told.task == migration.task);
-        Self { view, migration, side, told }
+        let report = report.as_ref().filter(|report| report.task == migration.task);
+        Self { view, migration, side, report }
     }
 
     fn has_reported(&self, state: SideState) -> bool {
-        self.told.is_some_and(|told| told.state == state)
+        self.report.is_some_and(|report| report.state == state)
     }
 
     /// The other side's report.
     fn other(&self) -> Option<&'a MigrationSide> {
         let side = if self.side == Side::Source { Side::Target } else { Side::Source };
-        Self::new(self.view, self.migration, side).told
+        Self::new(self.view, self.migration, side).report
     }
 
     /// A local failure that requires the migration to be rolled back.
-    fn trouble(&self) -> Option<Error> {
+    fn local_error(&self) -> Option<Error> {
         let going = self.migration.step.is_going();
-        let (task, error) = self.view.memory.moving.trouble.as_ref()?;
+        let (task, error) = self.view.local_state.migration.local_error.as_ref()?;
         (going && *task == self.migration.task).then(|| error.clone())
     }
 
     /// The error of this node's transfer as the source, if it failed.
     fn failure(&self) -> Option<Error> {
-        let ended = self.view.memory.moving.ended.as_ref();
-        ended.filter(|ended| ended.task == self.migration.task)?.how.clone().err()
+        let ended = self.view.local_state.migration.outcome.as_ref();
+        ended.filter(|ended| ended.task == self.migration.task)?.result.clone().err()
     }
 
-    fn is(&self, state: SideState) -> Decision {
+    fn report_state(&self, state: SideState) -> Decision {
         // `Back` is reported only once, even if that report carried a cleanup error.
         if state == SideState::Back && self.has_reported(state) {
             return unchanged(self.view, Step::Wait(None));
         }
-        self.tells(state, None, None)
+        self.report_with(state, None, None)
     }
 
-    fn fails(&self, error: Error) -> Decision {
-        self.tells(SideState::Ready, Some(error), None)
+    fn report_failure(&self, error: Error) -> Decision {
+        self.report_with(SideState::Ready, Some(error), None)
     }
 
-    fn tells(&self, state: SideState, error: Option<Error>, passage: Option<Passage>) -> Decision {
+    fn report_with(
+        &self,
+        state: SideState,
+        error: Option<Error>,
+        statistics: Option<Passage>,
+    ) -> Decision {
         let task = self.migration.task;
-        let told = MigrationSide { task, state, error, passage, pace: None };
-        let then = match self.told {
-            Some(before) if *before == told => Step::Wait(None),
-            _ => Step::Do(Effect::Tell(self.side, told)),
+        let report = MigrationSide { task, state, error, passage: statistics, pace: None };
+        let then = match self.report {
+            Some(before) if *before == report => Step::Wait(None),
+            _ => Step::Do(Effect::ReportMigration(self.side, report)),
         };
         unchanged(self.view, then)
     }

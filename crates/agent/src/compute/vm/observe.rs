@@ -13,19 +13,19 @@ use crate::node::{Node, project_of};
 /// A VM's live process, or what is known about its exit.
 pub(super) enum ProcessState {
     Live(Box<Guest>),
-    Gone { last_words: Option<String> },
+    Gone { exit_message: Option<String> },
 }
 
 /// Finds the process by the known handle, then by uid: the daemon may have died between starting a
 /// guest and storing its handle.
 pub(super) async fn guest(node: &Node, uid: Uuid, known: Option<Handle>) -> Result<ProcessState> {
-    let mut last_words = None;
+    let mut exit_message = None;
     if let Some(handle) = known.filter(|handle| handle.uid == uid) {
         let observed = node.config.hypervisor.observe(&handle).await?;
         if observed.phase != Phase::Absent {
             return Ok(ProcessState::Live(Box::new(Guest { handle, observed })));
         }
-        last_words = observed.reason;
+        exit_message = observed.reason;
     }
     if let Some(handle) = node.config.hypervisor.find(uid).await? {
         let observed = node.config.hypervisor.observe(&handle).await?;
@@ -33,7 +33,7 @@ pub(super) async fn guest(node: &Node, uid: Uuid, known: Option<Handle>) -> Resu
             return Ok(ProcessState::Live(Box::new(Guest { handle, observed })));
         }
     }
-    Ok(ProcessState::Gone { last_words })
+    Ok(ProcessState::Gone { exit_message })
 }
 
 /// The stored handle of a VM's process.
@@ -42,17 +42,17 @@ pub(crate) fn handle(runtime: &Runtime) -> Option<Handle> {
 }
 
 /// Snapshots of a VM that are to be taken or deleted, oldest first.
-pub(super) fn snapshots(at: &Snapshot, family: &Key, vm: &Object<Vm>) -> Result<Vec<SnapshotWork>> {
-    let project = project_of(family)?;
+pub(super) fn snapshots(state: &Snapshot, key: &Key, vm: &Object<Vm>) -> Result<Vec<SnapshotWork>> {
+    let project = project_of(key)?;
     let prefix = format!("{}{}.", key::prefix::<VmSnapshot>(Some(project)), vm.name());
     let mut found: Vec<(novacron_model::Time, SnapshotWork)> = Vec::new();
-    for record in at.scan(&prefix, &prefix).filter(|record| record.key.section().is_none()) {
-        let Ok(Some(snapshot)) = object::by_key::<VmSnapshot>(at, record.key.as_str()) else {
+    for record in state.scan(&prefix, &prefix).filter(|record| record.key.section().is_none()) {
+        let Ok(Some(snapshot)) = object::by_key::<VmSnapshot>(state, record.key.as_str()) else {
             continue;
         };
         let delete = snapshot.status.state == SnapshotState::Deleting;
-        let open = delete || snapshot.status.state == SnapshotState::Creating;
-        if open && !crate::report::is_cleaned(at, &record.key) {
+        let pending = delete || snapshot.status.state == SnapshotState::Creating;
+        if pending && !crate::report::is_cleaned(state, &record.key) {
             let (name, uid) = (snapshot.meta.name.clone(), snapshot.meta.uid);
             found.push((snapshot.meta.created, SnapshotWork { name, uid, delete }));
         }

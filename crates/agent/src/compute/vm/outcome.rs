@@ -11,22 +11,22 @@ use super::{hotplug_plan, running, stopped};
 /// observes again before its next decision.
 pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtime, ActorState) {
     let mut runtime = view.runtime.clone();
-    let mut memory = view.memory.clone();
+    let mut local_state = view.local_state.clone();
     let orders = &view.vm.status.orders;
     let task = view.vm.status.migration.as_ref().map(|migration| migration.task);
     match effect {
         Effect::Start { .. } => {
-            memory = ActorState::default();
+            local_state = ActorState::default();
             if let Some(error) = error {
                 runtime = stopped::start_failed(view, error);
             }
         }
-        Effect::Press(_) => memory.pressed = Some(running::pressed_now(view)),
+        Effect::PressPowerButton(_) => local_state.pressed = Some(running::pressed_now(view)),
         Effect::Resume if running::stop_wanted(view).is_some() => {
-            memory.woken = Some(view.demand());
+            local_state.woken = Some(view.stop_request());
         }
         Effect::Pause | Effect::Resume => {
-            memory.tried = Some(view.vm.meta.generation);
+            local_state.tried = Some(view.vm.meta.generation);
             let verb = if *effect == Effect::Pause { Action::Pause } else { Action::Resume };
             fail(&mut runtime, view, verb, 0, error);
         }
@@ -38,34 +38,37 @@ pub fn after(view: &View<'_>, effect: &Effect, error: Option<&Error>) -> (Runtim
             runtime.done.restore = orders.restore;
             fail(&mut runtime, view, Action::Restore, orders.restore, error);
         }
-        Effect::Change(change) => {
-            hotplug_plan::note(view, &mut runtime, &mut memory, change, error);
+        Effect::Hotplug(change) => {
+            hotplug_plan::record_result(view, &mut runtime, &mut local_state, change, error);
         }
-        Effect::Plug => {
+        Effect::AttachNics => {
             let since = view.uptime;
-            memory.unpluggable =
+            local_state.unpluggable =
                 error.map(|error| Unpluggable { reason: error.message.clone(), since });
         }
-        Effect::Expect | Effect::Send | Effect::Ship => {
-            memory.moving.trouble = task.zip(error.cloned());
+        Effect::StartIncoming | Effect::SendGuest | Effect::SendDiskFiles => {
+            local_state.migration.local_error = task.zip(error.cloned());
         }
-        Effect::Split => {
-            (memory.moving.tried, memory.moving.trouble) = (task, task.zip(error.cloned()));
+        Effect::StartPostCopy => {
+            (local_state.migration.tried, local_state.migration.local_error) =
+                (task, task.zip(error.cloned()));
         }
-        Effect::GiveUp(why) => memory.moving.trouble = task.map(|task| (task, why.clone())),
-        Effect::Switch => memory.moving.tried = task,
+        Effect::AbortPostCopy(why) => {
+            local_state.migration.local_error = task.map(|task| (task, why.clone()));
+        }
+        Effect::SwitchOver => local_state.migration.tried = task,
         Effect::Destroy
         | Effect::Snapshot(_)
         | Effect::CleanUp
-        | Effect::Guard
-        | Effect::Release
-        | Effect::TakeBack
-        | Effect::LetGo
-        | Effect::Serve
-        | Effect::Measure
-        | Effect::Tell(..) => {}
+        | Effect::RegisterWithWatchdog
+        | Effect::UnregisterFromWatchdog
+        | Effect::RollBack
+        | Effect::CleanUpSource
+        | Effect::ResumePostCopy
+        | Effect::MeasureMigration
+        | Effect::ReportMigration(..) => {}
     }
-    (runtime, memory)
+    (runtime, local_state)
 }
 
 fn fail(runtime: &mut Runtime, view: &View<'_>, action: Action, order: u64, error: Option<&Error>) {

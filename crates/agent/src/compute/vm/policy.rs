@@ -7,7 +7,7 @@ use novacron_model::{Seconds, Time};
 pub const BACK_OFF_MAX: Seconds = Seconds(60);
 
 /// A guest that ran this long before it crashed restarts with the shortest back-off.
-pub const STEADY: Seconds = Seconds(600);
+pub const STABLE_RUN: Seconds = Seconds(600);
 
 /// What happens after a guest exits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,8 +37,8 @@ pub fn after_exit(policy: RestartPolicy, cause: ExitCause, restarts: u32) -> Con
 
 /// Earlier restarts that still count for a run that has just ended.
 pub fn counted(restarts: u32, started: Option<Time>, now: Time) -> u32 {
-    let steady = started.is_some_and(|started| now.since(started) >= STEADY.0 * 1000);
-    if steady { 0 } else { restarts }
+    let stable = started.is_some_and(|started| now.since(started) >= STABLE_RUN.0 * 1000);
+    if stable { 0 } else { restarts }
 }
 
 /// 1, 2, 4 … seconds, at most [`BACK_OFF_MAX`].
@@ -59,14 +59,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pauses_double_up_to_a_minute() {
+    fn back_off_doubles_up_to_a_minute() {
         let pauses: Vec<u64> = (0..9).map(|n| back_off(n).0).collect();
         assert_eq!(pauses, [1, 2, 4, 8, 16, 32, 60, 60, 60]);
         assert_eq!(back_off(u32::MAX), BACK_OFF_MAX);
     }
 
     #[test]
-    fn each_policy_keeps_its_word() {
+    fn each_policy_decides_by_exit_cause() {
         use Consequence::{Failed, Retry, Start, Stopped};
         use ExitCause::{Crash, Guest, HostBoot, Lease, Requested};
         use RestartPolicy::{Always, Never, OnFailure};
@@ -88,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_steady_minutes_forgive_earlier_crashes() {
+    fn ten_minutes_of_uptime_reset_the_restart_count() {
         let started = Some(Time(1_000));
         assert_eq!(counted(5, started, Time(1_000 + 599_999)), 5);
         assert_eq!(counted(5, started, Time(1_000 + 600_000)), 0);

@@ -14,14 +14,14 @@ use super::view::{Decision, Effect, Guest, Nic, PowerButtonPress, Step, View};
 use super::{hotplug_plan, lease};
 
 /// A booting guest ignores the power button, so it is pressed again at this interval.
-const PRESS_AGAIN: Duration = Duration::from_secs(10);
+const PRESS_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Retry interval for a NIC that could not be attached to its bridge.
-const PLUG_AGAIN: Duration = Duration::from_secs(10);
+const NIC_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A shutdown this soon after a button press is attributed to the press, even if the user has since
 /// withdrawn the request.
-const ECHO: Duration = Duration::from_mins(5);
+const PRESS_ATTRIBUTION_WINDOW: Duration = Duration::from_mins(5);
 
 /// Why a guest must stop.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,30 +44,30 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
     if orders.reset > done.reset {
         return Decision { runtime, then: Step::Do(Effect::Reset) };
     }
-    let untried = view.memory.tried != Some(view.vm.meta.generation);
+    let untried = view.local_state.tried != Some(view.vm.meta.generation);
     let effect = match (view.vm.spec.run, guest.observed.phase) {
         (Run::Paused, Phase::Running) if untried => Some(Effect::Pause),
         (Run::Running, Phase::Paused) if untried => Some(Effect::Resume),
-        (Run::Running, Phase::PausedOnIoError) if untried && view.unfollowed() => {
+        (Run::Running, Phase::PausedOnIoError) if untried && view.spec_changed() => {
             Some(Effect::Resume)
         }
         _ => None,
     };
     // The guest arrived without a lease that lets it resume; a new lease wakes this actor.
-    let lacking = view.lease.needed && view.lease.held.is_none();
+    let lacks_lease = view.lease.needed && view.lease.held.is_none();
     match effect {
-        Some(Effect::Resume) if lacking => return Decision { runtime, then: Step::Wait(None) },
+        Some(Effect::Resume) if lacks_lease => return Decision { runtime, then: Step::Wait(None) },
         Some(effect) => return Decision { runtime, then: Step::Do(effect) },
         None => {}
     }
-    settle(&mut runtime, view, guest);
+    record_stable_state(&mut runtime, view, guest);
     let unplugged = view.nics.iter().any(|nic| nic.plug == NicLink::Out);
     let plug_in = unplugged.then(|| reattach_nics(view));
     if plug_in == Some(Duration::ZERO) {
-        return Decision { runtime, then: Step::Do(Effect::Plug) };
+        return Decision { runtime, then: Step::Do(Effect::AttachNics) };
     }
     if let Some(change) = hotplug_plan::next_change(view, &mut runtime) {
-        return Decision { runtime, then: Step::Do(Effect::Change(change)) };
+        return Decision { runtime, then: Step::Do(Effect::Hotplug(change)) };
     }
     // Snapshots come last: a failing deletion, on a full disk for example, is retried forever.
     let taken = view.snapshots.iter().find(|work| !work.delete);
@@ -80,15 +80,15 @@ pub fn decide(view: &View<'_>, guest: &Guest, mut runtime: Runtime) -> Decision 
 
 /// The time until NICs that could not be plugged in are retried.
 fn reattach_nics(view: &View<'_>) -> Duration {
-    let Some(tried) = &view.memory.unpluggable else { return Duration::ZERO };
-    PLUG_AGAIN.saturating_sub(view.uptime.saturating_sub(tried.since))
+    let Some(tried) = &view.local_state.unpluggable else { return Duration::ZERO };
+    NIC_RETRY_INTERVAL.saturating_sub(view.uptime.saturating_sub(tried.since))
 }
 
 /// Why the guest must stop, if it must.
 pub fn stop_wanted(view: &View<'_>) -> Option<StopReason> {
     let (orders, done) = (&view.vm.status.orders, &view.runtime.done);
     match view.vm.spec.run {
-        Run::Stopped if view.unfollowed() => Some(StopReason::Spec),
+        Run::Stopped if view.spec_changed() => Some(StopReason::Spec),
         _ if orders.restore > done.restore => Some(StopReason::Restore),
         _ if view.hold.is_some_and(|hold| hold.number > done.hold) => Some(StopReason::Hold),
         Run::Running | Run::Paused if orders.restart > done.restart => Some(StopReason::Restart),
@@ -98,15 +98,16 @@ pub fn stop_wanted(view: &View<'_>) -> Option<StopReason> {
 
 /// Whether the power button was pressed recently and the stop has not timed out. A guest that
 /// complies after the timeout counts as having shut itself down.
-pub fn pressed_lately(view: &View<'_>) -> bool {
-    let Some(pressed) = view.memory.pressed else { return false };
+pub fn pressed_recently(view: &View<'_>) -> bool {
+    let Some(pressed) = view.local_state.pressed else { return false };
     let failure = view.runtime.failure.as_ref();
-    let given_up = failure.is_some_and(|failure| failure.generation >= pressed.demand.generation);
-    !given_up && view.uptime.saturating_sub(pressed.last) < ECHO
+    let given_up =
+        failure.is_some_and(|failure| failure.generation >= pressed.stop_request.generation);
+    !given_up && view.uptime.saturating_sub(pressed.last) < PRESS_ATTRIBUTION_WINDOW
 }
 
 /// Records the stable state of a guest that matches its spec as far as possible.
-fn settle(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
+fn record_stable_state(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
     let generation = view.vm.meta.generation;
     let state = match guest.observed.phase {
         Phase::Running => VmState::Running,
@@ -114,7 +115,7 @@ fn settle(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
     };
     let failure = runtime.failure.as_ref().filter(|failure| failure.generation == generation);
     let failure = failure.map(|failure| failure.error.message.clone());
-    note_nics(runtime, view);
+    record_nics(runtime, view);
     let unplugged = unplugged(&runtime.nics);
     let reason = guest.observed.reason.clone().or(failure).or(unplugged);
     enter(runtime, state, reason, view.now);
@@ -127,17 +128,19 @@ fn settle(runtime: &mut Runtime, view: &View<'_>, guest: &Guest) {
 }
 
 /// Records the NIC states. If they could not be observed, the previous states remain.
-fn note_nics(runtime: &mut Runtime, view: &View<'_>) {
+fn record_nics(runtime: &mut Runtime, view: &View<'_>) {
     if view.nics.is_empty() {
         return;
     }
-    let lately = view.memory.unpluggable.as_ref().map(|tried| tried.reason.as_str());
+    let last_error = view.local_state.unpluggable.as_ref().map(|tried| tried.reason.as_str());
     let state = |nic: &Nic| NicState {
         mac: nic.mac.clone(),
         bridge: nic.bridge.clone(),
         unplugged: match &nic.plug {
             NicLink::In => None,
-            NicLink::Out => Some(lately.unwrap_or("it was detached from its bridge").to_owned()),
+            NicLink::Out => {
+                Some(last_error.unwrap_or("it was detached from its bridge").to_owned())
+            }
             NicLink::Cut(reason) => Some(reason.clone()),
         },
     };
@@ -147,40 +150,42 @@ fn note_nics(runtime: &mut Runtime, view: &View<'_>) {
 /// A sentence that lists the unplugged NICs and the reasons.
 fn unplugged(nics: &[NicState]) -> Option<String> {
     let numbered = nics.iter().enumerate();
-    let each = numbered
+    let reasons = numbered
         .filter_map(|(n, nic)| Some(format!("NIC {n} is unplugged: {}", nic.unplugged.as_ref()?)));
-    let all: Vec<String> = each.collect();
+    let all: Vec<String> = reasons.collect();
     (!all.is_empty()).then(|| all.join("; "))
 }
 
 /// The next step of a shutdown: resume, press the power button, wait, and on timeout power off or
 /// give up.
 fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -> Decision {
-    let order = order(view, why);
-    let timeout = Duration::from_secs(order.timeout.0);
+    let stop_options = effective_stop_options(view, why);
+    let timeout = Duration::from_secs(stop_options.timeout.0);
     enter(&mut runtime, VmState::Stopping, None, view.now);
-    let demand = view.demand();
-    let pressed = view.memory.pressed.filter(|pressed| pressed.demand == demand);
+    let stop_request = view.stop_request();
+    let pressed = view.local_state.pressed.filter(|pressed| pressed.stop_request == stop_request);
     let left = match pressed {
         Some(pressed) => (pressed.first + timeout).saturating_sub(view.uptime),
         None => timeout,
     };
-    if left.is_zero() && order.force {
+    if left.is_zero() && stop_options.force {
         let detail = "the power was cut".to_owned();
         end_run(&mut runtime, view, ExitCause::Requested, Some(detail));
         return Decision { runtime, then: Step::Do(Effect::Destroy) };
     }
     if left.is_zero() && pressed.is_some() {
-        give_up(&mut runtime, view, guest, why, order);
+        give_up(&mut runtime, view, guest, why, stop_options);
         return Decision { runtime, then: Step::Wait(None) };
     }
     let then = match pressed {
-        None if guest.observed.phase != Phase::Running && view.memory.woken != Some(demand) => {
+        None if guest.observed.phase != Phase::Running
+            && view.local_state.woken != Some(stop_request) =>
+        {
             Step::Do(Effect::Resume)
         }
-        None => Step::Do(Effect::Press(Stop::PowerButton)),
+        None => Step::Do(Effect::PressPowerButton(Stop::PowerButton)),
         Some(pressed) => {
-            let again = (pressed.last + PRESS_AGAIN).saturating_sub(view.uptime);
+            let again = (pressed.last + PRESS_INTERVAL).saturating_sub(view.uptime);
             if again.is_zero() { press_again(&runtime) } else { Step::Wait(Some(again.min(left))) }
         }
     };
@@ -188,7 +193,7 @@ fn stop(view: &View<'_>, guest: &Guest, mut runtime: Runtime, why: StopReason) -
 }
 
 /// How to stop the guest. A host shutdown overrides a longer timeout of the user's.
-fn order(view: &View<'_>, why: StopReason) -> StopOrder {
+fn effective_stop_options(view: &View<'_>, why: StopReason) -> StopOrder {
     let own = view.vm.status.orders.stop;
     match view.hold.map(|hold| hold.stop) {
         None => own,
@@ -201,7 +206,7 @@ fn order(view: &View<'_>, why: StopReason) -> StopOrder {
 
 fn press_again(runtime: &Runtime) -> Step {
     let how = if runtime.agent.is_some() { Stop::Agent } else { Stop::PowerButton };
-    Step::Do(Effect::Press(how))
+    Step::Do(Effect::PressPowerButton(how))
 }
 
 /// The guest did not stop and force is not allowed: it keeps running, and the failure is reported.
@@ -210,9 +215,9 @@ fn give_up(
     view: &View<'_>,
     guest: &Guest,
     why: StopReason,
-    order: StopOrder,
+    stop_options: StopOrder,
 ) {
-    let seconds = order.timeout.0;
+    let seconds = stop_options.timeout.0;
     let text = format!("the guest did not stop within {seconds} s");
     let error = Error::new(Code::Timeout, text).hint("stop it with force, or look at its console");
     fail(runtime, view, why, error);
@@ -229,7 +234,7 @@ fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Error) {
     let orders = &view.vm.status.orders;
     let (action, order) = match why {
         StopReason::Spec => (Action::Stop, 0),
-        StopReason::Hold => (Action::Stop, view.demand().hold),
+        StopReason::Hold => (Action::Stop, view.stop_request().hold),
         StopReason::Restart => (Action::Restart, orders.restart),
         StopReason::Restore => (Action::Restore, orders.restore),
     };
@@ -237,7 +242,7 @@ fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Error) {
         StopReason::Spec => runtime.observed_generation = view.vm.meta.generation,
         StopReason::Restart => runtime.done.restart = orders.restart,
         StopReason::Restore => runtime.done.restore = orders.restore,
-        StopReason::Hold => runtime.done.hold = view.demand().hold,
+        StopReason::Hold => runtime.done.hold = view.stop_request().hold,
     }
     let generation = view.vm.meta.generation;
     runtime.failure = Some(Failure { action, generation, order, error });
@@ -245,8 +250,8 @@ fn fail(runtime: &mut Runtime, view: &View<'_>, why: StopReason, error: Error) {
 
 /// The record of a power button press made now.
 pub fn pressed_now(view: &View<'_>) -> PowerButtonPress {
-    let demand = view.demand();
-    let first = view.memory.pressed.filter(|pressed| pressed.demand == demand);
+    let stop_request = view.stop_request();
+    let first = view.local_state.pressed.filter(|pressed| pressed.stop_request == stop_request);
     let first = first.map_or(view.uptime, |pressed| pressed.first);
-    PowerButtonPress { demand, first, last: view.uptime }
+    PowerButtonPress { stop_request, first, last: view.uptime }
 }

@@ -18,113 +18,113 @@ use crate::report;
 /// A snapshot that was taken.
 struct Taken {
     /// Whether all file systems were consistent.
-    whole: Result<()>,
+    consistent: Result<()>,
     size: Option<Bytes>,
 }
 
 /// Creates or deletes a snapshot. A failed creation is recorded in the snapshot's status; a failed
 /// deletion is retried.
-pub(super) async fn perform(scene: EffectContext<'_>, work: &SnapshotWork) -> Result<()> {
-    let EffectContext { node, at, family, .. } = scene;
-    let key = Key::from(key::object::<VmSnapshot>(Some(project_of(family)?), &work.name));
+pub(super) async fn perform(context: EffectContext<'_>, work: &SnapshotWork) -> Result<()> {
+    let EffectContext { node, state, key, .. } = context;
+    let snapshot_key = Key::from(key::object::<VmSnapshot>(Some(project_of(key)?), &work.name));
     let step = if work.delete { step::DELETE_SNAPSHOT } else { step::TAKE_SNAPSHOT };
-    node.board.step(work.uid, step);
+    node.progress.step(work.uid, step);
     let txn = if work.delete {
-        if let Err(error) = delete(scene, work.uid).await {
-            node.board.write(work.uid, error.to_string());
-            node.board.pause(work.uid);
+        if let Err(error) = delete(context, work.uid).await {
+            node.progress.write(work.uid, error.to_string());
+            node.progress.pause(work.uid);
             return Err(error);
         }
-        report::cleaned(node, at, &key, work.uid, "data")?
+        report::cleaned(node, state, &snapshot_key, work.uid, "data")?
     } else {
-        let data = data(scene, take(scene, work.uid).await);
-        let mut txn = report::section(at, &key, "data", &data)?;
-        report::add_log(&mut txn, node, at, &key, work.uid)?;
+        let data = data(context, take(context, work.uid).await);
+        let mut txn = report::section(state, &snapshot_key, "data", &data)?;
+        report::add_log(&mut txn, node, state, &snapshot_key, work.uid)?;
         txn
     };
-    node.board.pause(work.uid);
+    node.progress.pause(work.uid);
     node.commit(txn).await.map_err(|error| {
-        report::warn(&key, &error);
+        report::warn(&snapshot_key, &error);
         Error::unavailable(error.to_string())
     })?;
-    node.board.clear(work.uid);
+    node.progress.clear(work.uid);
     Ok(())
 }
 
 /// The disks that a snapshot covers: those in the spec, except any that a live guest does not have.
-pub(super) fn disks(scene: EffectContext<'_>) -> Vec<Disk> {
-    let mut disks = scene.vm.spec.disks.clone();
-    if let Some(has) = scene.runtime.hardware.as_ref().filter(|_| scene.handle.is_some()) {
-        disks.retain(|disk| has.disks.iter().any(|had| had.volume == disk.volume));
+pub(super) fn disks(context: EffectContext<'_>) -> Vec<Disk> {
+    let mut disks = context.vm.spec.disks.clone();
+    if let Some(hardware) = context.runtime.hardware.as_ref().filter(|_| context.handle.is_some()) {
+        disks.retain(|disk| hardware.disks.iter().any(|attached| attached.volume == disk.volume));
     }
     disks
 }
 
-async fn drives(scene: EffectContext<'_>) -> Result<Vec<Drive>> {
-    let EffectContext { node, at, family, vm, .. } = scene;
-    machine::drives(node, at, family, vm, &disks(scene)).await
+async fn drives(context: EffectContext<'_>) -> Result<Vec<Drive>> {
+    let EffectContext { node, state, key, vm, .. } = context;
+    machine::drives(node, state, key, vm, &disks(context)).await
 }
 
-fn snapshots(scene: EffectContext<'_>) -> Result<&dyn Snapshots> {
-    scene.node.config.hypervisor.snapshots().ok_or_else(no_snapshots)
+fn snapshots(context: EffectContext<'_>) -> Result<&dyn Snapshots> {
+    context.node.config.hypervisor.snapshots().ok_or_else(no_snapshots)
 }
 
-async fn delete(scene: EffectContext<'_>, tag: Uuid) -> Result<()> {
-    let snapshots = snapshots(scene)?;
-    snapshots.delete(scene.handle, &drives(scene).await?, tag).await
+async fn delete(context: EffectContext<'_>, tag: Uuid) -> Result<()> {
+    let snapshots = snapshots(context)?;
+    snapshots.delete(context.handle, &drives(context).await?, tag).await
 }
 
-async fn take(scene: EffectContext<'_>, tag: Uuid) -> Result<Taken> {
-    let (snapshots, drives) = (snapshots(scene)?, drives(scene).await?);
-    let whole = if let Some(handle) = scene.handle {
-        take_live(scene, handle, &drives, tag).await?
+async fn take(context: EffectContext<'_>, tag: Uuid) -> Result<Taken> {
+    let (snapshots, drives) = (snapshots(context)?, drives(context).await?);
+    let consistent = if let Some(handle) = context.handle {
+        take_live(context, handle, &drives, tag).await?
     } else {
         snapshots.take(None, &drives, tag).await?;
-        shut_down(&scene.vm.status.runtime.clone().unwrap_or_default())
+        check_clean_shutdown(&context.vm.status.runtime.clone().unwrap_or_default())
     };
     let size = snapshots.size(&drives, tag).await;
     if let Err(error) = &size {
-        scene.node.board.write(tag, format!("not measured: {error}"));
+        context.node.progress.write(tag, format!("not measured: {error}"));
     }
-    Ok(Taken { whole, size: size.ok() })
+    Ok(Taken { consistent, size: size.ok() })
 }
 
 async fn take_live(
-    scene: EffectContext<'_>,
+    context: EffectContext<'_>,
     handle: &Handle,
     drives: &[Drive],
     tag: Uuid,
 ) -> Result<Result<()>> {
-    let snapshots = snapshots(scene)?;
+    let snapshots = snapshots(context)?;
     // A snapshot left by a crashed daemon may not have the consistency that this one reports.
     snapshots.delete(Some(handle), drives, tag).await?;
     let take = snapshots.take(Some(handle), drives, tag);
-    let (taken, whole) = while_frozen(&*scene.node.config.hypervisor, handle, take).await;
+    let (taken, consistent) = while_frozen(&*context.node.config.hypervisor, handle, take).await;
     taken?;
-    if let Err(error) = &whole {
-        scene.node.board.write(tag, format!("not frozen: {error}"));
+    if let Err(error) = &consistent {
+        context.node.progress.write(tag, format!("not frozen: {error}"));
     }
-    Ok(whole)
+    Ok(consistent)
 }
 
 /// Checks that the last guest shut down cleanly, leaving its file systems consistent.
-fn shut_down(runtime: &Runtime) -> Result<()> {
-    let cut = |exit: &Exit| match exit.cause {
+fn check_clean_shutdown(runtime: &Runtime) -> Result<()> {
+    let unclean = |exit: &Exit| match exit.cause {
         ExitCause::Guest => false,
         // A requested stop has a detail only if it was forced.
         ExitCause::Requested => exit.detail.is_some(),
         ExitCause::Crash | ExitCause::HostBoot | ExitCause::Lease => true,
     };
     match &runtime.exit {
-        Some(exit) if cut(exit) => {
+        Some(exit) if unclean(exit) => {
             Err(Error::conflict("the guest did not shut itself down when it last ran"))
         }
         _ => Ok(()),
     }
 }
 
-fn data(scene: EffectContext<'_>, done: Result<Taken>) -> SnapshotData {
-    let volumes = disks(scene).into_iter().filter_map(|disk| disk.volume);
+fn data(context: EffectContext<'_>, result: Result<Taken>) -> SnapshotData {
+    let volumes = disks(context).into_iter().filter_map(|disk| disk.volume);
     let mut data = SnapshotData {
         taken: None,
         volumes: volumes.collect(),
@@ -133,15 +133,15 @@ fn data(scene: EffectContext<'_>, done: Result<Taken>) -> SnapshotData {
         crash_reason: None,
         error: None,
     };
-    match done {
-        Ok(Taken { whole, size }) => {
-            data.taken = Some(scene.node.now());
+    match result {
+        Ok(Taken { consistent, size }) => {
+            data.taken = Some(context.node.now());
             data.size = size;
-            data.consistency = Some(match whole {
+            data.consistency = Some(match consistent {
                 Ok(()) => Consistency::Filesystem,
                 Err(_) => Consistency::Crash,
             });
-            data.crash_reason = whole.err().map(|error| error.message);
+            data.crash_reason = consistent.err().map(|error| error.message);
         }
         Err(error) => data.error = Some(error),
     }
@@ -155,13 +155,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_an_orderly_end_leaves_file_systems_whole() {
+    fn only_a_clean_shutdown_leaves_file_systems_consistent() {
         let after = |cause, detail: Option<&str>| {
             let detail = detail.map(str::to_owned);
             let exit = Exit { cause, time: Time(0), generation: 1, detail, refused: None };
-            shut_down(&Runtime { exit: Some(exit), ..Runtime::default() }).is_ok()
+            check_clean_shutdown(&Runtime { exit: Some(exit), ..Runtime::default() }).is_ok()
         };
-        assert!(shut_down(&Runtime::default()).is_ok(), "it never ran");
+        assert!(check_clean_shutdown(&Runtime::default()).is_ok(), "it never ran");
         assert!(after(ExitCause::Guest, None) && after(ExitCause::Requested, None));
         assert!(!after(ExitCause::Requested, Some("the power was cut")));
         assert!(!after(ExitCause::Crash, None) && !after(ExitCause::HostBoot, None));

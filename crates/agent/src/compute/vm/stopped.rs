@@ -15,7 +15,7 @@ use super::view::{Decision, Disks, Effect, Step, View};
 pub fn decide(view: &View<'_>) -> Decision {
     let mut runtime = view.runtime.clone();
     if runtime.started.is_some() {
-        let (cause, detail) = vanished(view);
+        let (cause, detail) = unexpected_exit(view);
         end_run(&mut runtime, view, cause, detail);
     }
     (runtime.handle, runtime.pid, runtime.agent) = (None, None, None);
@@ -51,7 +51,7 @@ fn stay_or_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
     if view.vm.spec.run == Run::Stopped {
         return stay_stopped(view, runtime);
     }
-    if view.unfollowed() || view.vm.status.orders.restart > runtime.done.restart {
+    if view.spec_changed() || view.vm.status.orders.restart > runtime.done.restart {
         runtime.restarts = 0;
         return start(view, runtime);
     }
@@ -59,7 +59,7 @@ fn stay_or_start(view: &View<'_>, mut runtime: Runtime) -> Decision {
 }
 
 /// The exit cause of a process that this agent did not stop.
-fn vanished(view: &View<'_>) -> (ExitCause, Option<String>) {
+fn unexpected_exit(view: &View<'_>) -> (ExitCause, Option<String>) {
     let handle = view.runtime.handle.as_ref();
     let boot = handle.and_then(|handle| handle.get("boot_id")?.as_str());
     if boot.is_some_and(|boot| boot != view.boot_id) {
@@ -68,22 +68,22 @@ fn vanished(view: &View<'_>) -> (ExitCause, Option<String>) {
     if view.runtime.state == VmState::Stopping && running::stop_wanted(view).is_some() {
         return (ExitCause::Requested, None);
     }
-    if view.lapsed {
+    if view.lease_expired {
         return (ExitCause::Lease, None);
     }
-    let last_words = view.last_words.unwrap_or("its process exited without a message");
-    (ExitCause::Crash, Some(last_words.to_owned()))
+    let exit_message = view.exit_message.unwrap_or("its process exited without a message");
+    (ExitCause::Crash, Some(exit_message.to_owned()))
 }
 
 fn stay_stopped(view: &View<'_>, mut runtime: Runtime) -> Decision {
-    let never_settled = runtime.observed_generation == 0;
+    let never_reconciled = runtime.observed_generation == 0;
     let now = view.now;
     match view.disks() {
-        Disks::Waiting(reason) if never_settled => {
+        Disks::Waiting(reason) if never_reconciled => {
             enter(&mut runtime, VmState::Creating, Some(reason.clone()), now);
             return Decision { runtime, then: Step::Wait(None) };
         }
-        Disks::Failed(reason) if never_settled || runtime.state == VmState::Failed => {
+        Disks::Failed(reason) if never_reconciled || runtime.state == VmState::Failed => {
             enter(&mut runtime, VmState::Failed, Some(reason.clone()), now);
         }
         _ => enter(&mut runtime, VmState::Stopped, None, now),
@@ -106,11 +106,11 @@ fn by_policy(view: &View<'_>, mut runtime: Runtime) -> Decision {
             Consequence::Start => return start(view, runtime),
             Consequence::Stopped => enter(&mut runtime, VmState::Stopped, None, view.now),
             Consequence::Failed => {
-                enter(&mut runtime, VmState::Failed, Some(says(&exit)), view.now);
+                enter(&mut runtime, VmState::Failed, Some(exit_reason(&exit)), view.now);
             }
-            Consequence::Retry(pause) => {
-                runtime.retry_at = Some(view.now.plus(pause));
-                enter(&mut runtime, VmState::Failed, Some(says(&exit)), view.now);
+            Consequence::Retry(delay) => {
+                runtime.retry_at = Some(view.now.plus(delay));
+                enter(&mut runtime, VmState::Failed, Some(exit_reason(&exit)), view.now);
             }
         }
     }
@@ -139,7 +139,7 @@ fn stays_down(view: &View<'_>, runtime: &Runtime) -> bool {
     }
 }
 
-fn says(exit: &Exit) -> String {
+fn exit_reason(exit: &Exit) -> String {
     match (exit.cause, &exit.detail) {
         (ExitCause::Guest, _) => "the guest shut itself down".to_owned(),
         (_, Some(detail)) => format!("the guest crashed: {detail}"),
@@ -199,7 +199,7 @@ pub fn start_failed(view: &View<'_>, error: &Error) -> Runtime {
     runtime.observed_generation = generation;
     runtime.retry_at =
         match policy::after_exit(view.vm.spec.restart, ExitCause::Crash, runtime.restarts) {
-            Consequence::Retry(pause) => Some(view.now.plus(pause)),
+            Consequence::Retry(delay) => Some(view.now.plus(delay)),
             _ => None,
         };
     enter(&mut runtime, VmState::Failed, Some(error.message.clone()), view.now);

@@ -27,14 +27,14 @@ pub(crate) struct DiskFile {
 
 pub(super) async fn files(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     migration: &Migration,
 ) -> Result<Vec<DiskFile>> {
     let mut files = Vec::with_capacity(migration.disks.len());
     for disk in &migration.disks {
-        let volume = volume(at, family, disk)?;
-        let pool = node.pool(at, disk.pool.as_str()).await?;
+        let volume = volume(state, key, disk)?;
+        let pool = node.pool(state, disk.pool.as_str()).await?;
         let (uid, format) = (disk.uid, volume.spec.format);
         // Fail if the file is missing on this node.
         pool.volume(uid, format).await?;
@@ -48,14 +48,14 @@ pub(super) async fn files(
 /// already been copied.
 pub(super) async fn create_disks(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     migration: &Migration,
 ) -> Result<()> {
     for disk in migration.disks.iter().filter(|disk| !disk.snapshots) {
-        let (pool, order) = volume_request(node, at, family, migration, disk).await?;
+        let (pool, request) = volume_request(node, state, key, migration, disk).await?;
         prepare_incoming(node, pool.as_ref(), migration, disk).await?;
-        pool.ensure_volume(&order).await?;
+        pool.ensure_volume(&request).await?;
     }
     Ok(())
 }
@@ -63,17 +63,17 @@ pub(super) async fn create_disks(
 /// Receives a disk's file.
 pub(crate) async fn receive_disk(
     node: &Node,
-    family: &Key,
+    key: &Key,
     vm: &Object<Vm>,
     disk: Uuid,
     content: ByteStream,
 ) -> Result<()> {
-    let at = node.store.snapshot();
-    let (migration, disk) = moving(vm, disk)?;
-    let (pool, order) = volume_request(node, &at, family, migration, disk).await?;
+    let state = node.store.snapshot();
+    let (migration, disk) = migrating_disk(vm, disk)?;
+    let (pool, request) = volume_request(node, &state, key, migration, disk).await?;
     prepare_incoming(node, pool.as_ref(), migration, disk).await?;
     let keep = if migration.still { Adopt::All } else { Adopt::Snapshots };
-    pool.receive_volume(&order, content, keep).await
+    pool.receive_volume(&request, content, keep).await
 }
 
 /// Prepares for an incoming disk. Only the remains of an earlier attempt may be replaced, because
@@ -92,26 +92,21 @@ async fn prepare_incoming(
 }
 
 /// The local path of an incoming disk.
-pub(crate) async fn path(
-    node: &Node,
-    family: &Key,
-    vm: &Object<Vm>,
-    disk: Uuid,
-) -> Result<PathBuf> {
-    let at = node.store.snapshot();
-    let (migration, disk) = moving(vm, disk)?;
-    let pool = node.pool(&at, migration.pool_of(disk).as_str()).await?;
-    pool.volume(disk.uid, volume(&at, family, disk)?.spec.format).await
+pub(crate) async fn path(node: &Node, key: &Key, vm: &Object<Vm>, disk: Uuid) -> Result<PathBuf> {
+    let state = node.store.snapshot();
+    let (migration, disk) = migrating_disk(vm, disk)?;
+    let pool = node.pool(&state, migration.pool_of(disk).as_str()).await?;
+    pool.volume(disk.uid, volume(&state, key, disk)?.spec.format).await
 }
 
 /// Removes the disks that a rolled-back migration created here.
 pub(super) async fn discard_incoming(
     node: &Node,
-    at: &Snapshot,
+    state: &Snapshot,
     migration: &Migration,
 ) -> Result<()> {
     for copy in migration.copies() {
-        let pool = node.pool(at, copy.pool.as_str()).await?;
+        let pool = node.pool(state, copy.pool.as_str()).await?;
         pool.discard_incoming(copy.volume, migration.task).await?;
     }
     Ok(())
@@ -120,56 +115,56 @@ pub(super) async fn discard_incoming(
 /// Removes local files of disks that now belong to another node.
 pub(super) async fn remove(node: &Node, files: &[LeftFile]) -> Result<()> {
     // They may have returned with another VM since the removal was decided.
-    let at = node.store.snapshot();
+    let state = node.store.snapshot();
     for file in files {
-        if !is_wanted(node, &at, file) {
-            node.pool(&at, file.pool.as_str()).await?.delete_volume(file.volume).await?;
+        if !is_wanted(node, &state, file) {
+            node.pool(&state, file.pool.as_str()).await?.delete_volume(file.volume).await?;
         }
     }
     Ok(())
 }
 
 /// Whether a file belongs to a volume that is stored on this node or is migrating to it.
-fn is_wanted(node: &Node, at: &Snapshot, file: &LeftFile) -> bool {
-    let lies_there =
+fn is_wanted(node: &Node, state: &Snapshot, file: &LeftFile) -> bool {
+    let is_stored_here =
         |volume: &Object<Volume>| volume.meta.uid == file.volume && volume.spec.pool == file.pool;
-    let comes_there = |vm: &Object<Vm>| {
+    let is_incoming = |vm: &Object<Vm>| {
         let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
         migration.is_some_and(|migration| migration.copies().contains(file))
     };
-    object::indexed::<Volume>(at, key::NODE_INDEX, node.name()).iter().any(lies_there)
-        || object::indexed::<Vm>(at, key::NODE_INDEX, node.name()).iter().any(comes_there)
+    object::indexed::<Volume>(state, key::NODE_INDEX, node.name()).iter().any(is_stored_here)
+        || object::indexed::<Vm>(state, key::NODE_INDEX, node.name()).iter().any(is_incoming)
 }
 
 /// The pool on this node that stores a volume of the VM, or will store it after the migration.
 pub(super) fn pool_here(node: &Node, vm: &Object<Vm>, volume: &Object<Volume>) -> Name {
     let migration = vm.status.migration.as_ref().filter(|it| it.to == node.config.node);
-    let coming = migration.and_then(|it| Some(it.pool_of(it.disk(volume.name())?)));
-    coming.unwrap_or(&volume.spec.pool).clone()
+    let target_pool = migration.and_then(|it| Some(it.pool_of(it.disk(volume.name())?)));
+    target_pool.unwrap_or(&volume.spec.pool).clone()
 }
 
 /// The target pool and the desired state of an incoming disk.
 async fn volume_request(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     migration: &Migration,
     disk: &MovingDisk,
 ) -> Result<(Arc<dyn Pool>, PoolVolumeRequest)> {
-    let volume = volume(at, family, disk)?;
-    let pool = node.pool(at, migration.pool_of(disk).as_str()).await?;
+    let volume = volume(state, key, disk)?;
+    let pool = node.pool(state, migration.pool_of(disk).as_str()).await?;
     let image = match disk.image {
-        Some(_) => image_disk(node, at, family, &volume.spec).await?,
+        Some(_) => image_disk(node, state, key, &volume.spec).await?,
         None => None,
     };
     // Use the size that the guest currently sees.
-    let now = volume.status.data.as_ref().and_then(|data| data.size);
-    let size = now.unwrap_or(volume.spec.size);
+    let current = volume.status.data.as_ref().and_then(|data| data.size);
+    let size = current.unwrap_or(volume.spec.size);
     Ok((pool, PoolVolumeRequest { uid: disk.uid, size, format: volume.spec.format, image }))
 }
 
-fn volume(at: &Snapshot, family: &Key, disk: &MovingDisk) -> Result<Object<Volume>> {
-    let volume = object::expect::<Volume>(at, Some(project_of(family)?), disk.volume.as_str())?;
+fn volume(state: &Snapshot, key: &Key, disk: &MovingDisk) -> Result<Object<Volume>> {
+    let volume = object::expect::<Volume>(state, Some(project_of(key)?), disk.volume.as_str())?;
     if volume.meta.uid == disk.uid {
         return Ok(volume);
     }
@@ -177,8 +172,8 @@ fn volume(at: &Snapshot, family: &Key, disk: &MovingDisk) -> Result<Object<Volum
     Err(Error::conflict(message))
 }
 
-fn moving(vm: &Object<Vm>, disk: Uuid) -> Result<(&Migration, &MovingDisk)> {
+fn migrating_disk(vm: &Object<Vm>, disk: Uuid) -> Result<(&Migration, &MovingDisk)> {
     let migration = vm.status.migration.as_ref();
-    let found = migration.and_then(|it| Some((it, it.disks.iter().find(|each| each.uid == disk)?)));
+    let found = migration.and_then(|it| Some((it, it.disks.iter().find(|item| item.uid == disk)?)));
     found.ok_or_else(|| Error::conflict(format!("no such disk migrates with VM \"{}\"", vm.name())))
 }

@@ -37,12 +37,12 @@ struct Fixture {
     unready: Vec<Unready>,
     snapshots: Vec<SnapshotWork>,
     nics: Vec<Nic>,
-    memory: ActorState,
+    local_state: ActorState,
     uptime: Duration,
     boot: &'static str,
     hold: Option<Hold>,
     lease: GuestLease,
-    lapsed: bool,
+    lease_expired: bool,
 }
 
 impl Fixture {
@@ -53,15 +53,15 @@ impl Fixture {
             vm: &self.vm,
             runtime: &self.runtime,
             guest: self.guest.as_ref(),
-            last_words: None,
+            exit_message: None,
             unready: &self.unready,
             snapshots: &self.snapshots,
             cpu: None,
             nics: &self.nics,
             hold: self.hold.as_ref(),
             lease: self.lease,
-            lapsed: self.lapsed,
-            memory: &self.memory,
+            lease_expired: self.lease_expired,
+            local_state: &self.local_state,
             now: NOW,
             uptime: self.uptime,
         }
@@ -106,12 +106,12 @@ fn new() -> Fixture {
         unready: Vec::new(),
         snapshots: Vec::new(),
         nics: Vec::new(),
-        memory: ActorState::default(),
+        local_state: ActorState::default(),
         uptime: Duration::from_secs(1000),
         boot: "boot-1",
         hold: None,
         lease: GuestLease::default(),
-        lapsed: false,
+        lease_expired: false,
     }
 }
 
@@ -159,17 +159,18 @@ fn running() -> Fixture {
 
 /// A running VM that a user has asked to stop.
 fn to_stop(timeout: u64, force: bool) -> Fixture {
-    let mut scene = running();
-    scene.vm.spec.run = Run::Stopped;
-    scene.vm.meta.generation = 2;
-    scene.vm.status.orders.stop = StopOrder { timeout: Seconds(timeout), force };
-    scene
+    let mut fixture = running();
+    fixture.vm.spec.run = Run::Stopped;
+    fixture.vm.meta.generation = 2;
+    fixture.vm.status.orders.stop = StopOrder { timeout: Seconds(timeout), force };
+    fixture
 }
 
-fn pressed(scene: &mut Fixture, first: u64, last: u64) {
-    let demand = scene.view().demand();
-    let ago = |seconds| scene.uptime.saturating_sub(Duration::from_secs(seconds));
-    scene.memory.pressed = Some(PowerButtonPress { demand, first: ago(first), last: ago(last) });
+fn pressed(fixture: &mut Fixture, first: u64, last: u64) {
+    let stop_request = fixture.view().stop_request();
+    let ago = |seconds| fixture.uptime.saturating_sub(Duration::from_secs(seconds));
+    fixture.local_state.pressed =
+        Some(PowerButtonPress { stop_request, first: ago(first), last: ago(last) });
 }
 
 /// A VM whose process disappeared without a message.
@@ -186,170 +187,171 @@ fn wait(seconds: u64) -> Step {
 }
 
 #[test]
-fn a_new_vm_starts_once_its_disks_are_there() {
-    let mut scene = new();
-    scene.unready = unready(Disks::Waiting("waiting for volume \"web-root\"".into()));
-    assert_eq!((scene.state(), scene.step()), (VmState::Creating, Step::Wait(None)));
-    scene.unready.clear();
+fn new_vm_starts_once_its_disks_are_ready() {
+    let mut fixture = new();
+    fixture.unready = unready(Disks::Waiting("waiting for volume \"web-root\"".into()));
+    assert_eq!((fixture.state(), fixture.step()), (VmState::Creating, Step::Wait(None)));
+    fixture.unready.clear();
     let start = Step::Do(Effect::Start { paused: false });
-    assert_eq!((scene.state(), scene.step()), (VmState::Starting, start));
+    assert_eq!((fixture.state(), fixture.step()), (VmState::Starting, start));
 }
 
 #[test]
 fn a_disk_that_failed_fails_the_vm_and_its_task() {
-    let scene = Fixture { unready: unready(Disks::Failed("volume \"x\": full".into())), ..new() };
-    let Decision { runtime, then } = scene.decide();
+    let fixture = Fixture { unready: unready(Disks::Failed("volume \"x\": full".into())), ..new() };
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.state, runtime.observed_generation), (VmState::Failed, 1));
     assert_eq!((runtime.reason.as_deref(), then), (Some("volume \"x\": full"), Step::Wait(None)));
-    // Later the disk is there.
-    let scene = Fixture { runtime, unready: Vec::new(), ..scene };
-    assert_eq!(scene.step(), Step::Do(Effect::Start { paused: false }));
+    // The disk becomes ready.
+    let fixture = Fixture { runtime, unready: Vec::new(), ..fixture };
+    assert_eq!(fixture.step(), Step::Do(Effect::Start { paused: false }));
 }
 
 #[test]
-fn a_started_guest_is_followed_only_when_it_is_seen() {
-    let mut scene = Fixture { guest: Some(guest(Phase::Running)), ..new() };
-    scene.runtime.state = VmState::Starting;
-    let Decision { runtime, then } = scene.decide();
+fn started_guest_is_reported_once_observed() {
+    let mut fixture = Fixture { guest: Some(guest(Phase::Running)), ..new() };
+    fixture.runtime.state = VmState::Starting;
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.state, runtime.observed_generation), (VmState::Running, 1));
     assert_eq!((runtime.pid, runtime.epoch, then), (Some(42), 3, Step::Wait(None)));
 }
 
 #[test]
-fn an_older_epoch_has_no_rights() {
-    let mut scene = running();
-    scene.vm.status.placement.as_mut().unwrap().epoch = 4;
-    assert_eq!(scene.step(), destroy());
-    let mut scene = running();
-    scene.vm.status.placement.as_mut().unwrap().epoch = 2;
-    assert_eq!(scene.step(), Step::Leave, "a stale view decides nothing");
+fn guest_of_an_older_epoch_is_killed() {
+    let mut fixture = running();
+    fixture.vm.status.placement.as_mut().unwrap().epoch = 4;
+    assert_eq!(fixture.step(), destroy());
+    let mut fixture = running();
+    fixture.vm.status.placement.as_mut().unwrap().epoch = 2;
+    assert_eq!(fixture.step(), Step::Leave, "a stale view decides nothing");
 }
 
 #[test]
-fn what_lies_on_another_node_is_left_alone() {
-    let mut scene = new();
-    scene.vm.status.placement.as_mut().unwrap().node = Name::new("n2").ok();
-    assert_eq!(scene.step(), Step::Leave);
-    scene.vm.meta.deleting = Some(NOW);
-    assert_eq!(scene.step(), Step::Leave);
+fn vm_on_another_node_is_ignored() {
+    let mut fixture = new();
+    fixture.vm.status.placement.as_mut().unwrap().node = Name::new("n2").ok();
+    assert_eq!(fixture.step(), Step::Leave);
+    fixture.vm.meta.deleting = Some(NOW);
+    assert_eq!(fixture.step(), Step::Leave);
 }
 
 #[test]
-fn a_deleted_vm_loses_its_process_and_then_its_traces() {
-    let mut scene = running();
-    scene.vm.meta.deleting = Some(NOW);
-    assert_eq!(scene.step(), destroy());
-    scene.guest = None;
-    assert_eq!(scene.step(), Step::Do(Effect::CleanUp));
+fn deleted_vm_is_killed_then_cleaned_up() {
+    let mut fixture = running();
+    fixture.vm.meta.deleting = Some(NOW);
+    assert_eq!(fixture.step(), destroy());
+    fixture.guest = None;
+    assert_eq!(fixture.step(), Step::Do(Effect::CleanUp));
 }
 
 #[test]
 fn a_stop_presses_the_button_and_waits() {
-    let mut scene = to_stop(60, false);
-    let press = Step::Do(Effect::Press(Stop::PowerButton));
-    assert_eq!((scene.state(), scene.step()), (VmState::Stopping, press));
-    assert_eq!(scene.decide().runtime.observed_generation, 1, "not followed yet");
-    pressed(&mut scene, 3, 3);
-    assert_eq!(scene.step(), wait(7));
+    let mut fixture = to_stop(60, false);
+    let press = Step::Do(Effect::PressPowerButton(Stop::PowerButton));
+    assert_eq!((fixture.state(), fixture.step()), (VmState::Stopping, press));
+    assert_eq!(fixture.decide().runtime.observed_generation, 1, "not reconciled yet");
+    pressed(&mut fixture, 3, 3);
+    assert_eq!(fixture.step(), wait(7));
 }
 
 #[test]
-fn the_button_is_pressed_again_through_the_agent_if_it_answers() {
-    let mut scene = to_stop(60, false);
-    pressed(&mut scene, 20, 10);
-    assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::PowerButton)));
-    scene.runtime.agent = Some(novacron_model::compute::vm::GuestAgent::default());
-    assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::Agent)));
+fn repeated_press_uses_the_guest_agent_if_available() {
+    let mut fixture = to_stop(60, false);
+    pressed(&mut fixture, 20, 10);
+    assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
+    fixture.runtime.agent = Some(novacron_model::compute::vm::GuestAgent::default());
+    assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::Agent)));
 }
 
 #[test]
-fn when_the_time_is_up_force_decides() {
-    let mut scene = to_stop(60, true);
-    pressed(&mut scene, 60, 5);
-    let Decision { runtime, then } = scene.decide();
+fn stop_timeout_kills_the_guest_only_with_force() {
+    let mut fixture = to_stop(60, true);
+    pressed(&mut fixture, 60, 5);
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!(
         (runtime.exit.map(|exit| exit.cause), then),
         (Some(ExitCause::Requested), destroy())
     );
 
-    let mut scene = to_stop(60, false);
-    pressed(&mut scene, 60, 5);
-    let Decision { runtime, then } = scene.decide();
+    let mut fixture = to_stop(60, false);
+    pressed(&mut fixture, 60, 5);
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.state, then), (VmState::Running, Step::Wait(None)));
     let failure = runtime.failure.clone().unwrap();
     assert_eq!((failure.action, failure.generation), (Action::Stop, 2));
     assert_eq!(runtime.observed_generation, 2);
     // The button is not pressed again.
-    let scene = Fixture { runtime, ..scene };
-    assert_eq!(scene.step(), Step::Wait(None));
+    let fixture = Fixture { runtime, ..fixture };
+    assert_eq!(fixture.step(), Step::Wait(None));
     assert_eq!(
-        scene.decide().runtime.reason.as_deref(),
+        fixture.decide().runtime.reason.as_deref(),
         Some("the guest did not stop within 60 s")
     );
 }
 
 #[test]
-fn force_without_time_does_not_even_press() {
+fn forced_stop_without_timeout_skips_the_power_button() {
     assert_eq!(to_stop(0, true).step(), destroy());
 }
 
 #[test]
-fn a_later_stop_is_a_new_demand() {
-    let mut scene = to_stop(60, false);
-    let demand = StopRequestId { generation: 1, ..scene.view().demand() };
+fn new_stop_request_presses_the_button_again() {
+    let mut fixture = to_stop(60, false);
+    let stop_request = StopRequestId { generation: 1, ..fixture.view().stop_request() };
     let long_ago = Duration::ZERO;
-    scene.memory.pressed = Some(PowerButtonPress { demand, first: long_ago, last: long_ago });
-    assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::PowerButton)));
+    fixture.local_state.pressed =
+        Some(PowerButtonPress { stop_request, first: long_ago, last: long_ago });
+    assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
 }
 
 #[test]
-fn a_paused_guest_is_woken_once_before_the_button() {
-    let mut scene = to_stop(60, false);
-    scene.guest = Some(guest(Phase::Paused));
-    assert_eq!(scene.step(), Step::Do(Effect::Resume));
-    let (_, memory) = after(&scene.view(), &Effect::Resume, Some(&Error::internal("no")));
-    scene.memory = memory;
-    assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::PowerButton)));
+fn paused_guest_is_resumed_once_before_the_button_press() {
+    let mut fixture = to_stop(60, false);
+    fixture.guest = Some(guest(Phase::Paused));
+    assert_eq!(fixture.step(), Step::Do(Effect::Resume));
+    let (_, local_state) = after(&fixture.view(), &Effect::Resume, Some(&Error::internal("no")));
+    fixture.local_state = local_state;
+    assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
 }
 
 #[test]
-fn the_cause_of_an_end_is_written_down_before_the_process_goes() {
-    let mut scene = running();
-    scene.guest = Some(guest(Phase::ShutDown));
-    let Decision { runtime, then } = scene.decide();
+fn exit_cause_is_reported_before_the_process_is_killed() {
+    let mut fixture = running();
+    fixture.guest = Some(guest(Phase::ShutDown));
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!(then, destroy());
     assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Guest));
     assert!(runtime.handle.is_some() && runtime.started.is_none());
     // The daemon dies here; the next one may or may not find the process.
-    let found = Fixture { runtime: runtime.clone(), ..scene.clone() };
+    let found = Fixture { runtime: runtime.clone(), ..fixture.clone() };
     assert_eq!(found.step(), destroy());
-    let gone = Fixture { runtime, guest: None, ..scene };
+    let gone = Fixture { runtime, guest: None, ..fixture };
     assert_eq!((gone.state(), gone.step()), (VmState::Stopped, Step::Wait(None)));
 }
 
 #[test]
-fn a_shutdown_by_the_guest_stays_unless_always() {
+fn guest_shutdown_restarts_only_with_policy_always() {
     let exit =
         Exit { cause: ExitCause::Guest, time: NOW, generation: 1, detail: None, refused: None };
-    let mut scene = new();
-    scene.runtime = Runtime {
+    let mut fixture = new();
+    fixture.runtime = Runtime {
         state: VmState::Stopping,
         observed_generation: 1,
         exit: Some(exit),
         ..Runtime::default()
     };
-    assert_eq!((scene.state(), scene.step()), (VmState::Stopped, Step::Wait(None)));
-    scene.vm.spec.restart = RestartPolicy::Always;
-    let Decision { runtime, then } = scene.decide();
+    assert_eq!((fixture.state(), fixture.step()), (VmState::Stopped, Step::Wait(None)));
+    fixture.vm.spec.restart = RestartPolicy::Always;
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.retry_at, then), (Some(NOW.plus(Seconds(1))), wait(1)));
 }
 
 #[test]
-fn a_crash_is_answered_by_policy() {
+fn crash_follows_the_restart_policy() {
     let Decision { runtime, then } = vanished().decide();
     assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Crash));
     assert_eq!((runtime.state, runtime.handle.clone(), then), (VmState::Failed, None, wait(1)));
-    // The pause is over.
+    // The back-off has elapsed.
     let due = Runtime { retry_at: Some(NOW), ..runtime };
     let Decision { runtime, then } = Fixture { runtime: due, ..vanished() }.decide();
     assert_eq!((runtime.restarts, then), (1, Step::Do(Effect::Start { paused: false })));
@@ -368,139 +370,139 @@ fn a_crash_is_answered_by_policy() {
 }
 
 #[test]
-fn a_boot_of_the_host_is_no_crash() {
-    let mut scene = Fixture { boot: "boot-2", ..vanished() };
-    scene.vm.spec.restart = RestartPolicy::Never;
-    let Decision { runtime, then } = scene.decide();
+fn host_reboot_is_not_a_crash() {
+    let mut fixture = Fixture { boot: "boot-2", ..vanished() };
+    fixture.vm.spec.restart = RestartPolicy::Never;
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!(runtime.exit.map(|exit| exit.cause), Some(ExitCause::HostBoot));
     assert_eq!((runtime.restarts, then), (0, Step::Do(Effect::Start { paused: false })));
 }
 
 #[test]
-fn a_user_who_asks_again_need_not_wait() {
-    let mut scene = new();
-    scene.runtime = Runtime {
+fn explicit_start_skips_the_back_off() {
+    let mut fixture = new();
+    fixture.runtime = Runtime {
         state: VmState::Failed,
         observed_generation: 1,
         restarts: 5,
         retry_at: Some(NOW.plus(Seconds(30))),
         ..Runtime::default()
     };
-    assert_eq!(scene.step(), wait(30));
-    scene.vm.meta.generation = 2;
-    let Decision { runtime, then } = scene.decide();
+    assert_eq!(fixture.step(), wait(30));
+    fixture.vm.meta.generation = 2;
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.restarts, then), (0, Step::Do(Effect::Start { paused: false })));
 }
 
 #[test]
-fn a_start_that_failed_is_told_and_retried() {
-    let scene = new();
+fn failed_start_is_reported_and_retried() {
+    let fixture = new();
     let error = Error::conflict("port 8080 on 127.0.0.1 is in use on the host");
     let effect = Effect::Start { paused: false };
-    let (runtime, _) = after(&scene.view(), &effect, Some(&error));
+    let (runtime, _) = after(&fixture.view(), &effect, Some(&error));
     assert_eq!((runtime.state, runtime.observed_generation), (VmState::Failed, 1));
     assert_eq!(runtime.reason.as_deref(), Some("port 8080 on 127.0.0.1 is in use on the host"));
-    assert_eq!(Fixture { runtime, ..scene }.step(), wait(1));
+    assert_eq!(Fixture { runtime, ..fixture }.step(), wait(1));
 }
 
 #[test]
-fn a_restart_is_noted_before_the_new_process() {
-    let mut scene = running();
-    scene.vm.meta.generation = 2;
-    scene.vm.status.orders = Orders { restart: 1, ..Orders::default() };
-    assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::PowerButton)));
-    scene.guest = Some(guest(Phase::ShutDown));
-    let Decision { runtime, .. } = scene.decide();
+fn restart_is_recorded_before_the_new_process_starts() {
+    let mut fixture = running();
+    fixture.vm.meta.generation = 2;
+    fixture.vm.status.orders = Orders { restart: 1, ..Orders::default() };
+    assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
+    fixture.guest = Some(guest(Phase::ShutDown));
+    let Decision { runtime, .. } = fixture.decide();
     assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Requested));
-    let scene = Fixture { runtime, guest: None, ..scene };
-    let Decision { runtime, then } = scene.decide();
+    let fixture = Fixture { runtime, guest: None, ..fixture };
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.done.restart, then), (1, Step::Do(Effect::Start { paused: false })));
     // The daemon died after the start: the new process is adopted, not restarted.
-    let scene = Fixture { runtime, guest: Some(guest(Phase::Running)), ..scene };
-    assert_eq!((scene.state(), scene.step()), (VmState::Running, Step::Wait(None)));
+    let fixture = Fixture { runtime, guest: Some(guest(Phase::Running)), ..fixture };
+    assert_eq!((fixture.state(), fixture.step()), (VmState::Running, Step::Wait(None)));
 }
 
 #[test]
 fn a_reset_is_done_once() {
-    let mut scene = running();
-    scene.vm.meta.generation = 2;
-    scene.vm.status.orders = Orders { reset: 1, ..Orders::default() };
-    assert_eq!(scene.step(), Step::Do(Effect::Reset));
-    let (runtime, _) = after(&scene.view(), &Effect::Reset, None);
+    let mut fixture = running();
+    fixture.vm.meta.generation = 2;
+    fixture.vm.status.orders = Orders { reset: 1, ..Orders::default() };
+    assert_eq!(fixture.step(), Step::Do(Effect::Reset));
+    let (runtime, _) = after(&fixture.view(), &Effect::Reset, None);
     assert_eq!(runtime.done, OrdersDone { reset: 1, ..OrdersDone::default() });
-    assert_eq!(Fixture { runtime, ..scene }.step(), Step::Wait(None));
+    assert_eq!(Fixture { runtime, ..fixture }.step(), Step::Wait(None));
 }
 
 #[test]
-fn pause_is_tried_once_for_each_wish() {
-    let mut scene = running();
-    (scene.vm.spec.run, scene.vm.meta.generation) = (Run::Paused, 2);
-    assert_eq!(scene.step(), Step::Do(Effect::Pause));
+fn pause_is_tried_once_per_generation() {
+    let mut fixture = running();
+    (fixture.vm.spec.run, fixture.vm.meta.generation) = (Run::Paused, 2);
+    assert_eq!(fixture.step(), Step::Do(Effect::Pause));
     let error = Error::unsupported("driver x cannot pause");
-    let (runtime, memory) = after(&scene.view(), &Effect::Pause, Some(&error));
-    let scene = Fixture { runtime, memory, ..scene };
-    let Decision { runtime, then } = scene.decide();
+    let (runtime, local_state) = after(&fixture.view(), &Effect::Pause, Some(&error));
+    let fixture = Fixture { runtime, local_state, ..fixture };
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.state, then), (VmState::Running, Step::Wait(None)));
     assert_eq!(runtime.reason.as_deref(), Some("driver x cannot pause"));
     assert_eq!(runtime.failure.map(|failure| failure.action), Some(Action::Pause));
 }
 
 #[test]
-fn a_full_disk_is_no_pause_of_the_users() {
-    let mut scene = running();
+fn guest_paused_on_io_error_resumes_only_on_request() {
+    let mut fixture = running();
     let mut halted = guest(Phase::PausedOnIoError);
     halted.observed.reason = Some("paused: the pool's disk is full".into());
-    scene.guest = Some(halted);
-    let Decision { runtime, then } = scene.decide();
+    fixture.guest = Some(halted);
+    let Decision { runtime, then } = fixture.decide();
     assert_eq!((runtime.state, then), (VmState::Paused, Step::Wait(None)));
     assert_eq!(runtime.reason.as_deref(), Some("paused: the pool's disk is full"));
     // Only the user's `resume` ends the pause, and it is attempted once.
-    scene.vm.meta.generation = 2;
-    assert_eq!(scene.step(), Step::Do(Effect::Resume));
-    let (runtime, memory) = after(&scene.view(), &Effect::Resume, None);
-    let scene = Fixture { runtime, memory, ..scene };
-    assert_eq!((scene.state(), scene.step()), (VmState::Paused, Step::Wait(None)));
+    fixture.vm.meta.generation = 2;
+    assert_eq!(fixture.step(), Step::Do(Effect::Resume));
+    let (runtime, local_state) = after(&fixture.view(), &Effect::Resume, None);
+    let fixture = Fixture { runtime, local_state, ..fixture };
+    assert_eq!((fixture.state(), fixture.step()), (VmState::Paused, Step::Wait(None)));
 }
 
 #[test]
-fn a_guest_that_obeys_an_overtaken_stop_is_started_again() {
-    let mut scene = running();
-    scene.vm.meta.generation = 3;
-    pressed(&mut scene, 20, 20);
-    scene.guest = Some(guest(Phase::ShutDown));
-    let cause = |scene: &Fixture| scene.decide().runtime.exit.map(|exit| exit.cause);
-    assert_eq!(cause(&scene), Some(ExitCause::Requested));
-    pressed(&mut scene, 400, 400);
-    assert_eq!(cause(&scene), Some(ExitCause::Guest));
+fn guest_that_obeys_a_withdrawn_stop_is_restarted() {
+    let mut fixture = running();
+    fixture.vm.meta.generation = 3;
+    pressed(&mut fixture, 20, 20);
+    fixture.guest = Some(guest(Phase::ShutDown));
+    let cause = |fixture: &Fixture| fixture.decide().runtime.exit.map(|exit| exit.cause);
+    assert_eq!(cause(&fixture), Some(ExitCause::Requested));
+    pressed(&mut fixture, 400, 400);
+    assert_eq!(cause(&fixture), Some(ExitCause::Guest));
 }
 
 #[test]
-fn restore_comes_before_anything_else_and_only_when_down() {
-    let mut scene = vanished();
-    scene.vm.spec.run = Run::Stopped;
-    scene.runtime = Runtime { state: VmState::Stopped, ..Runtime::default() };
+fn restore_runs_first_and_only_while_stopped() {
+    let mut fixture = vanished();
+    fixture.vm.spec.run = Run::Stopped;
+    fixture.runtime = Runtime { state: VmState::Stopped, ..Runtime::default() };
     let restore_from = Some("web.before".to_owned());
-    scene.vm.status.orders = Orders { restore: 1, restore_from, ..Orders::default() };
+    fixture.vm.status.orders = Orders { restore: 1, restore_from, ..Orders::default() };
     let restore = Effect::Restore { snapshot: "web.before".into() };
-    assert_eq!(scene.step(), Step::Do(restore.clone()));
-    let (runtime, _) = after(&scene.view(), &restore, None);
-    assert_eq!(Fixture { runtime, ..scene.clone() }.step(), Step::Wait(None));
-    let live = Fixture { guest: Some(guest(Phase::Running)), ..scene };
-    assert_eq!(live.step(), Step::Do(Effect::Press(Stop::PowerButton)));
+    assert_eq!(fixture.step(), Step::Do(restore.clone()));
+    let (runtime, _) = after(&fixture.view(), &restore, None);
+    assert_eq!(Fixture { runtime, ..fixture.clone() }.step(), Step::Wait(None));
+    let live = Fixture { guest: Some(guest(Phase::Running)), ..fixture };
+    assert_eq!(live.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
 }
 
 #[test]
-fn snapshots_are_worked_on_up_or_down() {
+fn snapshots_are_taken_of_running_and_stopped_vms() {
     let work = SnapshotWork { name: "web.a".into(), uid: Uuid::from_u128(1), delete: false };
-    for scene in [running(), vanished()] {
-        let mut scene = Fixture { snapshots: vec![work.clone()], ..scene };
-        scene.unready.clear();
-        assert_eq!(scene.step(), Step::Do(Effect::Snapshot(work.clone())));
+    for fixture in [running(), vanished()] {
+        let mut fixture = Fixture { snapshots: vec![work.clone()], ..fixture };
+        fixture.unready.clear();
+        assert_eq!(fixture.step(), Step::Do(Effect::Snapshot(work.clone())));
     }
 }
 
 #[test]
-fn a_snapshot_that_cannot_be_deleted_holds_up_nothing() {
+fn failing_snapshot_deletion_blocks_nothing() {
     let work = SnapshotWork { name: "web.a".into(), uid: Uuid::from_u128(1), delete: true };
     let taken = SnapshotWork { delete: false, ..work.clone() };
     let both = Fixture { snapshots: vec![work.clone(), taken.clone()], ..running() };
@@ -508,9 +510,9 @@ fn a_snapshot_that_cannot_be_deleted_holds_up_nothing() {
     let snapshots = vec![work.clone()];
     let start = Fixture { snapshots: snapshots.clone(), ..new() };
     assert_eq!(start.step(), Step::Do(Effect::Start { paused: false }));
-    let mut pause = Fixture { snapshots: snapshots.clone(), ..running() };
-    pause.vm.spec.run = Run::Paused;
-    assert_eq!(pause.step(), Step::Do(Effect::Pause));
+    let mut paused_fixture = Fixture { snapshots: snapshots.clone(), ..running() };
+    paused_fixture.vm.spec.run = Run::Paused;
+    assert_eq!(paused_fixture.step(), Step::Do(Effect::Pause));
     let full = Fixture { guest: Some(guest(Phase::PausedOnIoError)), snapshots, ..running() };
     assert_eq!((full.state(), full.step()), (VmState::Paused, Step::Do(Effect::Snapshot(work))));
 }
@@ -518,22 +520,22 @@ fn a_snapshot_that_cannot_be_deleted_holds_up_nothing() {
 #[test]
 fn a_back_off_that_is_due_is_counted_once() {
     for disks in [Disks::Failed("gone".into()), Disks::Waiting("not there yet".into())] {
-        let mut scene = Fixture { unready: unready(disks), ..vanished() };
-        scene.runtime = scene.decide().runtime;
-        scene.runtime.retry_at = Some(NOW);
-        scene.runtime = scene.decide().runtime;
-        assert_eq!((scene.runtime.restarts, scene.runtime.retry_at), (1, None));
-        assert_eq!(scene.decide().runtime, scene.runtime, "the next look finds nothing to say");
+        let mut fixture = Fixture { unready: unready(disks), ..vanished() };
+        fixture.runtime = fixture.decide().runtime;
+        fixture.runtime.retry_at = Some(NOW);
+        fixture.runtime = fixture.decide().runtime;
+        assert_eq!((fixture.runtime.restarts, fixture.runtime.retry_at), (1, None));
+        assert_eq!(fixture.decide().runtime, fixture.runtime, "the next pass changes nothing");
     }
 }
 
 #[test]
-fn deciding_twice_about_the_same_world_changes_nothing() {
-    let scenes = vec![new(), running(), vanished(), to_stop(60, true), to_stop(0, true)];
-    for scene in scenes {
-        let first = scene.decide();
-        let again = Fixture { runtime: first.runtime.clone(), ..scene.clone() }.decide();
-        assert_eq!(first.runtime, again.runtime, "{:?}", scene.runtime.state);
+fn decisions_are_idempotent() {
+    let fixtures = vec![new(), running(), vanished(), to_stop(60, true), to_stop(0, true)];
+    for fixture in fixtures {
+        let first = fixture.decide();
+        let again = Fixture { runtime: first.runtime.clone(), ..fixture.clone() }.decide();
+        assert_eq!(first.runtime, again.runtime, "{:?}", fixture.runtime.state);
     }
 }
 
@@ -544,25 +546,25 @@ fn hold(number: u64, force: bool) -> Hold {
 }
 
 #[test]
-fn a_held_guest_is_shut_down_kept_down_and_started_again_whatever_its_policy() {
+fn stop_guests_stops_and_later_restarts_under_any_policy() {
     for policy in [RestartPolicy::Never, RestartPolicy::OnFailure, RestartPolicy::Always] {
-        let mut scene = Fixture { hold: Some(hold(1, false)), ..running() };
-        scene.vm.spec.restart = policy;
-        assert_eq!(scene.state(), VmState::Stopping);
-        assert_eq!(scene.step(), Step::Do(Effect::Press(Stop::PowerButton)));
-        scene.guest = Some(guest(Phase::ShutDown));
-        let Decision { runtime, then } = scene.decide();
+        let mut fixture = Fixture { hold: Some(hold(1, false)), ..running() };
+        fixture.vm.spec.restart = policy;
+        assert_eq!(fixture.state(), VmState::Stopping);
+        assert_eq!(fixture.step(), Step::Do(Effect::PressPowerButton(Stop::PowerButton)));
+        fixture.guest = Some(guest(Phase::ShutDown));
+        let Decision { runtime, then } = fixture.decide();
         assert_eq!(runtime.exit.as_ref().map(|exit| exit.cause), Some(ExitCause::Requested));
         assert_eq!(then, destroy());
-        let mut scene = Fixture { runtime, guest: None, ..scene };
-        let Decision { runtime, then } = scene.decide();
+        let mut fixture = Fixture { runtime, guest: None, ..fixture };
+        let Decision { runtime, then } = fixture.decide();
         assert_eq!((runtime.state, runtime.held, then), (VmState::Stopped, true, Step::Wait(None)));
         assert!(runtime.reason.as_ref().is_some_and(|reason| reason.contains("n1")));
-        scene.vm.status.runtime = Some(runtime.clone());
-        assert!(!is_idle(&scene.vm), "whoever lists it looks at it again");
-        scene.runtime = runtime.clone();
-        assert_eq!(scene.decide().runtime, runtime, "the next look finds nothing to say");
-        let released = Fixture { hold: None, boot: "boot-2", ..scene.clone() };
+        fixture.vm.status.runtime = Some(runtime.clone());
+        assert!(!is_idle(&fixture.vm), "a relist must reconcile it again");
+        fixture.runtime = runtime.clone();
+        assert_eq!(fixture.decide().runtime, runtime, "the next pass changes nothing");
+        let released = Fixture { hold: None, boot: "boot-2", ..fixture.clone() };
         let Decision { runtime, then } = released.decide();
         assert_eq!((runtime.held, then), (false, Step::Do(Effect::Start { paused: false })));
         assert_eq!(runtime.restarts, 0);
@@ -570,44 +572,52 @@ fn a_held_guest_is_shut_down_kept_down_and_started_again_whatever_its_policy() {
 }
 
 #[test]
-fn a_held_guest_that_does_not_listen_runs_on_unless_forced() {
-    let pressed = |scene: &Fixture| {
+fn stop_guests_leaves_an_unresponsive_guest_running_unless_forced() {
+    let pressed = |fixture: &Fixture| {
         Some(PowerButtonPress {
-            demand: scene.view().demand(),
+            stop_request: fixture.view().stop_request(),
             first: Duration::from_mins(15),
             last: Duration::from_secs(985),
         })
     };
-    let mut deaf = Fixture { hold: Some(hold(1, false)), ..running() };
-    deaf.memory.pressed = pressed(&deaf);
-    let Decision { runtime, then } = deaf.decide();
+    let mut unresponsive = Fixture { hold: Some(hold(1, false)), ..running() };
+    unresponsive.local_state.pressed = pressed(&unresponsive);
+    let Decision { runtime, then } = unresponsive.decide();
     assert_eq!((runtime.state, runtime.done.hold, then), (VmState::Running, 1, Step::Wait(None)));
-    deaf.runtime = runtime;
-    assert_eq!((deaf.state(), deaf.step()), (VmState::Running, Step::Wait(None)), "left alone");
+    unresponsive.runtime = runtime;
+    assert_eq!(
+        (unresponsive.state(), unresponsive.step()),
+        (VmState::Running, Step::Wait(None)),
+        "left alone"
+    );
     // The guest shuts down after all.
-    let late = Fixture { guest: Some(guest(Phase::ShutDown)), ..deaf.clone() };
+    let late = Fixture { guest: Some(guest(Phase::ShutDown)), ..unresponsive.clone() };
     let exit = late.decide().runtime.exit;
     assert_eq!(exit.map(|exit| exit.cause), Some(ExitCause::Requested));
-    deaf.hold = Some(hold(2, true));
-    assert_eq!(deaf.step(), Step::Do(Effect::Press(Stop::PowerButton)), "asked anew");
-    deaf.memory.pressed = pressed(&deaf);
-    assert_eq!(deaf.step(), destroy());
+    unresponsive.hold = Some(hold(2, true));
+    assert_eq!(
+        unresponsive.step(),
+        Step::Do(Effect::PressPowerButton(Stop::PowerButton)),
+        "a new request"
+    );
+    unresponsive.local_state.pressed = pressed(&unresponsive);
+    assert_eq!(unresponsive.step(), destroy());
 }
 
 #[test]
-fn nothing_starts_while_the_node_holds_its_guests() {
-    let asked = Fixture { hold: Some(hold(1, false)), ..new() };
+fn nothing_starts_during_stop_guests() {
+    let requested = Fixture { hold: Some(hold(1, false)), ..new() };
     let mut restarted = Fixture { hold: Some(hold(1, false)), ..vanished() };
     restarted.runtime.retry_at = Some(NOW);
     restarted.runtime.state = VmState::Failed;
     restarted.runtime.started = None;
-    for scene in [asked, restarted] {
-        assert_eq!((scene.state(), scene.step()), (VmState::Stopped, Step::Wait(None)));
-        let runtime = scene.decide().runtime;
-        let released = Fixture { hold: None, runtime, ..scene };
+    for fixture in [requested, restarted] {
+        assert_eq!((fixture.state(), fixture.step()), (VmState::Stopped, Step::Wait(None)));
+        let runtime = fixture.decide().runtime;
+        let released = Fixture { hold: None, runtime, ..fixture };
         assert_eq!(released.step(), Step::Do(Effect::Start { paused: false }));
     }
-    // Told to stop meanwhile, it stays down after the boot.
+    // A VM that is stopped meanwhile stays stopped after the boot.
     let mut stopped = Fixture { hold: Some(hold(1, false)), ..new() };
     stopped.runtime = stopped.decide().runtime;
     stopped.vm.spec.run = Run::Stopped;
@@ -619,49 +629,49 @@ fn nothing_starts_while_the_node_holds_its_guests() {
 }
 
 #[test]
-fn a_patient_stop_does_not_hold_up_a_host_that_goes() {
-    let mut scene = Fixture { hold: Some(hold(1, true)), ..to_stop(3600, false) };
-    scene.memory.pressed = Some(PowerButtonPress {
-        demand: scene.view().demand(),
+fn long_stop_timeout_does_not_delay_a_host_shutdown() {
+    let mut fixture = Fixture { hold: Some(hold(1, true)), ..to_stop(3600, false) };
+    fixture.local_state.pressed = Some(PowerButtonPress {
+        stop_request: fixture.view().stop_request(),
         first: Duration::from_mins(15),
         last: Duration::from_secs(985),
     });
-    assert_eq!(scene.step(), destroy());
+    assert_eq!(fixture.step(), destroy());
 }
 
 #[test]
-fn what_was_down_before_the_hold_stays_down_after_it() {
+fn vm_stopped_before_stop_guests_stays_stopped() {
     let exit =
         Exit { cause: ExitCause::Guest, time: NOW, generation: 1, detail: None, refused: None };
-    let mut scene = Fixture { hold: Some(hold(1, false)), ..new() };
-    scene.runtime = Runtime {
+    let mut fixture = Fixture { hold: Some(hold(1, false)), ..new() };
+    fixture.runtime = Runtime {
         state: VmState::Stopping,
         observed_generation: 1,
         exit: Some(exit),
         ..Runtime::default()
     };
-    scene.runtime = scene.decide().runtime;
-    assert!(!scene.runtime.held);
-    let after = Fixture { hold: None, ..scene };
+    fixture.runtime = fixture.decide().runtime;
+    assert!(!fixture.runtime.held);
+    let after = Fixture { hold: None, ..fixture };
     assert_eq!((after.state(), after.step()), (VmState::Stopped, Step::Wait(None)));
 }
 
 #[test]
-fn a_nic_that_fell_out_is_plugged_in_where_it_can_be() {
+fn detached_nic_is_reattached_if_its_bridge_exists() {
     let nic = |plug| Nic { mac: "52:00".to_owned(), bridge: Some("br0".to_owned()), plug };
-    let mut scene = running();
-    scene.nics = vec![nic(NicLink::In)];
-    assert_eq!(scene.step(), Step::Wait(None));
-    assert_eq!(scene.decide().runtime.nics[0].unplugged, None);
-    scene.nics = vec![nic(NicLink::In), nic(NicLink::Out)];
-    assert_eq!(scene.step(), Step::Do(Effect::Plug));
-    scene.nics = vec![nic(NicLink::In), nic(NicLink::Cut("it is gone".to_owned()))];
-    let decision = scene.decide();
+    let mut fixture = running();
+    fixture.nics = vec![nic(NicLink::In)];
+    assert_eq!(fixture.step(), Step::Wait(None));
+    assert_eq!(fixture.decide().runtime.nics[0].unplugged, None);
+    fixture.nics = vec![nic(NicLink::In), nic(NicLink::Out)];
+    assert_eq!(fixture.step(), Step::Do(Effect::AttachNics));
+    fixture.nics = vec![nic(NicLink::In), nic(NicLink::Cut("it is gone".to_owned()))];
+    let decision = fixture.decide();
     assert_eq!(decision.then, Step::Wait(None), "there is nothing to plug it into");
     assert_eq!(decision.runtime.state, VmState::Running);
     assert_eq!(decision.runtime.reason.as_deref(), Some("NIC 1 is unplugged: it is gone"));
     // NICs that could not be observed keep their reported state.
-    scene.runtime = decision.runtime;
-    scene.nics = Vec::new();
-    assert_eq!(scene.decide().runtime.nics, scene.runtime.nics);
+    fixture.runtime = decision.runtime;
+    fixture.nics = Vec::new();
+    assert_eq!(fixture.decide().runtime.nics, fixture.runtime.nics);
 }

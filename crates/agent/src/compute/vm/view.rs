@@ -26,7 +26,7 @@ pub struct View<'a> {
     /// The live process, if there is one.
     pub guest: Option<&'a Guest>,
     /// The driver's exit message for a process that is gone.
-    pub last_words: Option<&'a str>,
+    pub exit_message: Option<&'a str>,
     /// Disks and media of the spec that are not ready, in order.
     pub unready: &'a [Unready],
     pub snapshots: &'a [SnapshotWork],
@@ -38,8 +38,8 @@ pub struct View<'a> {
     pub hold: Option<&'a Hold>,
     pub lease: GuestLease,
     /// The process was killed because the lease expired.
-    pub lapsed: bool,
-    pub memory: &'a ActorState,
+    pub lease_expired: bool,
+    pub local_state: &'a ActorState,
     pub now: Time,
     /// Monotonic time since the actor started.
     pub uptime: Duration,
@@ -47,14 +47,14 @@ pub struct View<'a> {
 
 impl View<'_> {
     /// Whether the VM is placed on this node.
-    pub fn is_ours(&self) -> bool {
+    pub fn is_placed_here(&self) -> bool {
         let placement = self.vm.status.placement.as_ref();
         let node = placement.and_then(|placement| placement.node.as_ref());
         node.is_some_and(|node| node.as_str() == self.node)
     }
 
     /// Whether the spec has changed since it was last reconciled.
-    pub fn unfollowed(&self) -> bool {
+    pub fn spec_changed(&self) -> bool {
         self.vm.meta.generation > self.runtime.observed_generation
     }
 
@@ -63,7 +63,7 @@ impl View<'_> {
         self.unready.first().map_or(&Disks::Ready, |unready| &unready.state)
     }
 
-    pub fn demand(&self) -> StopRequestId {
+    pub fn stop_request(&self) -> StopRequestId {
         let orders = &self.vm.status.orders;
         StopRequestId {
             generation: self.vm.meta.generation,
@@ -137,28 +137,28 @@ pub struct ActorState {
     pub unpluggable: Option<Unpluggable>,
     /// Refused hot-plug changes since the last successful one, by device.
     pub refused: BTreeMap<String, RejectedChanges>,
-    pub moving: MigrationState,
+    pub migration: MigrationState,
 }
 
 /// The local state of a migration from or to this node.
 #[derive(Debug, Clone, Default)]
 pub struct MigrationState {
     /// A transfer is in progress.
-    pub carrying: bool,
+    pub transferring: bool,
     /// The source's notice that its guest has halted.
-    pub heard: Option<HaltNotice>,
+    pub halt_notice: Option<HaltNotice>,
     /// The result of this node's transfer as the source.
-    pub ended: Option<TransferResult>,
+    pub outcome: Option<TransferResult>,
     /// File bytes sent so far, and in total.
-    pub gone: (u64, u64),
+    pub file_progress: (u64, u64),
     /// Since when the guest has lacked memory without a stream, by [`View::uptime`].
-    pub starving: Option<Duration>,
+    pub starved_since: Option<Duration>,
     /// The switchover transaction is prepared.
     pub prepared: bool,
     /// The migration whose switchover, or on the source whose post-copy start, was attempted.
     pub tried: Option<Uuid>,
     /// A local failure, with the migration's task uid.
-    pub trouble: Option<(Uuid, Error)>,
+    pub local_error: Option<(Uuid, Error)>,
 }
 
 /// NICs could not be plugged in.
@@ -176,13 +176,13 @@ pub struct RejectedChanges {
     /// Time of the last failure, by [`View::uptime`].
     pub last: Duration,
     /// When the rollback of a failed attach was last attempted.
-    pub taken_back: Option<Duration>,
+    pub rolled_back_at: Option<Duration>,
 }
 
 /// The power button was pressed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PowerButtonPress {
-    pub demand: StopRequestId,
+    pub stop_request: StopRequestId,
     /// First and last time, by [`View::uptime`].
     pub first: Duration,
     pub last: Duration,
@@ -220,19 +220,19 @@ pub enum Effect {
     Start {
         paused: bool,
     },
-    Press(Stop),
+    PressPowerButton(Stop),
     Destroy,
     Pause,
     Resume,
     Reset,
     /// Register the process with the fencing watchdog, which kills it if the lease expires.
-    Guard,
+    RegisterWithWatchdog,
     /// Unregister the process, so that it outlives the lease.
-    Release,
+    UnregisterFromWatchdog,
     /// Plug NICs into their bridges.
-    Plug,
+    AttachNics,
     /// Apply a hot-plug change.
-    Change(LiveChange),
+    Hotplug(LiveChange),
     Restore {
         snapshot: String,
     },
@@ -240,28 +240,28 @@ pub enum Effect {
     /// Remove the local remains of a deleted VM, and report that.
     CleanUp,
     /// Start an incoming process for a guest from another node.
-    Expect,
+    StartIncoming,
     /// Measure the dirty rate and link throughput, then report the source as ready.
-    Measure,
+    MeasureMigration,
     /// Send the guest to another node.
-    Send,
+    SendGuest,
     /// Send disk files to another node.
-    Ship,
+    SendDiskFiles,
     /// Start post-copy: halt the guest here permanently, so that it can resume on the target
     /// without all its memory.
-    Split,
+    StartPostCopy,
     /// Send the remaining post-copy memory on a new stream.
-    Serve,
+    ResumePostCopy,
     /// Kill a guest whose memory will not arrive, for this reason.
-    GiveUp(Error),
+    AbortPostCopy(Error),
     /// Commit the switchover to this node and resume the guest.
-    Switch,
+    SwitchOver,
     /// Roll back: resume the guest on the source.
-    TakeBack,
+    RollBack,
     /// Remove the local remains of a VM that has moved to another node.
-    LetGo,
+    CleanUpSource,
     /// Report this side's migration state.
-    Tell(Side, MigrationSide),
+    ReportMigration(Side, MigrationSide),
 }
 
 /// A node's role in a migration.
@@ -276,8 +276,8 @@ impl fmt::Display for Effect {
         match self {
             Self::Start { paused: false } => f.write_str("start"),
             Self::Start { paused: true } => f.write_str("start paused"),
-            Self::Press(Stop::PowerButton) => f.write_str("press the power button"),
-            Self::Press(Stop::Agent) => f.write_str("ask the guest agent to shut down"),
+            Self::PressPowerButton(Stop::PowerButton) => f.write_str("press the power button"),
+            Self::PressPowerButton(Stop::Agent) => f.write_str("ask the guest agent to shut down"),
             Self::Destroy => f.write_str("kill the process"),
             Self::Pause => f.write_str("pause"),
             Self::Resume => f.write_str("resume"),
@@ -285,29 +285,31 @@ impl fmt::Display for Effect {
             Self::Restore { snapshot } => write!(f, "restore snapshot {snapshot}"),
             Self::Snapshot(work) if work.delete => write!(f, "delete snapshot {}", work.name),
             Self::Snapshot(work) => write!(f, "take snapshot {}", work.name),
-            Self::Guard => f.write_str("bind the process to the node's lease"),
-            Self::Release => f.write_str("release the process from the node's lease"),
-            Self::Plug => f.write_str("plug NICs into their bridges"),
-            Self::Change(LiveChange::Attach(disk)) => write!(f, "attach disk {}", disk.name),
-            Self::Change(LiveChange::Detach(disk)) => write!(f, "detach disk {}", disk.name),
-            Self::Change(LiveChange::Medium(cdrom)) => match &cdrom.image {
+            Self::RegisterWithWatchdog => f.write_str("bind the process to the node's lease"),
+            Self::UnregisterFromWatchdog => {
+                f.write_str("release the process from the node's lease")
+            }
+            Self::AttachNics => f.write_str("plug NICs into their bridges"),
+            Self::Hotplug(LiveChange::Attach(disk)) => write!(f, "attach disk {}", disk.name),
+            Self::Hotplug(LiveChange::Detach(disk)) => write!(f, "detach disk {}", disk.name),
+            Self::Hotplug(LiveChange::Medium(cdrom)) => match &cdrom.image {
                 Some(image) => write!(f, "put {image} into drive {}", cdrom.name),
                 None => write!(f, "empty drive {}", cdrom.name),
             },
-            Self::Change(LiveChange::Ports { nic, .. }) => write!(f, "change ports of NIC {nic}"),
-            Self::CleanUp | Self::LetGo => f.write_str("clean up local state"),
-            Self::Expect => f.write_str("wait for the guest from another node"),
-            Self::Measure => f.write_str("measure dirty rate and link throughput"),
-            Self::Send => f.write_str("send the guest to another node"),
-            Self::Ship => f.write_str("send files to another node"),
-            Self::Split => f.write_str("halt the guest for a post-copy"),
-            Self::Serve => f.write_str("send the rest of the guest's memory"),
-            Self::GiveUp(why) => write!(f, "kill the process: {why}"),
-            Self::Switch => f.write_str("take the guest over"),
-            Self::TakeBack => f.write_str("roll back the migration"),
-            Self::Tell(_, told) => match &told.error {
+            Self::Hotplug(LiveChange::Ports { nic, .. }) => write!(f, "change ports of NIC {nic}"),
+            Self::CleanUp | Self::CleanUpSource => f.write_str("clean up local state"),
+            Self::StartIncoming => f.write_str("wait for the guest from another node"),
+            Self::MeasureMigration => f.write_str("measure dirty rate and link throughput"),
+            Self::SendGuest => f.write_str("send the guest to another node"),
+            Self::SendDiskFiles => f.write_str("send files to another node"),
+            Self::StartPostCopy => f.write_str("halt the guest for a post-copy"),
+            Self::ResumePostCopy => f.write_str("send the rest of the guest's memory"),
+            Self::AbortPostCopy(why) => write!(f, "kill the process: {why}"),
+            Self::SwitchOver => f.write_str("take the guest over"),
+            Self::RollBack => f.write_str("roll back the migration"),
+            Self::ReportMigration(_, report) => match &report.error {
                 Some(error) => write!(f, "report migration failure: {error}"),
-                None => write!(f, "report migration state ({:?})", told.state),
+                None => write!(f, "report migration state ({:?})", report.state),
             },
         }
     }

@@ -16,21 +16,22 @@ pub type Values = [Option<f64>; KINDS];
 pub struct History {
     /// Oldest first; NaN means unknown.
     closed: VecDeque<(u32, [f32; KINDS])>,
-    open: Option<Open>,
+    open: Option<OpenStep>,
 }
 
 /// The current, unfinished step.
 #[derive(Debug)]
-struct Open {
+struct OpenStep {
     step: u32,
     sums: [f64; KINDS],
     counts: [u32; KINDS],
 }
 
-impl Open {
+impl OpenStep {
     fn means(&self) -> Values {
-        let mean =
-            |at: usize| (self.counts[at] > 0).then(|| self.sums[at] / f64::from(self.counts[at]));
+        let mean = |index: usize| {
+            (self.counts[index] > 0).then(|| self.sums[index] / f64::from(self.counts[index]))
+        };
         std::array::from_fn(mean)
     }
 }
@@ -45,11 +46,12 @@ impl History {
         while self.closed.back().is_some_and(|(last, _)| *last >= step) {
             self.closed.pop_back();
         }
-        let open = self.open.get_or_insert(Open { step, sums: [0.0; KINDS], counts: [0; KINDS] });
-        for (at, value) in values.iter().enumerate() {
+        let open =
+            self.open.get_or_insert(OpenStep { step, sums: [0.0; KINDS], counts: [0; KINDS] });
+        for (index, value) in values.iter().enumerate() {
             if let Some(value) = value {
-                open.sums[at] += value;
-                open.counts[at] += 1;
+                open.sums[index] += value;
+                open.counts[index] += 1;
             }
         }
     }
@@ -76,7 +78,7 @@ impl History {
     pub fn since(&self, from: Time) -> Vec<Figure> {
         let first = step_of(from);
         let steps = self.steps().skip_while(|(step, _)| *step < first);
-        steps.map(|(step, values)| figure(time_of(step), &values)).collect()
+        steps.map(|(step, values)| to_point(time_of(step), &values)).collect()
     }
 
     /// Thousandths of a CPU in each of the last `count` steps; empty if none is known.
@@ -84,9 +86,9 @@ impl History {
         let first = first_of(now, count);
         let mut trend = vec![None; count];
         for (step, values) in self.steps().skip_while(|(step, _)| *step < first) {
-            let place = usize::try_from(step - first).ok().and_then(|at| trend.get_mut(at));
-            if let (Some(place), Some(cpu)) = (place, values[0]) {
-                *place = u32::try_from(whole(cpu)).ok();
+            let entry = usize::try_from(step - first).ok().and_then(|index| trend.get_mut(index));
+            if let (Some(entry), Some(cpu)) = (entry, values[0]) {
+                *entry = u32::try_from(round_to_u64(cpu)).ok();
             }
         }
         if trend.iter().all(Option::is_none) { Vec::new() } else { trend }
@@ -99,9 +101,9 @@ impl History {
 }
 
 /// Converts the values to their API form.
-pub fn figure(time: Time, values: &Values) -> Figure {
+pub fn to_point(time: Time, values: &Values) -> Figure {
     let [cpu, memory, read, written, reads, writes, received, sent] =
-        values.map(|value| value.map(whole));
+        values.map(|value| value.map(round_to_u64));
     Figure {
         time,
         cpu: cpu.map(MilliCpu),
@@ -143,7 +145,7 @@ fn widen(value: f32) -> Option<f64> {
     clippy::cast_sign_loss,
     reason = "the cast saturates, and nothing here is negative"
 )]
-fn whole(value: f64) -> u64 {
+fn round_to_u64(value: f64) -> u64 {
     value.round() as u64
 }
 
@@ -179,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nothing_was_measured_there_is_a_gap() {
+    fn steps_without_samples_are_gaps() {
         let mut history = History::default();
         history.add(at(0), &only_cpu(100.0));
         history.add(at(60), &only_cpu(200.0));
@@ -194,7 +196,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn whatever_the_clock_does_the_hour_is_bounded_ordered_and_true(
+        fn history_stays_bounded_ordered_and_in_range_under_clock_changes(
             samples in prop::collection::vec((-50_i64..400, 0.0_f64..1e9, any::<bool>()), 1..900),
         ) {
             let (mut history, mut now) = (History::default(), NOON);
@@ -209,14 +211,14 @@ mod tests {
             let oldest = now - i64::try_from(POINTS).unwrap() * STEP_MS;
             prop_assert!(points.iter().all(|point| (oldest..=now).contains(&point.time.0)));
             let known = samples.iter().filter(|sample| sample.2).map(|sample| sample.1);
-            let most = known.clone().fold(0.0, f64::max);
-            let least = known.fold(f64::INFINITY, f64::min);
+            let max = known.clone().fold(0.0, f64::max);
+            let min = known.fold(f64::INFINITY, f64::min);
             // Allow for the precision of stored values.
-            let (most, least) = (most * 1.000_001 + 1.0, least * 0.999_999 - 1.0);
+            let (max, min) = (max * 1.000_001 + 1.0, min * 0.999_999 - 1.0);
             for memory in points.iter().filter_map(|point| point.memory) {
                 #[expect(clippy::cast_precision_loss, reason = "below 2^53")]
                 let memory = memory.0 as f64;
-                prop_assert!(least <= memory && memory <= most, "{memory}");
+                prop_assert!(min <= memory && memory <= max, "{memory}");
             }
         }
     }

@@ -13,7 +13,7 @@ use novacron_storage::image::pack::{self, Kernel, Packing, Part};
 use novacron_store::{Key, Snapshot, object};
 use uuid::Uuid;
 
-use super::{check_ready, ending, permit, running, stage, taken, with};
+use super::{check_ready, hold_permit, permit, ready_snapshot, running, shutting_down, stage};
 use crate::compute::vm::machine;
 use crate::node::{Node, object_key_of, project_of};
 use crate::storage::pool::Content;
@@ -23,38 +23,38 @@ pub(crate) async fn export(
     vm: &Object<Vm>,
     snapshot: Option<&str>,
 ) -> Result<Content> {
-    let at = node.store.snapshot();
-    let family = object_key_of(&at, vm)?;
-    let volumes = machine::volumes(&at, &family, &vm.spec.disks)?;
+    let state = node.store.snapshot();
+    let key = object_key_of(&state, vm)?;
+    let volumes = machine::volumes(&state, &key, &vm.spec.disks)?;
     let uids = uids(&volumes);
     let staged = async {
         let permit = permit(node).await?;
-        let _turn = node.turns.take(uids.clone()).await;
+        let _locks = node.volume_locks.lock(uids.clone()).await;
         // It may have been started, changed or deleted meanwhile.
-        let at = node.store.snapshot();
-        let vm = now(&at, &family, vm)?;
-        let scene = ExportContext { node, at: &at, family: &family, vm: &vm };
-        scene.export(&uids, snapshot).await.map(|content| with(permit, content))
+        let state = node.store.snapshot();
+        let vm = reread(&state, &key, vm)?;
+        let exporter = ExportContext { node, state: &state, key: &key, vm: &vm };
+        exporter.export(&uids, snapshot).await.map(|content| hold_permit(permit, content))
     };
     tokio::select! {
         staged = staged => staged,
-        () = node.ending.cancelled() => Err(ending()),
+        () = node.shutdown.cancelled() => Err(shutting_down()),
     }
 }
 
 /// The context of an export: one VM at one revision, locked against starts.
 struct ExportContext<'a> {
     node: &'a Node,
-    at: &'a Snapshot,
-    family: &'a Key,
+    state: &'a Snapshot,
+    key: &'a Key,
     vm: &'a Object<Vm>,
 }
 
 impl ExportContext<'_> {
-    /// `turn` lists the volumes whose locks are held.
-    async fn export(&self, turn: &[Uuid], snapshot: Option<&str>) -> Result<Content> {
-        let volumes = machine::volumes(self.at, self.family, &self.vm.spec.disks)?;
-        if uids(&volumes) != turn {
+    /// `locked` lists the volumes whose locks are held.
+    async fn export(&self, locked: &[Uuid], snapshot: Option<&str>) -> Result<Content> {
+        let volumes = machine::volumes(self.state, self.key, &self.vm.spec.disks)?;
+        if uids(&volumes) != locked {
             let message = format!("the disks of VM \"{}\" have just changed", self.vm.name());
             return Err(Error::conflict(message).hint("export it again"));
         }
@@ -64,14 +64,14 @@ impl ExportContext<'_> {
             return Err(running(self.vm.name()));
         }
         let tag = snapshot.as_ref().map(|snapshot| snapshot.meta.uid);
-        let (mut held, mut disks) = (Vec::new(), Vec::new());
+        let (mut included, mut disks) = (Vec::new(), Vec::new());
         for (disk, volume) in self.vm.spec.disks.iter().zip(&volumes) {
             // A disk that was attached after the snapshot is not part of it.
             if snapshot.as_ref().is_none_or(|snapshot| covers(snapshot, volume.name())) {
                 check_ready(volume)?;
-                let (at, family) = (self.at, self.family);
-                let file = stage(self.node, at, family, volume, tag, DiskFormat::Qcow2).await?;
-                held.push((disk, volume));
+                let (state, key) = (self.state, self.key);
+                let file = stage(self.node, state, key, volume, tag, DiskFormat::Qcow2).await?;
+                included.push((disk, volume));
                 disks.push(part(file));
             }
         }
@@ -81,7 +81,7 @@ impl ExportContext<'_> {
             None => None,
         };
         let os = image.map(|image| image.spec.os).unwrap_or_default();
-        let machine = machine_of(self.vm, &held)?;
+        let machine = machine_of(self.vm, &included)?;
         let Part { size, bytes } = pack::pack(Packing { os, machine, kernel, disks })?;
         Ok(Content { size, bytes })
     }
@@ -90,7 +90,7 @@ impl ExportContext<'_> {
     fn snapshot(&self, name: &str) -> Result<Object<VmSnapshot>> {
         let vm = self.vm.name();
         let full = if name.contains('.') { name.to_owned() } else { format!("{vm}.{name}") };
-        let snapshot = taken(self.at, self.family, &full)?;
+        let snapshot = ready_snapshot(self.state, self.key, &full)?;
         if snapshot.spec.vm.as_str() != vm {
             let message = format!("snapshot \"{full}\" does not belong to VM \"{vm}\"");
             return Err(Error::invalid("snapshot", message));
@@ -101,12 +101,12 @@ impl ExportContext<'_> {
     /// The image that the VM was created from, if it still exists.
     fn image(&self) -> Result<Option<Object<Image>>> {
         let Some(name) = &self.vm.spec.image else { return Ok(None) };
-        object::get::<Image>(self.at, Some(project_of(self.family)?), name.as_str())
+        object::get::<Image>(self.state, Some(project_of(self.key)?), name.as_str())
     }
 
     /// The kernel that the VM boots directly instead of firmware, if any.
     async fn kernel(&self, image: &Object<Image>) -> Result<Option<Kernel>> {
-        let pool = self.node.pool(self.at, image.spec.pool.as_str()).await?;
+        let pool = self.node.pool(self.state, image.spec.pool.as_str()).await?;
         let Boot::Kernel { kernel, initrd, cmdline } = pool.image(image.meta.uid).await?.boot
         else {
             return Ok(None);
@@ -120,10 +120,10 @@ impl ExportContext<'_> {
     }
 }
 
-fn now(at: &Snapshot, family: &Key, asked: &Object<Vm>) -> Result<Object<Vm>> {
-    let vm = object::by_key::<Vm>(at, family.as_str())?;
-    let vm = vm.filter(|vm| vm.meta.uid == asked.meta.uid && vm.meta.deleting.is_none());
-    vm.ok_or_else(|| Error::not_found(Vm::KIND, asked.name()))
+fn reread(state: &Snapshot, key: &Key, requested: &Object<Vm>) -> Result<Object<Vm>> {
+    let vm = object::by_key::<Vm>(state, key.as_str())?;
+    let vm = vm.filter(|vm| vm.meta.uid == requested.meta.uid && vm.meta.deleting.is_none());
+    vm.ok_or_else(|| Error::not_found(Vm::KIND, requested.name()))
 }
 
 fn covers(snapshot: &Object<VmSnapshot>, volume: &str) -> bool {
@@ -149,8 +149,8 @@ fn machine_of(vm: &Object<Vm>, disks: &[(&Disk, &Object<Volume>)]) -> Result<Ima
     };
     let empty = |cdrom: &Cdrom| Cdrom { name: cdrom.name.clone(), image: None };
     let mut cloud_init = vm.spec.cloud_init.clone();
-    if let Some(told) = &mut cloud_init {
-        told.password = None;
+    if let Some(config) = &mut cloud_init {
+        config.password = None;
     }
     let left_out = |name: &&String| {
         let of_vm = vm.spec.disks.iter().any(|disk| disk.name.as_str() == *name);

@@ -29,7 +29,7 @@ use crate::storage::pool::ImageRequest;
 use crate::storage::volume::is_backed_by;
 
 /// Delay before fetching from the nodes that have the image is retried.
-const PAUSE: Duration = Duration::from_secs(5);
+const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// An image that is not on this node yet.
 pub(crate) struct Missing {
@@ -43,8 +43,8 @@ pub(crate) struct Missing {
 /// The images that a VM boots or has in its drives and that this node lacks.
 pub(crate) fn missing(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
 ) -> Result<Vec<Missing>> {
     let own = vm.spec.image.iter().map(|name| (None, name.as_str()));
@@ -53,13 +53,14 @@ pub(crate) fn missing(
         .cdroms
         .iter()
         .filter_map(|drive| Some((Some(drive.name.clone()), drive.image.as_ref()?.as_str())));
-    let mut missing = missing_backing(node, at, family, vm)?;
+    let mut missing = missing_backing(node, state, key, vm)?;
     for (drive, name) in own.chain(media) {
-        let Some(image) = object::get::<Image>(at, Some(project_of(family)?), name)? else {
+        let Some(image) = object::get::<Image>(state, Some(project_of(key)?), name)? else {
             continue;
         };
         if drive.is_some() || is_booted(&image) {
-            missing.extend(lacked(node, at, family, &image)?.map(|it| Missing { drive, ..it }));
+            missing
+                .extend(check_missing(node, state, key, &image)?.map(|it| Missing { drive, ..it }));
         }
     }
     Ok(missing)
@@ -68,18 +69,18 @@ pub(crate) fn missing(
 /// The missing backing images of disks that migrate here with a VM.
 fn missing_backing(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     vm: &Object<Vm>,
 ) -> Result<Vec<Missing>> {
     let mut missing = Vec::new();
-    let coming = vm.status.migration.iter().filter(|it| it.to == node.config.node);
-    for disk in coming.flat_map(|it| &it.disks).filter(|disk| disk.image.is_some()) {
-        let project = Some(project_of(family)?);
-        let volume = object::expect::<Volume>(at, project, disk.volume.as_str())?;
+    let incoming = vm.status.migration.iter().filter(|it| it.to == node.config.node);
+    for disk in incoming.flat_map(|it| &it.disks).filter(|disk| disk.image.is_some()) {
+        let project = Some(project_of(key)?);
+        let volume = object::expect::<Volume>(state, project, disk.volume.as_str())?;
         let name = volume.spec.image.as_ref().map_or("", |name| name.as_str());
-        let image = object::expect::<Image>(at, project, name)?;
-        missing.extend(lacked(node, at, family, &image)?);
+        let image = object::expect::<Image>(state, project, name)?;
+        missing.extend(check_missing(node, state, key, &image)?);
     }
     Ok(missing)
 }
@@ -87,26 +88,26 @@ fn missing_backing(
 /// The base image of a new volume, if this node lacks it.
 pub(crate) fn missing_base(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     spec: &VolumeSpec,
 ) -> Result<Option<Missing>> {
     let Some(name) = spec.image.as_ref().filter(|_| spec.source.is_none()) else { return Ok(None) };
-    match object::get::<Image>(at, Some(project_of(family)?), name.as_str())? {
-        Some(image) => lacked(node, at, family, &image),
+    match object::get::<Image>(state, Some(project_of(key)?), name.as_str())? {
+        Some(image) => check_missing(node, state, key, &image),
         None => Ok(None),
     }
 }
 
-/// Checks whether this node lacks the image. `family` is the key of any object in its project.
-fn lacked(
+/// Checks whether this node lacks the image. `key` is the key of any object in its project.
+fn check_missing(
     node: &Node,
-    at: &Snapshot,
-    family: &Key,
+    state: &Snapshot,
+    key: &Key,
     image: &Object<Image>,
 ) -> Result<Option<Missing>> {
     let here = node.name();
-    if image.status.is_on(here) || is_shared(at, image)? {
+    if image.status.is_on(here) || is_shared(state, image)? {
         return Ok(None);
     }
     let name = image.name();
@@ -115,7 +116,7 @@ fn lacked(
         Some(error) => format!("cannot copy image \"{name}\" to node \"{here}\": {error}"),
         None => format!("image \"{name}\" is being copied to node \"{here}\""),
     };
-    let image = Key::from(key::object::<Image>(Some(project_of(family)?), name));
+    let image = Key::from(key::object::<Image>(Some(project_of(key)?), name));
     Ok(Some(Missing { image, drive: None, reason }))
 }
 
@@ -125,48 +126,48 @@ fn is_booted(image: &Object<Image>) -> bool {
     image.status.content.as_ref().is_some_and(|content| content.kind == ImageKind::Bundle)
 }
 
-fn is_shared(at: &Snapshot, image: &Object<Image>) -> Result<bool> {
-    let pool = object::expect::<PoolKind>(at, None, image.spec.pool.as_str())?;
+fn is_shared(state: &Snapshot, image: &Object<Image>) -> Result<bool> {
+    let pool = object::expect::<PoolKind>(state, None, image.spec.pool.as_str())?;
     Ok(pool.spec.shared)
 }
 
 /// Reconciles an image that another node imported; the caller retries on error.
 pub(super) async fn reconcile(
     node: &Arc<Node>,
-    seat: &ActorSlot,
-    at: &Snapshot,
+    slot: &ActorSlot,
+    state: &Snapshot,
     image: &Object<Image>,
 ) -> Result<()> {
     let own = image.status.copies.iter().find(|copy| copy.node == node.config.node);
     if image.meta.deleting.is_some() {
-        return remove(node, seat, image, own).await;
+        return remove(node, slot, image, own).await;
     }
     let content = image.status.content.as_ref().filter(|content| content.ready.is_some());
     let Some(content) = content else { return Ok(()) };
-    if own.is_some_and(|copy| copy.ready.is_some()) || is_shared(at, image)? {
+    if own.is_some_and(|copy| copy.ready.is_some()) || is_shared(state, image)? {
         return Ok(());
     }
-    if users(node, at, image)?.is_empty() {
+    if users(node, state, image)?.is_empty() {
         // No VM or volume needs the image any more.
-        return remove(node, seat, image, own).await;
+        return remove(node, slot, image, own).await;
     }
     if own.is_none() {
-        report_copy(node, seat, image, None, None).await?;
+        report_copy(node, slot, image, None, None).await?;
     }
     let uid = image.meta.uid;
     let fetched = tokio::select! {
-        fetched = fetch(node, at, image, content) => fetched,
-        () = deleted(node, seat, uid) => return Ok(()),
-        () = node.ending.cancelled() => return Ok(()),
+        fetched = fetch(node, state, image, content) => fetched,
+        () = deleted(node, slot, uid) => return Ok(()),
+        () = node.shutdown.cancelled() => return Ok(()),
     };
-    node.board.pause(uid);
+    node.progress.pause(uid);
     let error = fetched.as_ref().err();
     let ready = error.is_none().then(|| node.now());
     let known = own.and_then(|copy| copy.error.as_ref());
     if ready.is_some() || known != error.map(|error| &error.message) {
-        report_copy(node, seat, image, ready, error).await?;
+        report_copy(node, slot, image, ready, error).await?;
     }
-    node.board.clear(uid);
+    node.progress.clear(uid);
     // Wake the users, so that they continue or report the error.
     for user in users(node, &node.store.snapshot(), image)? {
         assignments::wake(node, &user);
@@ -174,9 +175,9 @@ pub(super) async fn reconcile(
     if fetched.is_err() {
         // Waiting actors wake this one each time they reconcile; that must not shorten the delay.
         tokio::select! {
-            () = sleep(PAUSE) => {}
-            () = deleted(node, seat, uid) => {}
-            () = node.ending.cancelled() => {}
+            () = sleep(RETRY_DELAY) => {}
+            () = deleted(node, slot, uid) => {}
+            () = node.shutdown.cancelled() => {}
         }
     }
     fetched
@@ -185,7 +186,7 @@ pub(super) async fn reconcile(
 /// Reports the state of this node's copy.
 async fn report_copy(
     node: &Node,
-    seat: &ActorSlot,
+    slot: &ActorSlot,
     image: &Object<Image>,
     ready: Option<Time>,
     error: Option<&Error>,
@@ -193,7 +194,7 @@ async fn report_copy(
     let (here, name) = (node.config.node.clone(), image.name());
     let section = format!("{COPIES}/{here}");
     let copy = ImageCopy { node: here, ready, error: error.map(|error| error.message.clone()) };
-    let mut txn = report::section(&node.store.snapshot(), seat.object_key(), &section, &copy)?;
+    let mut txn = report::section(&node.store.snapshot(), slot.object_key(), &section, &copy)?;
     let here = node.name();
     let found_by = (COPY_INDEX.to_owned(), here.to_owned());
     txn.puts.iter_mut().for_each(|put| put.index.push(found_by.clone()));
@@ -205,45 +206,45 @@ async fn report_copy(
         None if ready.is_some() => {
             (Level::Info, "image.copied", format!("image \"{name}\" was copied to node \"{here}\""))
         }
-        None => return commit(node, seat.object_key(), txn).await,
+        None => return commit(node, slot.object_key(), txn).await,
     };
     report::add_event(&mut txn, node, image, level, kind, text)?;
-    commit(node, seat.object_key(), txn).await
+    commit(node, slot.object_key(), txn).await
 }
 
 /// Removes this node's copy of an image. A node without a status section has no copy.
 async fn remove(
     node: &Node,
-    seat: &ActorSlot,
+    slot: &ActorSlot,
     image: &Object<Image>,
     own: Option<&ImageCopy>,
 ) -> Result<()> {
     let Some(own) = own else { return Ok(()) };
-    let at = node.store.snapshot();
-    node.pool(&at, image.spec.pool.as_str()).await?.delete_image(image.meta.uid).await?;
-    node.board.clear(image.meta.uid);
-    let section = key::section(seat.object_key().as_str(), &format!("{COPIES}/{}", own.node));
-    commit(node, seat.object_key(), novacron_store::Txn::new().delete(section)).await
+    let state = node.store.snapshot();
+    node.pool(&state, image.spec.pool.as_str()).await?.delete_image(image.meta.uid).await?;
+    node.progress.clear(image.meta.uid);
+    let section = key::section(slot.object_key().as_str(), &format!("{COPIES}/{}", own.node));
+    commit(node, slot.object_key(), novacron_store::Txn::new().delete(section)).await
 }
 
 /// Fetches the files, trying each node that has them until one succeeds.
 async fn fetch(
     node: &Arc<Node>,
-    at: &Snapshot,
+    state: &Snapshot,
     image: &Object<Image>,
     content: &ImageContent,
 ) -> Result<()> {
     let name = image.spec.pool.as_str();
-    let pool = node.pool(at, name).await?;
+    let pool = node.pool(state, name).await?;
     let uid = image.meta.uid;
     let sha256 = Some(content.sha256.clone()).filter(|sum| !sum.is_empty());
-    let order = ImageRequest { uid, sha256 };
+    let request = ImageRequest { uid, sha256 };
     let stored = content.stored.unwrap_or(content.size);
     let mut failure = Error::unavailable("no node has it");
     for source in sources(node, image) {
-        let files = node.config.neighbours.image(&source, name, uid).await;
+        let files = node.config.peers.image(&source, name, uid).await;
         let adopted = match files {
-            Ok(files) => pool.adopt(&order, stored, files, progress(node, uid)).await,
+            Ok(files) => pool.receive_image(&request, stored, files, progress(node, uid)).await,
             Err(error) => Err(error),
         };
         match adopted {
@@ -268,27 +269,33 @@ fn sources(node: &Node, image: &Object<Image>) -> Vec<Name> {
 }
 
 /// VMs and volumes of this node that need the image's files.
-fn users(node: &Node, at: &Snapshot, image: &Object<Image>) -> Result<Vec<Key>> {
-    let mut users = at.indexed(IMAGE_INDEX, &image.meta.uid.to_string(), "");
+fn users(node: &Node, state: &Snapshot, image: &Object<Image>) -> Result<Vec<Key>> {
+    let mut users = state.indexed(IMAGE_INDEX, &image.meta.uid.to_string(), "");
     let here = (NODE_INDEX.to_owned(), node.name().to_owned());
-    users.retain(|user| at.object_records(user.as_str()).iter().any(|it| it.index.contains(&here)));
+    users.retain(|user| {
+        state.object_records(user.as_str()).iter().any(|it| it.index.contains(&here))
+    });
     let mut needing = Vec::new();
     for user in users {
-        if needs(at, &user, image)? {
+        if needs(state, &user, image)? {
             needing.push(user);
         }
     }
     Ok(needing)
 }
 
-fn needs(at: &Snapshot, user: &Key, image: &Object<Image>) -> Result<bool> {
+fn needs(state: &Snapshot, user: &Key, image: &Object<Image>) -> Result<bool> {
     let kind = user.as_str().split('/').next().unwrap_or_default();
     if kind == Volume::KIND {
-        let Some(volume) = object::by_key::<Volume>(at, user.as_str())? else { return Ok(false) };
-        let made = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
-        return Ok(!made && volume.spec.source.is_none() || is_backed_by(at, user, &volume.spec)?);
+        let Some(volume) = object::by_key::<Volume>(state, user.as_str())? else {
+            return Ok(false);
+        };
+        let created = volume.status.data.as_ref().is_some_and(|data| data.ready.is_some());
+        return Ok(
+            !created && volume.spec.source.is_none() || is_backed_by(state, user, &volume.spec)?
+        );
     }
-    let Some(vm) = object::by_key::<Vm>(at, user.as_str())? else { return Ok(false) };
+    let Some(vm) = object::by_key::<Vm>(state, user.as_str())? else { return Ok(false) };
     // This is never called for a VM that is migrating away.
     let mut disks = vm.status.migration.iter().flat_map(|migration| &migration.disks);
     if disks.any(|disk| disk.image == Some(image.meta.uid)) {

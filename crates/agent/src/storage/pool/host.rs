@@ -114,11 +114,11 @@ impl Pool for Dir {
         progress: Progress,
     ) -> Result<()> {
         let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-        let wanted = VolumeRequest { uid, format, size, base: image };
-        let mut hear = |percent: u64| {
+        let request = VolumeRequest { uid, format, size, base: image };
+        let mut on_progress = |percent: u64| {
             progress(Live::at(step::COPY_DISK, size.0 / 100 * percent, size.0));
         };
-        self.pool.ensure_copy(&wanted, original, &mut hear).await.map(drop)
+        self.pool.ensure_copy(&request, original, &mut on_progress).await.map(drop)
     }
 
     async fn volume(&self, uid: Uuid, format: DiskFormat) -> Result<PathBuf> {
@@ -139,9 +139,9 @@ impl Pool for Dir {
 
     async fn export_volume(&self, export: &PoolExportRequest) -> Result<Content> {
         let PoolExportRequest { uid, format, backing, snapshot, into } = export.clone();
-        let wanted = ExportRequest { volume: uid, format, backing, snapshot, into };
-        let Exported { file, size } = self.pool.export_volume(&wanted).await?;
-        Ok(Content { size, bytes: reading(file) })
+        let request = ExportRequest { volume: uid, format, backing, snapshot, into };
+        let Exported { file, size } = self.pool.export_volume(&request).await?;
+        Ok(Content { size, bytes: stream_file(file) })
     }
 
     async fn volume_used(&self, uid: Uuid) -> Result<Bytes> {
@@ -163,8 +163,8 @@ impl Pool for Dir {
         keep: Adopt,
     ) -> Result<()> {
         let PoolVolumeRequest { uid, size, format, image } = volume.clone();
-        let wanted = VolumeRequest { uid, format, size, base: image };
-        self.pool.receive_volume(&wanted, file, keep).await.map(drop)
+        let request = VolumeRequest { uid, format, size, base: image };
+        self.pool.receive_volume(&request, file, keep).await.map(drop)
     }
 
     async fn prepare_incoming(&self, uid: Uuid, migration: Uuid) -> Result<()> {
@@ -231,7 +231,7 @@ impl Pool for Dir {
         })
     }
 
-    async fn sum(&self, uid: Uuid) -> Result<String> {
+    async fn checksum(&self, uid: Uuid) -> Result<String> {
         self.importer.sum(uid).await
     }
 
@@ -240,11 +240,11 @@ impl Pool for Dir {
         self.pool.delete_image(uid).await
     }
 
-    async fn ship(&self, uid: Uuid) -> Result<ByteStream> {
+    async fn send_image(&self, uid: Uuid) -> Result<ByteStream> {
         self.importer.ship(uid).await
     }
 
-    async fn adopt(
+    async fn receive_image(
         &self,
         image: &ImageRequest,
         stored: Bytes,
@@ -270,10 +270,10 @@ impl Pool for Dir {
         let open = move || {
             let file = File::open(&path).map_err(io_error::at(&path, "read"))?;
             let size = file.metadata().map_err(io_error::at(&path, "read"))?.len();
-            Ok(Content { size: Bytes(size), bytes: reading(file) })
+            Ok(Content { size: Bytes(size), bytes: stream_file(file) })
         };
-        let lost = |error| Error::internal(format!("a pool operation was aborted: {error}"));
-        tokio::task::spawn_blocking(open).await.map_err(lost)?
+        let aborted = |error| Error::internal(format!("a pool operation was aborted: {error}"));
+        tokio::task::spawn_blocking(open).await.map_err(aborted)?
     }
 
     async fn release_pool(&self) -> Result<()> {
@@ -281,7 +281,7 @@ impl Pool for Dir {
     }
 }
 
-fn reading(file: File) -> ByteStream {
+fn stream_file(file: File) -> ByteStream {
     let chunks = ReaderStream::with_capacity(tokio::fs::File::from_std(file), READ);
     let broken = |error| Error::internal(format!("the pool cannot be read: {error}"));
     chunks.map(move |chunk| chunk.map_err(broken)).boxed()

@@ -25,15 +25,15 @@ pub(crate) async fn open(node: &Node, pool: &Object<PoolKind>) -> Result<Arc<dyn
 
 /// Marks the pool's directory if it is unmarked and this node is, or can become, the founder.
 async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
-    let at = node.store.snapshot();
-    let pool = object::expect::<PoolKind>(&at, None, opening.name)?;
+    let state = node.store.snapshot();
+    let pool = object::expect::<PoolKind>(&state, None, opening.name)?;
     match &pool.status.founder {
         Some(founder) if founder.done => return Ok(()),
         Some(founder) if founder.node == node.config.node => {}
-        Some(founder) if is_there(&at, founder)? => return Ok(()),
+        Some(founder) if founder_exists(&state, founder)? => return Ok(()),
         _ => {
             node.config.pools.check_vacant(opening).await?;
-            if !claim(node, &at, opening.name, false).await? {
+            if !claim(node, &state, opening.name, false).await? {
                 // Another node won the race; its marker will be visible here too.
                 return Ok(());
             }
@@ -46,19 +46,19 @@ async fn initialize_pool(node: &Node, opening: &Opening<'_>) -> Result<()> {
     Err(Error::unavailable("cannot report the pool's new marker to the other nodes"))
 }
 
-fn is_there(at: &Snapshot, founder: &Founder) -> Result<bool> {
-    Ok(object::get::<NodeKind>(at, None, founder.node.as_str())?.is_some())
+fn founder_exists(state: &Snapshot, founder: &Founder) -> Result<bool> {
+    Ok(object::get::<NodeKind>(state, None, founder.node.as_str())?.is_some())
 }
 
-/// Records this node as the founder; returns `false` if the record has changed since `at`.
-async fn claim(node: &Node, at: &Snapshot, pool: &str, done: bool) -> Result<bool> {
-    let family = Key::from(key::object::<PoolKind>(None, pool));
+/// Records this node as the founder; returns `false` if the record has changed since `state`.
+async fn claim(node: &Node, state: &Snapshot, pool: &str, done: bool) -> Result<bool> {
+    let key = Key::from(key::object::<PoolKind>(None, pool));
     let founder = Founder { node: node.config.node.clone(), done };
-    let section = key::section(family.as_str(), SECTION);
-    let unchanged = match at.get(&section) {
+    let section = key::section(key.as_str(), SECTION);
+    let unchanged = match state.get(&section) {
         Some(record) => Precondition::At(record.key.clone(), record.revision),
         None => Precondition::Absent(Key::from(section)),
     };
-    let txn = report::section(at, &family, SECTION, &founder)?.require(unchanged);
-    Ok(node.commit(txn).await.inspect_err(|error| report::warn(&family, error)).is_ok())
+    let txn = report::section(state, &key, SECTION, &founder)?.require(unchanged);
+    Ok(node.commit(txn).await.inspect_err(|error| report::warn(&key, error)).is_ok())
 }

@@ -1,4 +1,4 @@
-//! The way into guests.
+//! Guest access: serial console, logs, commands and files.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -8,7 +8,7 @@ use novacron_model::compute::vm::{RestartPolicy, VmState};
 use novacron_model::request::{ExecRequest, LogSource};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 async fn text(stream: novacron_agent::ByteStream) -> String {
     let chunks: Vec<bytes::Bytes> = stream.try_collect().await.unwrap();
@@ -16,29 +16,29 @@ async fn text(stream: novacron_agent::ByteStream) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_serial_line_replays_and_goes_on() {
-    let stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    let agent = stage.agent.as_ref().unwrap();
-    let mut line = agent.serial(&stage.vm("web"), 65536).await.unwrap();
-    line.write_all(b"echo typed here\r").await.unwrap();
+async fn serial_console_replays_history_then_streams() {
+    let fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    let agent = fixture.agent.as_ref().unwrap();
+    let mut console = agent.serial(&fixture.vm("web"), 65536).await.unwrap();
+    console.write_all(b"echo typed here\r").await.unwrap();
     let mut seen = Vec::new();
     while !String::from_utf8_lossy(&seen).contains("\ntyped here") {
         let mut buffer = [0; 1024];
-        let read = line.read(&mut buffer).await.unwrap();
+        let read = console.read(&mut buffer).await.unwrap();
         assert!(read > 0, "the line ended after {}", String::from_utf8_lossy(&seen));
         seen.extend_from_slice(&buffer[..read]);
     }
     assert!(String::from_utf8_lossy(&seen).contains("guest is up: web"));
-    let log = agent.log(&stage.vm("web"), LogSource::Serial, 1 << 20, false).await.unwrap();
+    let log = agent.log(&fixture.vm("web"), LogSource::Serial, 1 << 20, false).await.unwrap();
     assert!(text(log).await.contains("typed here"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn commands_and_files_go_through_the_guest_agent() {
-    let stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    let (agent, web) = (stage.agent.as_ref().unwrap(), stage.vm("web"));
+    let fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    let (agent, web) = (fixture.agent.as_ref().unwrap(), fixture.vm("web"));
     let argv = vec!["echo".to_owned(), "hello".to_owned()];
     let exec = ExecRequest { argv, env: Vec::new(), stdin: None, timeout: None };
     let result = agent.exec(&web, exec).await.unwrap();
@@ -52,24 +52,24 @@ async fn commands_and_files_go_through_the_guest_agent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_guest_agent_tells_who_is_inside() {
-    let stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    let told = |stage: &Stage| stage.runtime("web").agent.map(|agent| agent.hostname);
-    stage.wait_until("the guest agent", |stage| told(stage).is_some()).await;
-    assert_eq!(told(&stage).as_deref(), Some("web"));
-    stage.stop("web", 60, true).await;
-    stage.wait_state("web", VmState::Stopped).await;
-    assert_eq!(told(&stage), None);
+async fn guest_agent_reports_the_hostname() {
+    let fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    let hostname = |fixture: &Fixture| fixture.runtime("web").agent.map(|agent| agent.hostname);
+    fixture.wait_until("the guest agent", |fixture| hostname(fixture).is_some()).await;
+    assert_eq!(hostname(&fixture).as_deref(), Some("web"));
+    fixture.stop("web", 60, true).await;
+    fixture.wait_state("web", VmState::Stopped).await;
+    assert_eq!(hostname(&fixture), None);
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_leads_into_a_vm_that_is_down() {
-    let stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    stage.stop("web", 60, true).await;
-    stage.wait_state("web", VmState::Stopped).await;
-    let (agent, web) = (stage.agent.as_ref().unwrap(), stage.vm("web"));
+async fn guest_access_fails_for_a_stopped_vm() {
+    let fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    fixture.stop("web", 60, true).await;
+    fixture.wait_state("web", VmState::Stopped).await;
+    let (agent, web) = (fixture.agent.as_ref().unwrap(), fixture.vm("web"));
     let errors = [
         agent.serial(&web, 0).await.err(),
         agent.screen(&web).await.err(),
@@ -81,23 +81,23 @@ async fn nothing_leads_into_a_vm_that_is_down() {
             (Code::Conflict, "VM \"web\" is not running")
         );
     }
-    // But what it has said last is there.
+    // Its last output is still available.
     let log = agent.log(&web, LogSource::Serial, 1 << 20, true).await.unwrap();
     assert!(text(log).await.contains("guest is up: web"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_agents_log_tells_what_was_done_and_goes_on() {
-    let stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    let (agent, web) = (stage.agent.as_ref().unwrap(), stage.vm("web"));
+async fn agent_log_records_actions_and_can_be_followed() {
+    let fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    let (agent, web) = (fixture.agent.as_ref().unwrap(), fixture.vm("web"));
     let log = text(agent.log(&web, LogSource::Agent, 1 << 20, false).await.unwrap()).await;
-    let words = ["creating", "starting\n", " start\n", "the guest is process", " running\n"];
-    let places: Vec<_> = words.iter().filter_map(|word| log.find(word)).collect();
-    assert!(places.len() == words.len() && places.is_sorted(), "{log}");
+    let fragments = ["creating", "starting\n", " start\n", "the guest is process", " running\n"];
+    let positions: Vec<_> = fragments.iter().filter_map(|fragment| log.find(fragment)).collect();
+    assert!(positions.len() == fragments.len() && positions.is_sorted(), "{log}");
 
     let mut more = agent.log(&web, LogSource::Agent, 0, true).await.unwrap();
-    stage.stop("web", 60, true).await;
+    fixture.stop("web", 60, true).await;
     let mut seen = String::new();
     while !seen.contains(" stopped\n") {
         seen += str::from_utf8(&more.next().await.unwrap().unwrap()).unwrap();

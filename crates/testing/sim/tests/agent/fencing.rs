@@ -1,4 +1,4 @@
-//! Machines that somebody says are off, and disks that tell who has opened them.
+//! Manual fencing and disk claims.
 
 use std::time::Duration;
 
@@ -11,38 +11,44 @@ use novacron_store::{Selection, Store, Txn, object};
 use tokio::time::sleep;
 
 use crate::failover::{MACHINES, get, is_up, launch, state};
-use crate::fixture::Stage;
-use crate::lab::{Lab, SHARED, name, number};
+use crate::fixture::Fixture;
+use crate::test_cluster::{SHARED, TestCluster, name, number};
 
-/// Says that a machine is off.
-pub async fn fence(lab: &Lab, own: u64) -> Result<()> {
-    lab.hand.act::<Node>(name(own).as_str(), fence::fence).await.map(drop)
+/// Fences a node, which asserts that it is powered off.
+pub async fn fence(cluster: &TestCluster, member_id: u64) -> Result<()> {
+    cluster.user.act::<Node>(name(member_id).as_str(), fence::fence).await.map(drop)
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fenced_machine_that_ran_all_the_time_ends_what_was_given_away_before_it_is_ready() {
-    let lab = Lab::new(MACHINES).await;
-    let free = launch(&lab, "free", Ha::None).await;
-    let home = lab.runs_on(free)[0];
-    assert!(fence(&lab, home).await.is_err(), "it answers");
-    lab.board.isolate(home);
-    lab.wait_until("the loss", |lab| state(lab, home) == NodeState::Lost).await;
-    fence(&lab, home).await.unwrap();
-    // What the operator was warned of, and what the oracle is for.
-    lab.wait_until("both", |lab| lab.runs_on(free).len() == 2 && !lab.lookout.doubled().is_empty())
+async fn fenced_node_kills_reassigned_guests_before_it_is_ready() {
+    let cluster = TestCluster::new(MACHINES).await;
+    let free = launch(&cluster, "free", Ha::None).await;
+    let original_node = cluster.runs_on(free)[0];
+    assert!(fence(&cluster, original_node).await.is_err(), "it answers");
+    cluster.network.isolate(original_node);
+    cluster
+        .wait_until("the loss", |cluster| state(cluster, original_node) == NodeState::Lost)
         .await;
-    lab.heal_lines();
-    lab.wait_until("the node", |lab| {
-        let (vm, seen) = (get(lab, "free"), state(lab, home));
-        assert!(seen != NodeState::Ready || is_up(lab, &vm), "it still runs {vm:?}");
-        seen == NodeState::Ready
-    })
-    .await;
-    assert!(!lab.runs_on(free).contains(&home));
+    fence(&cluster, original_node).await.unwrap();
+    // Fencing a live node runs the VM twice, and the monitor must detect that.
+    cluster
+        .wait_until("both", |cluster| {
+            cluster.runs_on(free).len() == 2 && !cluster.guest_monitor.violations().is_empty()
+        })
+        .await;
+    cluster.heal_network();
+    cluster
+        .wait_until("the node", |cluster| {
+            let (vm, seen) = (get(cluster, "free"), state(cluster, original_node));
+            assert!(seen != NodeState::Ready || is_up(cluster, &vm), "it still runs {vm:?}");
+            seen == NodeState::Ready
+        })
+        .await;
+    assert!(!cluster.runs_on(free).contains(&original_node));
 }
 
 /// A VM without failover whose disk all nodes reach; it is stopped.
-async fn on_shared_pool(lab: &Lab) {
+async fn on_shared_pool(cluster: &TestCluster) {
     let root = Disk {
         name: Name::new("root").unwrap(),
         volume: None,
@@ -54,65 +60,73 @@ async fn on_shared_pool(lab: &Lab) {
     };
     let (disks, nics) = (vec![root], Some(Vec::new()));
     let spec = VmSpec { cpus: 1, memory: Bytes::gib(1), disks, nics, ..VmSpec::default() };
-    lab.hand.create::<Vm>("db", spec).await.unwrap();
-    lab.wait_until("db", |lab| get(lab, "db").status.state == VmState::Stopped).await;
+    cluster.user.create::<Vm>("db", spec).await.unwrap();
+    cluster.wait_until("db", |cluster| get(cluster, "db").status.state == VmState::Stopped).await;
 }
 
-/// A daemon stands still after it has said that it starts a VM, and goes on when that runs elsewhere.
-async fn held_up_before_the_start(fault: bool) -> Lab {
-    let lab = Lab::new(MACHINES).await;
-    on_shared_pool(&lab).await;
+/// Pauses a daemon after it reports a start, and resumes it once the VM runs elsewhere.
+async fn run_with_delayed_start(fault: bool) -> TestCluster {
+    let cluster = TestCluster::new(MACHINES).await;
+    on_shared_pool(&cluster).await;
     if fault {
-        lab.machines[&1].node.pools.ignore_claims();
+        cluster.machines[&1].node.pools.ignore_claims();
     }
-    let home = get(&lab, "db").status.placement.unwrap().node.unwrap();
-    let home = number(&home);
+    let original_node = get(&cluster, "db").status.placement.unwrap().node.unwrap();
+    let original_node = number(&original_node);
     let mut changes =
-        lab.store.watch(Selection::Prefix("vm/".into()), lab.store.snapshot().revision());
-    lab.hand.act::<Vm>("db", vm::start).await.unwrap();
-    while get(&lab, "db").status.runtime.is_none_or(|runtime| runtime.state != VmState::Starting) {
+        cluster.store.watch(Selection::Prefix("vm/".into()), cluster.store.snapshot().revision());
+    cluster.user.act::<Vm>("db", vm::start).await.unwrap();
+    while get(&cluster, "db")
+        .status
+        .runtime
+        .is_none_or(|runtime| runtime.state != VmState::Starting)
+    {
         changes.next().await.unwrap().unwrap();
     }
-    lab.pause(home, Duration::from_secs(12));
-    lab.wait_until("the loss", |lab| state(lab, home) == NodeState::Lost).await;
-    assert!(lab.runs_on(get(&lab, "db").meta.uid).is_empty(), "it was held up in time");
-    fence(&lab, home).await.unwrap();
-    lab.wait_until("db elsewhere", |lab| is_up(lab, &get(lab, "db"))).await;
-    lab.wait_until("the node", |lab| state(lab, home) == NodeState::Ready).await;
+    cluster.pause(original_node, Duration::from_secs(12));
+    cluster
+        .wait_until("the loss", |cluster| state(cluster, original_node) == NodeState::Lost)
+        .await;
+    assert!(cluster.runs_on(get(&cluster, "db").meta.uid).is_empty(), "it was held up in time");
+    fence(&cluster, original_node).await.unwrap();
+    cluster.wait_until("db elsewhere", |cluster| is_up(cluster, &get(cluster, "db"))).await;
+    cluster
+        .wait_until("the node", |cluster| state(cluster, original_node) == NodeState::Ready)
+        .await;
     sleep(Duration::from_secs(30)).await;
-    assert!(is_up(&lab, &get(&lab, "db")) && get(&lab, "db").spec.run == Run::Running);
-    lab
+    assert!(is_up(&cluster, &get(&cluster, "db")) && get(&cluster, "db").spec.run == Run::Running);
+    cluster
 }
 
-/// The leader's word on the stage's node.
-async fn say(stage: &Stage, now: NodeState) {
-    let health = Health { state: now, since: stage.hand.clock.now(), losses: 1 };
-    let (at, family) = (stage.store.snapshot(), key::object::<Node>(None, "n1"));
+/// Writes the health of the fixture's node, as the leader would.
+async fn set_health(fixture: &Fixture, now: NodeState) {
+    let health = Health { state: now, since: fixture.user.clock.now(), losses: 1 };
+    let (state, key) = (fixture.store.snapshot(), key::object::<Node>(None, "n1"));
     let mut txn = Txn::new();
-    object::put_section(&mut txn, &at, &family, "health", &health, Vec::new()).unwrap();
-    stage.store.commit(txn).await.unwrap();
+    object::put_section(&mut txn, &state, &key, "health", &health, Vec::new()).unwrap();
+    fixture.store.commit(txn).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fenced_node_starts_nothing_before_the_others_know_that_it_is_back() {
-    let stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    let stopped = stage.stop("web", 0, true).await;
-    stage.outcome(stopped).await;
-    say(&stage, NodeState::Lost).await;
-    stage.hand.act::<Node>("n1", fence::fence).await.unwrap();
-    stage.start("web").await;
+async fn fenced_node_starts_nothing_before_it_rejoins() {
+    let fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    let stopped = fixture.stop("web", 0, true).await;
+    fixture.outcome(stopped).await;
+    set_health(&fixture, NodeState::Lost).await;
+    fixture.user.act::<Node>("n1", fence::fence).await.unwrap();
+    fixture.start("web").await;
     sleep(Duration::from_mins(1)).await;
-    assert!(stage.machine.world.guests().is_empty(), "it may be given away in this moment");
-    say(&stage, NodeState::Ready).await;
-    stage.wait_state("web", VmState::Running).await;
+    assert!(fixture.machine.world.guests().is_empty(), "the VM may still be reassigned");
+    set_health(&fixture, NodeState::Ready).await;
+    fixture.wait_state("web", VmState::Running).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_disk_that_was_opened_elsewhere_since_is_not_opened_by_who_comes_late() {
-    assert!(held_up_before_the_start(false).await.lookout.doubled().is_empty());
+async fn disk_claim_stops_a_delayed_start() {
+    assert!(run_with_delayed_start(false).await.guest_monitor.violations().is_empty());
     assert!(
-        !held_up_before_the_start(true).await.lookout.doubled().is_empty(),
-        "the oracle is blind"
+        !run_with_delayed_start(true).await.guest_monitor.violations().is_empty(),
+        "the oracle missed the injected bug"
     );
 }

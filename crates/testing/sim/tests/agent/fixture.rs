@@ -1,5 +1,5 @@
-//! The stage that the stories play on: a store that can fill up, planners, one machine, its agent.
-//! Time is paused and jumps, so nothing here takes as long as it says.
+//! The single-node fixture: a store that can fill up, planners, one machine and its agent. Time is
+//! simulated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,41 +22,41 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use crate::partial_view;
-use crate::recording_driver::Witness;
+use crate::recording_driver::RecordingDriver;
 
-/// Virtual: a loop that waits in vain ends in a moment.
+/// In simulated time, so a timeout is reached quickly.
 const TIMEOUT: Duration = Duration::from_mins(15);
 
-pub struct Stage {
+pub struct Fixture {
     pub store: Arc<FullStore>,
-    pub hand: SimUser,
+    pub user: SimUser,
     pub machine: SimNode,
-    pub witness: Arc<Witness>,
+    pub recorder: Arc<RecordingDriver>,
     pub agent: Option<AgentHandle>,
     planners: JoinHandle<()>,
 }
 
-impl Drop for Stage {
+impl Drop for Fixture {
     fn drop(&mut self) {
         self.planners.abort();
-        dismiss(self.agent.take());
+        kill_in_background(self.agent.take());
     }
 }
 
-/// An agent that stayed would live through the time of all later rounds of its test.
-pub fn dismiss(agent: Option<AgentHandle>) {
+/// Kills an agent, which would otherwise keep running through later rounds of its test.
+pub fn kill_in_background(agent: Option<AgentHandle>) {
     if let Some(agent) = agent {
         tokio::spawn(async move { agent.kill().await });
     }
 }
 
-impl Stage {
+impl Fixture {
     pub async fn new() -> Self {
         Self::with(|_| ()).await
     }
 
-    pub async fn with(prepare: impl FnOnce(&mut Witness)) -> Self {
-        let clock: Arc<dyn Clock> = Arc::new(VirtualClock { born: Instant::now() });
+    pub async fn with(prepare: impl FnOnce(&mut RecordingDriver)) -> Self {
+        let clock: Arc<dyn Clock> = Arc::new(VirtualClock { started_at: Instant::now() });
         let timing = Timing { observe: Duration::from_secs(5), ..Timing::default() };
         let keys = DataKey::new([7; 32]).into();
         let options = Options { clock: clock.clone(), keys, timing, ..Options::default() };
@@ -64,28 +64,28 @@ impl Stage {
         let store = Arc::new(FullStore::default());
         let everyone: Arc<dyn Store> = store.clone();
         let planners = tokio::spawn(run_planners(everyone.clone(), clock.clone()));
-        let at = store.snapshot();
+        let state = store.snapshot();
         let uid = Uuid::now_v7();
-        let txn = register(&at, clock.now(), uid, &machine.name, NodeSpec::default()).unwrap();
+        let txn = register(&state, clock.now(), uid, &machine.name, NodeSpec::default()).unwrap();
         store.commit(txn).await.unwrap();
-        let mut witness = Witness::new(machine.world.clone(), machine.pools.clone());
-        prepare(&mut witness);
-        let hand = SimUser { store: everyone, clock };
-        let witness = Arc::new(witness);
-        let mut stage = Self { store, hand, machine, witness, agent: None, planners };
-        stage.start_agent();
-        stage.wait_until("the project", |stage| stage.hand.get::<Vm>("x").is_ok()).await;
-        stage
+        let mut recorder = RecordingDriver::new(machine.world.clone(), machine.pools.clone());
+        prepare(&mut recorder);
+        let user = SimUser { store: everyone, clock };
+        let recorder = Arc::new(recorder);
+        let mut fixture = Self { store, user, machine, recorder, agent: None, planners };
+        fixture.start_agent();
+        fixture.wait_until("the project", |fixture| fixture.user.get::<Vm>("x").is_ok()).await;
+        fixture
     }
 
     pub fn start_agent(&mut self) {
         assert!(self.agent.is_none(), "one agent at a time");
-        let config = AgentConfig { hypervisor: self.witness.clone(), ..self.machine.config() };
-        let store = partial_view::seen_by(&self.hand.store, &self.machine.name);
+        let config = AgentConfig { hypervisor: self.recorder.clone(), ..self.machine.config() };
+        let store = partial_view::seen_by(&self.user.store, &self.machine.name);
         self.agent = Some(Agent::start(config, store));
     }
 
-    /// The daemon dies where it stands.
+    /// Kills the agent, as a crash would.
     pub async fn kill_agent(&mut self) {
         if let Some(agent) = self.agent.take() {
             agent.kill().await;
@@ -99,19 +99,19 @@ impl Stage {
     pub fn restart_planners(&mut self) {
         self.kill_planners();
         let everyone: Arc<dyn Store> = self.store.clone();
-        self.planners = tokio::spawn(run_planners(everyone, self.hand.clock.clone()));
+        self.planners = tokio::spawn(run_planners(everyone, self.user.clock.clone()));
     }
 
     pub async fn launch(&self, name: &str, policy: RestartPolicy) -> Uuid {
         let spec = VmSpec { restart: policy, ..spec() };
-        let task = self.hand.create::<Vm>(name, spec).await.unwrap().unwrap();
+        let task = self.user.create::<Vm>(name, spec).await.unwrap().unwrap();
         self.wait_state(name, VmState::Running).await;
         assert_eq!(self.outcome(task).await, TaskState::Succeeded);
         self.vm(name).meta.uid
     }
 
     pub fn vm(&self, name: &str) -> Object<Vm> {
-        self.hand.get::<Vm>(name).unwrap().unwrap()
+        self.user.get::<Vm>(name).unwrap().unwrap()
     }
 
     pub fn runtime(&self, name: &str) -> Runtime {
@@ -123,7 +123,7 @@ impl Stage {
     }
 
     pub async fn start(&self, name: &str) -> Uuid {
-        self.hand.act::<Vm>(name, vm::start).await.unwrap().unwrap()
+        self.user.act::<Vm>(name, vm::start).await.unwrap().unwrap()
     }
 
     pub async fn stop(&self, name: &str, timeout: u64, force: bool) -> Uuid {
@@ -131,13 +131,13 @@ impl Stage {
         let stop = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
             vm::stop(request, vm, &body)
         };
-        self.hand.act::<Vm>(name, stop).await.unwrap().unwrap()
+        self.user.act::<Vm>(name, stop).await.unwrap().unwrap()
     }
 
     /// How a task ended.
     pub async fn outcome(&self, task: Uuid) -> TaskState {
         let name = task.to_string();
-        let find = || self.hand.get::<Task>(&name).unwrap().map(|task| task.status.state);
+        let find = || self.user.get::<Task>(&name).unwrap().map(|task| task.status.state);
         self.wait_until("the task's end", |_| {
             find().is_some_and(|state| state != TaskState::Running)
         })
@@ -147,13 +147,13 @@ impl Stage {
 
     /// What the agent has left in a task's log.
     pub fn log(&self, task: Uuid) -> Vec<String> {
-        let task = self.hand.get::<Task>(&task.to_string()).unwrap().unwrap();
+        let task = self.user.get::<Task>(&task.to_string()).unwrap().unwrap();
         task.status.log.into_iter().map(|line| line.text).collect()
     }
 
     pub async fn wait_state(&self, name: &str, state: VmState) {
-        self.wait_until(&format!("{name} to be {state:?}"), |stage| {
-            let vm = stage.vm(name);
+        self.wait_until(&format!("{name} to be {state:?}"), |fixture| {
+            let vm = fixture.vm(name);
             let followed = vm
                 .status
                 .runtime
@@ -166,7 +166,7 @@ impl Stage {
 
     pub async fn wait_gone<K: Kind>(&self, name: &str) {
         let what = format!("{} {name} to be gone", K::KIND);
-        self.wait_until(&what, |stage| stage.hand.get::<K>(name).unwrap().is_none()).await;
+        self.wait_until(&what, |fixture| fixture.user.get::<K>(name).unwrap().is_none()).await;
     }
 
     pub async fn wait_until(&self, what: &str, holds: impl Fn(&Self) -> bool) {
@@ -174,15 +174,15 @@ impl Stage {
         while !holds(self) {
             if begun.elapsed() > TIMEOUT {
                 self.print();
-                panic!("waited in vain for {what}");
+                panic!("timed out waiting for {what}");
             }
             sleep(Duration::from_millis(20)).await;
         }
     }
 
     fn print(&self) {
-        let at = self.store.snapshot();
-        for record in at.scan("", "") {
+        let state = self.store.snapshot();
+        for record in state.scan("", "") {
             eprintln!("{} @{} {}", record.key, record.revision, record.value.get());
         }
     }
@@ -210,12 +210,12 @@ pub fn spec() -> VmSpec {
 
 /// Follows the runtime's paused time.
 pub struct VirtualClock {
-    pub born: Instant,
+    pub started_at: Instant,
 }
 
 impl Clock for VirtualClock {
     fn now(&self) -> Time {
-        let millis = i64::try_from(self.born.elapsed().as_millis()).unwrap();
+        let millis = i64::try_from(self.started_at.elapsed().as_millis()).unwrap();
         Time(1_800_000_000_000 + millis)
     }
 }

@@ -1,21 +1,19 @@
-//! Whole agents on simulated machines: what users and bad days do to VMs.
+//! Tests of whole agents on simulated machines, with user requests and injected faults.
 
-#![expect(clippy::unwrap_used, reason = "a test that cannot go on is to end")]
+#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
 
 mod access;
 mod affinity;
 mod bridges;
 mod chaos;
-mod day;
 mod exports;
 mod failover;
+mod fault_simulation;
 mod fencing;
 mod files;
 mod fixture;
-mod hold;
 mod hotplug;
 mod image_replication;
-mod lab;
 mod leaders;
 mod lifecycle;
 mod metrics;
@@ -26,5 +24,7 @@ mod restarts;
 mod scale;
 mod schedules;
 mod shared;
+mod stop_guests;
+mod test_cluster;
 mod volume_copies;
 mod workers;

@@ -1,5 +1,5 @@
-//! Guests go from machine to machine while daemons die, users change their minds, and guests crash.
-//! An oracle sees every guest of every machine all the time.
+//! Migrations while daemons die, users cancel and guests crash. An oracle checks every guest of
+//! every machine continuously.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,67 +29,67 @@ use crate::fixture::{FullStore, VirtualClock, spec};
 use crate::partial_view;
 
 const TIMEOUT: Duration = Duration::from_mins(30);
-/// What a guest has in memory alone.
+/// A file that exists only in the guest's memory.
 const MARK: &str = "/run/mark";
 
 /// Machines of one cluster, with a VM on the first of them.
-struct Worlds {
-    hand: SimUser,
+struct MigrationFixture {
+    user: SimUser,
     machines: Vec<SimNode>,
     agents: Vec<Option<AgentHandle>>,
     planners: JoinHandle<()>,
     violations: Vec<String>,
-    /// What the guest has written to its disk last: it does so all the time.
+    /// The last value that the guest wrote to its disk; it writes continuously.
     written: u64,
 }
 
-impl Drop for Worlds {
+impl Drop for MigrationFixture {
     fn drop(&mut self) {
         self.planners.abort();
-        self.agents.drain(..).for_each(crate::fixture::dismiss);
+        self.agents.drain(..).for_each(crate::fixture::kill_in_background);
     }
 }
 
-impl Worlds {
+impl MigrationFixture {
     async fn new() -> Self {
         Self::with(0).await
     }
 
-    /// The VM has so many disks, on its node alone.
+    /// The VM gets this many local disks.
     async fn with(disks: usize) -> Self {
-        let clock: Arc<dyn Clock> = Arc::new(VirtualClock { born: Instant::now() });
+        let clock: Arc<dyn Clock> = Arc::new(VirtualClock { started_at: Instant::now() });
         let timing = Timing { observe: Duration::from_secs(1), ..Timing::default() };
         let keys = DataKey::new([7; 32]).into();
         let options = Options { clock: clock.clone(), keys, timing, ..Options::default() };
         let store: Arc<dyn Store> = Arc::new(FullStore::default());
         let planners = tokio::spawn(run_planners(store.clone(), clock.clone()));
-        let hand = SimUser { store: store.clone(), clock: clock.clone() };
+        let user = SimUser { store: store.clone(), clock: clock.clone() };
         let (machines, agents, violations) = (Vec::new(), Vec::new(), Vec::new());
-        let mut worlds = Self { hand, machines, agents, planners, violations, written: 0 };
+        let mut fixture = Self { user, machines, agents, planners, violations, written: 0 };
         for name in ["n1", "n2"] {
             let machine = SimNode::new(Name::new(name).unwrap(), options.clone());
             let uid = Uuid::now_v7();
             let txn =
                 register(&store.snapshot(), clock.now(), uid, &machine.name, NodeSpec::default());
             store.commit(txn.unwrap()).await.unwrap();
-            worlds
+            fixture
                 .agents
                 .push(Some(machine.start_agent(&partial_view::seen_by(&store, &machine.name))));
-            worlds.machines.push(machine);
+            fixture.machines.push(machine);
         }
-        worlds.until("the project", |worlds| worlds.hand.get::<Vm>("x").is_ok()).await;
-        worlds.launch(disks).await;
-        worlds
+        fixture.until("the project", |fixture| fixture.user.get::<Vm>("x").is_ok()).await;
+        fixture.launch(disks).await;
+        fixture
     }
 
     async fn launch(&mut self, disks: usize) {
         let mut spec = VmSpec { nics: Some(Vec::new()), ..spec() };
         spec.disks.truncate(disks);
-        self.hand.create::<Vm>("web", spec).await.unwrap();
-        self.until("the guest", |worlds| worlds.vm().status.state == VmState::Running).await;
+        self.user.create::<Vm>("web", spec).await.unwrap();
+        self.until("the guest", |fixture| fixture.vm().status.state == VmState::Running).await;
         if self.node() != "n1" {
             self.migrate("n1").await;
-            self.until("n1", |worlds| worlds.rests() && worlds.node() == "n1").await;
+            self.until("n1", |fixture| fixture.is_idle() && fixture.node() == "n1").await;
         }
         let mark = stream::iter([Ok(Bytes::from_static(b"alive"))]).boxed();
         let agent = self.agents[0].clone().unwrap();
@@ -97,21 +97,22 @@ impl Worlds {
     }
 
     /// Whether the guest is the one that was launched, and not another one from the same disk.
-    async fn remembers(&self) -> bool {
-        let at = self.machines.iter().position(|machine| machine.name.as_str() == self.node());
-        let agent = self.agents[at.unwrap()].clone().unwrap();
+    async fn memory_survived(&self) -> bool {
+        let index = self.machines.iter().position(|machine| machine.name.as_str() == self.node());
+        let agent = self.agents[index.unwrap()].clone().unwrap();
         let Ok(mut read) = agent.pull(&self.vm(), MARK).await else { return false };
         read.next().await.is_some_and(|piece| piece.is_ok_and(|piece| piece == "alive"))
     }
 
     /// Machines with a process of the VM.
-    fn places(&self) -> Vec<&str> {
-        let places = self.machines.iter().filter(|machine| !machine.world.guests().is_empty());
-        places.map(|machine| machine.name.as_str()).collect()
+    fn hosting_nodes(&self) -> Vec<&str> {
+        let hosting_nodes =
+            self.machines.iter().filter(|machine| !machine.world.guests().is_empty());
+        hosting_nodes.map(|machine| machine.name.as_str()).collect()
     }
 
     fn vm(&self) -> Object<Vm> {
-        self.hand.get::<Vm>("web").unwrap().unwrap()
+        self.user.get::<Vm>("web").unwrap().unwrap()
     }
 
     fn node(&self) -> String {
@@ -128,10 +129,10 @@ impl Worlds {
             mode: Some(mode),
             ..MigrateRequest::default()
         };
-        let verb = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
+        let action = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
             vm::migrate(request, vm, &body)
         };
-        self.hand.act::<Vm>("web", verb).await.unwrap().unwrap()
+        self.user.act::<Vm>("web", action).await.unwrap().unwrap()
     }
 
     async fn kill(&mut self, machine: usize) {
@@ -141,61 +142,62 @@ impl Worlds {
     }
 
     fn start(&mut self, machine: usize) {
-        let store = partial_view::seen_by(&self.hand.store, &self.machines[machine].name);
+        let store = partial_view::seen_by(&self.user.store, &self.machines[machine].name);
         let agent = self.machines[machine].start_agent(&store);
         self.agents[machine] = Some(agent);
     }
 
-    /// Some die, and are there again in a moment.
-    async fn die(&mut self, dies: Dies) {
-        let machines: &[usize] = match dies {
-            Dies::Source => &[0],
-            Dies::Target => &[1],
-            Dies::Both => &[0, 1],
-            Dies::Planners => &[],
+    /// Kills the given daemons and restarts them shortly after.
+    async fn restart_daemons(&mut self, victim: Victim) {
+        let machines: &[usize] = match victim {
+            Victim::Source => &[0],
+            Victim::Target => &[1],
+            Victim::Both => &[0, 1],
+            Victim::Planners => &[],
         };
         for machine in machines {
             self.kill(*machine).await;
         }
-        self.pass(30).await;
+        self.advance(30).await;
         for machine in machines {
             self.start(*machine);
         }
         self.restart_planners();
     }
 
-    /// The task of a node has ended well, and the guest is in one place. A migration that has failed is
-    /// tried again after a minute.
-    async fn reach(&mut self, task: Uuid, node: &str, what: &str) {
+    /// Waits until a node's task has succeeded and the guest runs only on `node`. A failed
+    /// migration is retried after a minute.
+    async fn wait_for_node(&mut self, task: Uuid, node: &str, what: &str) {
         let begun = Instant::now();
-        while self.task(task) == TaskState::Running || !self.rests() {
+        while self.task(task) == TaskState::Running || !self.is_idle() {
             assert!(begun.elapsed() < TIMEOUT, "{what}: {:#?}", self.vm());
             sleep(Duration::from_millis(50)).await;
-            self.look();
+            self.check_invariants();
         }
         assert_eq!((self.task(task), &*self.node()), (TaskState::Succeeded, node), "{what}");
-        self.until(what, |worlds| worlds.places() == [worlds.node()]).await;
+        self.until(what, |fixture| fixture.hosting_nodes() == [fixture.node()]).await;
         assert_eq!(self.violations, Vec::<String>::new(), "{what}");
     }
 
     fn restart_planners(&mut self) {
         self.planners.abort();
-        let (store, clock) = (self.hand.store.clone(), self.hand.clock.clone());
+        let (store, clock) = (self.user.store.clone(), self.user.clock.clone());
         self.planners = tokio::spawn(run_planners(store, clock));
     }
 
     /// A guest runs where the store has it, under that epoch, and nowhere else.
-    fn look(&mut self) {
-        let at = self.hand.store.snapshot();
-        let vms = object::list::<Vm>(&at, None);
+    fn check_invariants(&mut self) {
+        let state = self.user.store.snapshot();
+        let vms = object::list::<Vm>(&state, None);
         for machine in &self.machines {
             for (uid, epoch) in machine.world.running() {
                 let vm = vms.iter().find(|vm| vm.meta.uid == uid);
                 let placement = vm.and_then(|vm| vm.status.placement.clone()).unwrap_or_default();
                 let name = &machine.name;
                 if (placement.node.as_ref(), placement.epoch) != (Some(name), epoch) {
-                    let said = format!("epoch {epoch} runs on {name}, but {placement:?} is true");
-                    self.violations.push(said);
+                    let message =
+                        format!("epoch {epoch} runs on {name}, but {placement:?} is true");
+                    self.violations.push(message);
                 }
                 let disks = machine.world.open_files(uid);
                 if disks.iter().any(|disk| !machine.pools.volumes().contains(&volume(disk))) {
@@ -210,7 +212,7 @@ impl Worlds {
 
     /// The VM's disks are where it is, with all that was written, and nowhere else.
     fn check_disks(&self, what: &str) {
-        let volumes = object::list::<Volume>(&self.hand.store.snapshot(), None);
+        let volumes = object::list::<Volume>(&self.user.store.snapshot(), None);
         let node = self.node();
         for (machine, volume) in
             self.machines.iter().flat_map(|it| volumes.iter().map(move |volume| (it, volume)))
@@ -218,40 +220,40 @@ impl Worlds {
             let (uid, here) = (volume.meta.uid, machine.name.as_str() == node);
             assert_eq!(machine.pools.volumes().contains(&uid), here, "{what}: on {}", machine.name);
             let path = format!("/sim/pools/default/volumes/{uid}.qcow2");
-            let holds = machine.world.disk(Path::new(&path)).written;
-            assert_eq!(holds, if here { self.written } else { 0 }, "{what}: {}", machine.name);
+            let content = machine.world.disk(Path::new(&path)).written;
+            assert_eq!(content, if here { self.written } else { 0 }, "{what}: {}", machine.name);
         }
     }
 
-    async fn pass(&mut self, millis: u64) {
+    async fn advance(&mut self, millis: u64) {
         for _ in 0..millis {
             sleep(Duration::from_millis(1)).await;
-            self.look();
+            self.check_invariants();
         }
     }
 
-    async fn until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+    async fn until(&mut self, what: &str, condition: impl Fn(&Self) -> bool) {
         let begun = Instant::now();
-        while !holds(self) {
-            assert!(begun.elapsed() < TIMEOUT, "waited in vain for {what}: {:#?}", self.vm());
-            self.pass(5).await;
+        while !condition(self) {
+            assert!(begun.elapsed() < TIMEOUT, "timed out waiting for {what}: {:#?}", self.vm());
+            self.advance(5).await;
         }
     }
 
     fn task(&self, task: Uuid) -> TaskState {
-        self.hand.get::<Task>(&task.to_string()).unwrap().unwrap().status.state
+        self.user.get::<Task>(&task.to_string()).unwrap().unwrap().status.state
     }
 
-    /// The task says that its guest was started anew.
-    fn is_torn(&self, task: Uuid) -> bool {
-        let outcome = self.hand.get::<Task>(&task.to_string()).unwrap().unwrap().status.outcome;
+    /// Whether the task reports that its guest was restarted.
+    fn guest_restarted(&self, task: Uuid) -> bool {
+        let outcome = self.user.get::<Task>(&task.to_string()).unwrap().unwrap().status.outcome;
         outcome
             .and_then(|it| it.error)
             .is_some_and(|error| error.message.contains("restarts from its disks"))
     }
 
-    /// Nothing is under way, and nobody has anything to clean up.
-    fn rests(&self) -> bool {
+    /// Whether no migration or cleanup is pending.
+    fn is_idle(&self) -> bool {
         let vm = self.vm();
         let settled = vm.status.runtime.as_ref().is_some_and(|runtime| {
             Some(runtime.epoch) == vm.status.placement.as_ref().map(|placement| placement.epoch)
@@ -259,23 +261,24 @@ impl Worlds {
         vm.status.migration.is_none() && vm.status.left.is_empty() && settled
     }
 
-    /// In the end the guest is in one place, as its user wants it.
-    async fn settle(&mut self, task: Uuid, what: &str) {
-        self.until(what, |worlds| worlds.task(task) != TaskState::Running && worlds.rests()).await;
-        self.until(what, |worlds| {
-            let wanted = if worlds.vm().spec.run == Run::Paused {
+    /// Waits until the guest runs on one node and matches its spec.
+    async fn wait_until_stable(&mut self, task: Uuid, what: &str) {
+        self.until(what, |fixture| fixture.task(task) != TaskState::Running && fixture.is_idle())
+            .await;
+        self.until(what, |fixture| {
+            let wanted = if fixture.vm().spec.run == Run::Paused {
                 VmState::Paused
             } else {
                 VmState::Running
             };
-            worlds.vm().status.state == wanted
+            fixture.vm().status.state == wanted
         })
         .await;
-        // A guest that has crashed counts as running until its node has looked.
-        self.until(what, |worlds| worlds.places() == [worlds.node()]).await;
+        // A crashed guest counts as running until its node observes it.
+        self.until(what, |fixture| fixture.hosting_nodes() == [fixture.node()]).await;
         assert_eq!(self.violations, Vec::<String>::new(), "{what}");
         let arrived = self.task(task) == TaskState::Succeeded;
-        assert!(arrived == (self.node() == "n2") || self.is_torn(task), "{what}");
+        assert!(arrived == (self.node() == "n2") || self.guest_restarted(task), "{what}");
         self.check_disks(what);
     }
 }
@@ -286,305 +289,315 @@ fn volume(file: &Path) -> Uuid {
 }
 
 #[derive(Debug, Clone, Copy)]
-enum Dies {
+enum Victim {
     Source,
     Target,
     Both,
     Planners,
 }
 
-/// More moments with `NOVACRON_SEEDS=1000`.
-fn moments() -> impl Iterator<Item = u64> {
+/// Crash times in milliseconds; `NOVACRON_SEEDS` selects every millisecond.
+fn crash_times() -> impl Iterator<Item = u64> {
     let fine = std::env::var_os("NOVACRON_SEEDS").is_some();
     (0..600).step_by(if fine { 1 } else { 17 })
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_goes_on_in_one_place_whichever_daemon_dies_when() {
-    let mut ends = [0, 0];
-    for dies in [Dies::Source, Dies::Target, Dies::Both, Dies::Planners] {
-        for millis in moments() {
+async fn guest_runs_once_at_every_crash_point() {
+    let mut outcomes = [0, 0];
+    for victim in [Victim::Source, Victim::Target, Victim::Both, Victim::Planners] {
+        for millis in crash_times() {
             // With a disk every other time.
-            let mut worlds = Worlds::with(usize::from(millis % 2 == 0)).await;
-            let task = worlds.migrate("n2").await;
-            worlds.pass(millis).await;
-            worlds.die(dies).await;
-            let what = format!("{dies:?} after {millis} ms");
-            worlds.settle(task, &what).await;
-            assert!(worlds.remembers().await, "{what}: the guest was started anew");
-            ends[usize::from(worlds.node() == "n2")] += 1;
+            let mut fixture = MigrationFixture::with(usize::from(millis % 2 == 0)).await;
+            let task = fixture.migrate("n2").await;
+            fixture.advance(millis).await;
+            fixture.restart_daemons(victim).await;
+            let what = format!("{victim:?} after {millis} ms");
+            fixture.wait_until_stable(task, &what).await;
+            assert!(fixture.memory_survived().await, "{what}: the guest was restarted");
+            outcomes[usize::from(fixture.node() == "n2")] += 1;
         }
     }
-    assert!(ends[0] > 10 && ends[1] > 10, "some are undone, some arrive: {ends:?}");
+    assert!(outcomes[0] > 10 && outcomes[1] > 10, "some roll back, some succeed: {outcomes:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_post_copy_goes_on_or_says_what_it_has_cost_whichever_daemon_dies_when() {
-    let (mut recovered, mut torn) = (0, 0);
-    for dies in [Dies::Source, Dies::Target, Dies::Both, Dies::Planners] {
-        for millis in moments() {
-            let mut worlds = Worlds::with(usize::from(millis % 2 == 0)).await;
-            let task = worlds.migrate_by("n2", MigrationMode::PostCopy).await;
-            worlds.pass(millis).await;
-            let fetches = worlds.vm().status.is_handed_over();
-            worlds.die(dies).await;
-            let what = format!("{dies:?} after {millis} ms");
-            worlds.settle(task, &what).await;
-            let (is_torn, vm) = (worlds.is_torn(task), worlds.vm());
+async fn post_copy_recovers_or_reports_a_restart_at_every_crash_point() {
+    let (mut recovered, mut restarted) = (0, 0);
+    for victim in [Victim::Source, Victim::Target, Victim::Both, Victim::Planners] {
+        for millis in crash_times() {
+            let mut fixture = MigrationFixture::with(usize::from(millis % 2 == 0)).await;
+            let task = fixture.migrate_by("n2", MigrationMode::PostCopy).await;
+            fixture.advance(millis).await;
+            let in_post_copy = fixture.vm().status.is_handed_over();
+            fixture.restart_daemons(victim).await;
+            let what = format!("{victim:?} after {millis} ms");
+            fixture.wait_until_stable(task, &what).await;
+            let (guest_restarted, vm) = (fixture.guest_restarted(task), fixture.vm());
             // Each start is in an epoch of its own, or follows an exit.
             assert!(vm.status.runtime.unwrap().exit.is_none(), "{what}");
-            assert!(is_torn || worlds.remembers().await, "{what}");
-            recovered += usize::from(fetches && !is_torn);
-            torn += usize::from(is_torn);
+            assert!(guest_restarted || fixture.memory_survived().await, "{what}");
+            recovered += usize::from(in_post_copy && !guest_restarted);
+            restarted += usize::from(guest_restarted);
         }
     }
-    assert!(recovered > 40 && torn * 5 < recovered, "{recovered} went on, {torn} did not");
+    assert!(
+        recovered > 40 && restarted * 5 < recovered,
+        "{recovered} went on, {restarted} did not"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_that_loses_either_half_of_a_post_copy_starts_anew() {
-    for (machine, says_so) in [(0, true), (1, true), (0, false)] {
-        let mut worlds = Worlds::with(1).await;
-        let task = worlds.migrate_by("n2", MigrationMode::PostCopy).await;
-        worlds.until("the switch", |worlds| worlds.node() == "n2").await;
-        if says_so {
-            worlds.machines[machine].world.crash(worlds.vm().meta.uid);
+async fn guest_restarts_when_either_side_of_a_post_copy_is_lost() {
+    for (machine, crashes) in [(0, true), (1, true), (0, false)] {
+        let mut fixture = MigrationFixture::with(1).await;
+        let task = fixture.migrate_by("n2", MigrationMode::PostCopy).await;
+        fixture.until("the switch", |fixture| fixture.node() == "n2").await;
+        if crashes {
+            fixture.machines[machine].world.crash(fixture.vm().meta.uid);
         } else {
-            worlds.kill(machine).await;
+            fixture.kill(machine).await;
             sleep(Duration::from_secs(29)).await;
-            assert_eq!(worlds.task(task), TaskState::Running, "it may come back");
-            worlds.until("the end of all patience", |worlds| worlds.is_torn(task)).await;
-            worlds.start(machine);
+            assert_eq!(fixture.task(task), TaskState::Running, "it may come back");
+            fixture.until("the post-copy timeout", |fixture| fixture.guest_restarted(task)).await;
+            fixture.start(machine);
         }
-        worlds.settle(task, &format!("without n{}", machine + 1)).await;
-        assert!(worlds.is_torn(task) && worlds.node() == "n2");
+        fixture.wait_until_stable(task, &format!("without n{}", machine + 1)).await;
+        assert!(fixture.guest_restarted(task) && fixture.node() == "n2");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn snapshots_are_where_their_guest_is_whichever_daemon_dies_when() {
-    let mut ends = [0, 0];
-    for dies in [Dies::Source, Dies::Target, Dies::Both] {
-        for millis in moments().step_by(2).map(|millis| millis * 2) {
-            let mut worlds = Worlds::with(1).await;
+async fn snapshots_follow_the_guest_at_every_crash_point() {
+    let mut outcomes = [0, 0];
+    for victim in [Victim::Source, Victim::Target, Victim::Both] {
+        for millis in crash_times().step_by(2).map(|millis| millis * 2) {
+            let mut fixture = MigrationFixture::with(1).await;
             let spec = SnapshotSpec { vm: Name::new("web").unwrap(), parent: None };
-            worlds.hand.create::<Snapshot>("web.before", spec).await.unwrap();
-            let task = worlds.migrate("n2").await;
-            worlds.pass(millis).await;
-            worlds.die(dies).await;
-            let what = format!("{dies:?} after {millis} ms");
-            worlds.settle(task, &what).await;
-            let at = usize::from(worlds.node() == "n2");
-            let world = &worlds.machines[at].world;
-            let disk = world.disk(&world.open_files(worlds.vm().meta.uid)[0]);
-            assert!(disk.snapshots.len() == 1 && worlds.remembers().await, "{what}");
-            ends[at] += 1;
+            fixture.user.create::<Snapshot>("web.before", spec).await.unwrap();
+            let task = fixture.migrate("n2").await;
+            fixture.advance(millis).await;
+            fixture.restart_daemons(victim).await;
+            let what = format!("{victim:?} after {millis} ms");
+            fixture.wait_until_stable(task, &what).await;
+            let index = usize::from(fixture.node() == "n2");
+            let world = &fixture.machines[index].world;
+            let disk = world.disk(&world.open_files(fixture.vm().meta.uid)[0]);
+            assert!(disk.snapshots.len() == 1 && fixture.memory_survived().await, "{what}");
+            outcomes[index] += 1;
         }
     }
-    assert!(ends[0] > 5 && ends[1] > 5, "some are undone, some arrive: {ends:?}");
+    assert!(outcomes[0] > 5 && outcomes[1] > 5, "some roll back, some succeed: {outcomes:?}");
 }
 
-/// What is wanted of a node is stored, and whoever looks next goes on.
+/// The request is stored, so the next planner continues it.
 #[tokio::test(start_paused = true)]
-async fn a_node_is_emptied_and_gets_its_vm_back_whichever_daemon_dies_when() {
-    for dies in [Dies::Source, Dies::Target, Dies::Both, Dies::Planners] {
-        for millis in moments().step_by(7) {
-            let mut worlds = Worlds::with(1).await;
-            let what = format!("{dies:?} after {millis} ms");
+async fn drain_and_restore_complete_at_every_crash_point() {
+    for victim in [Victim::Source, Victim::Target, Victim::Both, Victim::Planners] {
+        for millis in crash_times().step_by(7) {
+            let mut fixture = MigrationFixture::with(1).await;
+            let what = format!("{victim:?} after {millis} ms");
             let drain = |request: &mut novacron_control::Request<'_>, node: &Object<Node>| {
                 maintenance::drain(request, node, &DrainRequest::default())
             };
-            let task = worlds.hand.act::<Node>("n1", drain).await.unwrap().unwrap();
-            worlds.pass(millis).await;
-            worlds.die(dies).await;
-            worlds.reach(task, "n2", &what).await;
-            let task = worlds.hand.act::<Node>("n1", maintenance::restore).await.unwrap().unwrap();
-            worlds.pass(millis).await;
-            worlds.die(dies).await;
-            worlds.reach(task, "n1", &what).await;
-            assert!(worlds.remembers().await, "{what}: the guest was started anew");
+            let task = fixture.user.act::<Node>("n1", drain).await.unwrap().unwrap();
+            fixture.advance(millis).await;
+            fixture.restart_daemons(victim).await;
+            fixture.wait_for_node(task, "n2", &what).await;
+            let task = fixture.user.act::<Node>("n1", maintenance::restore).await.unwrap().unwrap();
+            fixture.advance(millis).await;
+            fixture.restart_daemons(victim).await;
+            fixture.wait_for_node(task, "n1", &what).await;
+            assert!(fixture.memory_survived().await, "{what}: the guest was restarted");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_migration_can_be_called_back_until_the_guest_is_the_targets() {
-    let mut ends = [0, 0];
-    for millis in moments() {
-        let mut worlds = Worlds::with(usize::from(millis % 3 == 0)).await;
+async fn migration_can_be_cancelled_until_the_switchover() {
+    let mut outcomes = [0, 0];
+    for millis in crash_times() {
+        let mut fixture = MigrationFixture::with(usize::from(millis % 3 == 0)).await;
         let paused = millis % 2 == 1;
         if paused {
-            worlds.hand.act::<Vm>("web", vm::pause).await.unwrap();
-            worlds.until("a pause", |worlds| worlds.vm().status.state == VmState::Paused).await;
+            fixture.user.act::<Vm>("web", vm::pause).await.unwrap();
+            fixture.until("a pause", |fixture| fixture.vm().status.state == VmState::Paused).await;
         }
-        let migration = worlds.migrate("n2").await;
-        worlds.pass(millis).await;
-        let asked = worlds.hand.act::<Task>(&migration.to_string(), task::cancel).await;
-        let what = format!("cancelled after {millis} ms: {asked:?}");
-        worlds.settle(migration, &what).await;
-        ends[usize::from(worlds.node() == "n2")] += 1;
-        if worlds.node() == "n1" {
-            // It can go all the same, and once more.
-            let again = worlds.migrate("n2").await;
-            worlds.settle(again, &what).await;
-            let told = worlds.hand.get::<Task>(&again.to_string()).unwrap().unwrap();
-            assert_eq!(worlds.node(), "n2", "{what}: {:?}", told.status.outcome);
+        let migration = fixture.migrate("n2").await;
+        fixture.advance(millis).await;
+        let result = fixture.user.act::<Task>(&migration.to_string(), task::cancel).await;
+        let what = format!("cancelled after {millis} ms: {result:?}");
+        fixture.wait_until_stable(migration, &what).await;
+        outcomes[usize::from(fixture.node() == "n2")] += 1;
+        if fixture.node() == "n1" {
+            // A second migration still succeeds.
+            let again = fixture.migrate("n2").await;
+            fixture.wait_until_stable(again, &what).await;
+            let task_object = fixture.user.get::<Task>(&again.to_string()).unwrap().unwrap();
+            assert_eq!(fixture.node(), "n2", "{what}: {:?}", task_object.status.outcome);
         }
         if !paused {
-            assert!(worlds.remembers().await, "{what}");
+            assert!(fixture.memory_survived().await, "{what}");
         }
     }
-    assert!(ends[0] > 5 && ends[1] > 0, "{ends:?}");
+    assert!(outcomes[0] > 5 && outcomes[1] > 0, "{outcomes:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_that_crashes_on_its_way_is_started_where_it_belongs() {
+async fn guest_crash_during_a_migration_restarts_it_on_its_node() {
     for machine in [0, 1] {
-        for millis in moments() {
-            let mut worlds = Worlds::with(usize::from(millis % 2 == 1)).await;
-            let task = worlds.migrate("n2").await;
-            worlds.pass(millis).await;
-            worlds.machines[machine].world.crash(worlds.vm().meta.uid);
-            worlds.settle(task, &format!("a crash on n{} after {millis} ms", machine + 1)).await;
+        for millis in crash_times() {
+            let mut fixture = MigrationFixture::with(usize::from(millis % 2 == 1)).await;
+            let task = fixture.migrate("n2").await;
+            fixture.advance(millis).await;
+            fixture.machines[machine].world.crash(fixture.vm().meta.uid);
+            fixture
+                .wait_until_stable(task, &format!("a crash on n{} after {millis} ms", machine + 1))
+                .await;
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_disk_of_a_stopped_vm_lies_in_one_place_whatever_happens_when() {
-    let mut ends = [0, 0];
-    for dies in [Dies::Source, Dies::Target, Dies::Both, Dies::Planners] {
-        for millis in moments().step_by(2) {
-            let mut worlds = Worlds::with(1).await;
+async fn offline_migration_leaves_one_disk_at_every_crash_point() {
+    let mut outcomes = [0, 0];
+    for victim in [Victim::Source, Victim::Target, Victim::Both, Victim::Planners] {
+        for millis in crash_times().step_by(2) {
+            let mut fixture = MigrationFixture::with(1).await;
             let stop = StopRequest { timeout: None, force: true };
-            worlds.hand.act::<Vm>("web", |request, vm| vm::stop(request, vm, &stop)).await.unwrap();
-            worlds.until("its end", |worlds| worlds.vm().status.state == VmState::Stopped).await;
-            let task = worlds.migrate("n2").await;
-            worlds.pass(millis).await;
+            fixture
+                .user
+                .act::<Vm>("web", |request, vm| vm::stop(request, vm, &stop))
+                .await
+                .unwrap();
+            fixture.until("its end", |fixture| fixture.vm().status.state == VmState::Stopped).await;
+            let task = fixture.migrate("n2").await;
+            fixture.advance(millis).await;
             let cancels = millis % 4 == 0;
             if cancels {
                 // It may be too late for that.
-                let _ = worlds.hand.act::<Task>(&task.to_string(), task::cancel).await;
+                let _ = fixture.user.act::<Task>(&task.to_string(), task::cancel).await;
             }
-            worlds.die(dies).await;
-            let what = format!("{dies:?} after {millis} ms, cancelled: {cancels}");
-            worlds
-                .until(&what, |worlds| {
-                    let status = worlds.vm().status;
+            fixture.restart_daemons(victim).await;
+            let what = format!("{victim:?} after {millis} ms, cancelled: {cancels}");
+            fixture
+                .until(&what, |fixture| {
+                    let status = fixture.vm().status;
                     let over = status.migration.is_none() && status.left.is_empty();
-                    over && worlds.task(task) != TaskState::Running
+                    over && fixture.task(task) != TaskState::Running
                 })
                 .await;
-            worlds.check_disks(&what);
-            worlds.hand.act::<Vm>("web", vm::start).await.unwrap();
-            worlds.settle(task, &what).await;
-            ends[usize::from(worlds.node() == "n2")] += 1;
+            fixture.check_disks(&what);
+            fixture.user.act::<Vm>("web", vm::start).await.unwrap();
+            fixture.wait_until_stable(task, &what).await;
+            outcomes[usize::from(fixture.node() == "n2")] += 1;
         }
     }
-    assert!(ends[0] > 5 && ends[1] > 5, "some are undone, some arrive: {ends:?}");
+    assert!(outcomes[0] > 5 && outcomes[1] > 5, "some roll back, some succeed: {outcomes:?}");
 }
 
-/// As where both nodes have the same directory, and nobody has said so.
+/// This happens if both nodes use the same directory without declaring it shared.
 #[tokio::test(start_paused = true)]
-async fn a_file_that_no_migration_has_brought_is_left_where_it_is() {
-    let mut worlds = Worlds::with(1).await;
-    let volume = object::list::<Volume>(&worlds.hand.store.snapshot(), None).remove(0);
+async fn migration_does_not_overwrite_an_unrelated_file() {
+    let mut fixture = MigrationFixture::with(1).await;
+    let volume = object::list::<Volume>(&fixture.user.store.snapshot(), None).remove(0);
     let (uid, size, format) = (volume.meta.uid, volume.spec.size, volume.spec.format);
-    let pool = worlds.hand.get::<Pool>("default").unwrap().unwrap();
+    let pool = fixture.user.get::<Pool>("default").unwrap().unwrap();
     let opening = Opening { name: "default", uid: pool.meta.uid, spec: &pool.spec, node: "n2" };
-    let there = worlds.machines[1].pools.open(&opening).await.unwrap();
-    there.ensure_volume(&PoolVolumeRequest { uid, size, format, image: None }).await.unwrap();
-    let task = worlds.migrate("n2").await;
-    worlds
-        .until("its end", |worlds| worlds.task(task) != TaskState::Running && worlds.rests())
+    let target_pool = fixture.machines[1].pools.open(&opening).await.unwrap();
+    target_pool.ensure_volume(&PoolVolumeRequest { uid, size, format, image: None }).await.unwrap();
+    let task = fixture.migrate("n2").await;
+    fixture
+        .until("its end", |fixture| fixture.task(task) != TaskState::Running && fixture.is_idle())
         .await;
-    assert_eq!((worlds.task(task), &*worlds.node()), (TaskState::Failed, "n1"));
-    assert_eq!(worlds.machines[1].pools.volumes(), [uid]);
-    assert!(worlds.remembers().await && worlds.violations.is_empty());
+    assert_eq!((fixture.task(task), &*fixture.node()), (TaskState::Failed, "n1"));
+    assert_eq!(fixture.machines[1].pools.volumes(), [uid]);
+    assert!(fixture.memory_survived().await && fixture.violations.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_whose_migration_would_miss_its_goal_stays() {
-    let mut worlds = Worlds::new().await;
+async fn migration_that_would_exceed_its_downtime_is_refused() {
+    let mut fixture = MigrationFixture::new().await;
     let to = Name::new("n2").ok();
     let body = MigrateRequest { to, max_downtime_ms: Some(5), ..MigrateRequest::default() };
-    let asked = worlds.hand.act::<Vm>("web", |request, vm| vm::migrate(request, vm, &body)).await;
-    let task = asked.unwrap().unwrap();
-    worlds.settle(task, "too much is asked").await;
-    let told = worlds.hand.get::<Task>(&task.to_string()).unwrap().unwrap();
-    let error = told.status.outcome.unwrap().error.unwrap();
+    let result = fixture.user.act::<Vm>("web", |request, vm| vm::migrate(request, vm, &body)).await;
+    let task = result.unwrap().unwrap();
+    fixture.wait_until_stable(task, "an impossible downtime").await;
+    let task_object = fixture.user.get::<Task>(&task.to_string()).unwrap().unwrap();
+    let error = task_object.status.outcome.unwrap().error.unwrap();
     assert!(error.message.contains("downtime would be 30 ms, not 5"), "{error}");
     assert_eq!(error.hint.as_deref(), Some("try `--max-downtime 50ms`"));
-    assert!(worlds.remembers().await);
+    assert!(fixture.memory_survived().await);
 
-    let task = worlds.migrate("n2").await;
-    worlds.settle(task, "what can be").await;
-    let told = worlds.hand.get::<Task>(&task.to_string()).unwrap().unwrap();
-    let migrated = told.status.migration.unwrap();
+    let task = fixture.migrate("n2").await;
+    fixture.wait_until_stable(task, "the default downtime").await;
+    let task_object = fixture.user.get::<Task>(&task.to_string()).unwrap().unwrap();
+    let migrated = task_object.status.migration.unwrap();
     assert!(migrated.forecast.is_some() && migrated.measured.is_some(), "{migrated:?}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_guest_that_starts_after_a_weaker_node_has_come_can_go_there() {
-    let mut worlds = Worlds::new().await;
-    worlds.kill(1).await;
-    worlds.machines[1].world.lack("avx");
-    worlds.start(1);
-    let has = |worlds: &Worlds| {
-        let node = worlds.hand.get::<novacron_model::Node>("n2").unwrap().unwrap();
+async fn guest_started_after_an_older_cpu_joins_can_migrate_to_it() {
+    let mut fixture = MigrationFixture::new().await;
+    fixture.kill(1).await;
+    fixture.machines[1].world.lack("avx");
+    fixture.start(1);
+    let has = |fixture: &MigrationFixture| {
+        let node = fixture.user.get::<novacron_model::Node>("n2").unwrap().unwrap();
         let report = node.status.report.unwrap();
         report.hypervisors[0].cpu.clone().unwrap().to_string()
     };
-    worlds.until("its report", |worlds| has(worlds) == "x86-64-v2 aes rdrand").await;
+    fixture.until("its report", |fixture| has(fixture) == "x86-64-v2 aes rdrand").await;
     let body = MigrateRequest { to: Name::new("n2").ok(), ..MigrateRequest::default() };
-    let refused = worlds.hand.act::<Vm>("web", |request, vm| vm::migrate(request, vm, &body)).await;
-    let said = refused.unwrap_err().message;
-    assert_eq!(said, "VM \"web\" cannot migrate to node \"n2\": its CPUs lack avx");
-    worlds.machines[0].world.crash(worlds.vm().meta.uid);
-    let has = |worlds: &Worlds| worlds.vm().status.runtime?.hardware?.cpu;
-    worlds
-        .until("its next start", |worlds| {
-            let running = worlds.vm().status.state == VmState::Running;
-            running && has(worlds).is_some_and(|cpu| !cpu.all().contains("avx"))
+    let refused =
+        fixture.user.act::<Vm>("web", |request, vm| vm::migrate(request, vm, &body)).await;
+    let message = refused.unwrap_err().message;
+    assert_eq!(message, "VM \"web\" cannot migrate to node \"n2\": its CPUs lack avx");
+    fixture.machines[0].world.crash(fixture.vm().meta.uid);
+    let has = |fixture: &MigrationFixture| fixture.vm().status.runtime?.hardware?.cpu;
+    fixture
+        .until("its next start", |fixture| {
+            let running = fixture.vm().status.state == VmState::Running;
+            running && has(fixture).is_some_and(|cpu| !cpu.all().contains("avx"))
         })
         .await;
-    let task = worlds.migrate("n2").await;
-    worlds.settle(task, "the weaker node").await;
+    let task = fixture.migrate("n2").await;
+    fixture.wait_until_stable(task, "the weaker node").await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_oracle_sees_a_target_that_runs_too_early() {
-    let mut worlds = Worlds::new().await;
-    worlds.machines[1].world.let_arrivals_run();
-    worlds.migrate("n2").await;
-    worlds.until("its arrival", |worlds| worlds.node() == "n2").await;
-    assert!(!worlds.violations.is_empty());
+    let mut fixture = MigrationFixture::new().await;
+    fixture.machines[1].world.let_arrivals_run();
+    fixture.migrate("n2").await;
+    fixture.until("its arrival", |fixture| fixture.node() == "n2").await;
+    assert!(!fixture.violations.is_empty());
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_waiting_process_takes_a_guest_from_its_source_alone() {
+async fn incoming_process_accepts_only_its_source() {
     use novacron_agent::PeerClient;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
-    let mut worlds = Worlds::new().await;
-    let task = worlds.migrate("n2").await;
-    worlds
-        .until("the copy", |worlds| {
-            let migration = worlds.vm().status.migration;
+    let mut fixture = MigrationFixture::new().await;
+    let task = fixture.migrate("n2").await;
+    fixture
+        .until("the copy", |fixture| {
+            let migration = fixture.vm().status.migration;
             migration.is_some_and(|migration| migration.step == MigrationStep::Copy)
         })
         .await;
-    let lines = &worlds.machines[0].options.neighbours;
-    let stranger: Arc<dyn PeerClient> = lines.of(&Name::new("n3").unwrap());
-    let mut line = stranger.call(&worlds.machines[1].name).await.unwrap();
-    let at = worlds.hand.store.snapshot();
-    let family =
-        at.indexed("node", "n1", "").into_iter().find(|key| key.as_str().starts_with("vm/"));
-    let order =
-        serde_json::json!({"carry": {"vm": family, "task": task, "cargo": "guest"}}).to_string();
-    line.write_u32(u32::try_from(order.len()).unwrap()).await.unwrap();
-    line.write_all(order.as_bytes()).await.unwrap();
-    let mut answer = vec![0; usize::try_from(line.read_u32().await.unwrap()).unwrap()];
-    line.read_exact(&mut answer).await.unwrap();
-    assert!(String::from_utf8(answer).unwrap().contains("expects no such guest"));
-    worlds.settle(task, "the rightful one").await;
+    let network = &fixture.machines[0].options.peers;
+    let other_node: Arc<dyn PeerClient> = network.of(&Name::new("n3").unwrap());
+    let mut connection = other_node.call(&fixture.machines[1].name).await.unwrap();
+    let state = fixture.user.store.snapshot();
+    let key =
+        state.indexed("node", "n1", "").into_iter().find(|key| key.as_str().starts_with("vm/"));
+    let request =
+        serde_json::json!({"carry": {"vm": key, "task": task, "cargo": "guest"}}).to_string();
+    connection.write_u32(u32::try_from(request.len()).unwrap()).await.unwrap();
+    connection.write_all(request.as_bytes()).await.unwrap();
+    let mut response = vec![0; usize::try_from(connection.read_u32().await.unwrap()).unwrap()];
+    connection.read_exact(&mut response).await.unwrap();
+    assert!(String::from_utf8(response).unwrap().contains("expects no such guest"));
+    fixture.wait_until_stable(task, "the real source").await;
 }

@@ -1,5 +1,5 @@
-//! The store of an agent that has no copy of the whole, as a worker's. With `NOVACRON_AGENTS=workers` all agents
-//! of these tests have such a one, which shows whether they see all that they need and write only what they may.
+//! A worker's partial view of the store. With `NOVACRON_AGENTS=workers`, all agents in these tests
+//! use one, which checks that workers can read and write what they need.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,22 +13,22 @@ use novacron_store::view::{Committed, Patch, ViewVersion};
 use novacron_store::{CommitError, RemoteStore, ReplicaClient, Revision, Store, Txn, ViewServer};
 use tokio::time::sleep;
 
-/// A way to the whole that is never lost.
-struct Line {
-    shares: Arc<ViewServer>,
+/// A connection to a replica that never fails.
+struct LocalReplica {
+    server: Arc<ViewServer>,
     node: Name,
 }
 
-impl ReplicaClient for Line {
+impl ReplicaClient for LocalReplica {
     fn follow(&self, known: ViewVersion) -> BoxFuture<'_, BoxStream<'static, Patch>> {
-        let patches = self.shares.follow(self.node.as_str(), known, Vec::new());
+        let patches = self.server.follow(self.node.as_str(), known, Vec::new());
         async move { patches.boxed() }.boxed()
     }
 
     fn commit(&self, since: Revision, txn: Txn) -> BoxFuture<'_, Committed> {
         async move {
-            let committed = self.shares.commit(self.node.as_str(), since, txn.clone()).await;
-            // Agents try again what was refused, and stories would wait in vain.
+            let committed = self.server.commit(self.node.as_str(), since, txn.clone()).await;
+            // Agents retry refused commits, so the test would only time out.
             if let Err(CommitError::Refused(why)) = &committed.outcome {
                 panic!("{why}: {txn:#?}");
             }
@@ -42,12 +42,13 @@ impl ReplicaClient for Line {
     }
 }
 
-/// What a node without a copy sees of a store.
+/// The view of a node without a replica.
 pub fn of(store: &Arc<dyn Store>, node: &Name) -> Arc<dyn Store> {
-    let shares = ViewServer::new(store.clone(), Arc::new(WorkerPolicy::default()));
-    let remote = RemoteStore::new(Arc::new(Line { shares: shares.clone(), node: node.clone() }));
+    let server = ViewServer::new(store.clone(), Arc::new(WorkerPolicy::default()));
+    let remote =
+        RemoteStore::new(Arc::new(LocalReplica { server: server.clone(), node: node.clone() }));
     let following = remote.clone();
-    tokio::spawn(async move { tokio::join!(shares.run(), following.run()) });
+    tokio::spawn(async move { tokio::join!(server.run(), following.run()) });
     remote
 }
 

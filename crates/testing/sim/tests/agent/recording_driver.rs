@@ -1,4 +1,4 @@
-//! A driver that lets the simulated one do the work and watches what is asked of it.
+//! A driver that delegates to the simulated one and records its calls.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -37,17 +37,17 @@ impl Gate {
 }
 
 /// How long an operation takes: long enough to be killed in.
-const TAKES: Duration = Duration::from_millis(3);
+const LATENCY: Duration = Duration::from_millis(3);
 
-pub struct Witness {
+pub struct RecordingDriver {
     driver: SimHypervisor,
     world: SimWorld,
     pools: SimPools,
     seen: Mutex<Seen>,
-    /// While it is closed the daemon stands still wherever it asks for something.
+    /// While it is closed, the daemon's driver calls block.
     pub gate: Gate,
-    /// A planted fault: guests that were started are never found again.
-    pub blind: bool,
+    /// An injected bug: guests that were started are never found again.
+    pub forgets_guests: bool,
 }
 
 #[derive(Debug, Default)]
@@ -59,19 +59,26 @@ struct Seen {
     epochs: BTreeMap<Uuid, u64>,
 }
 
-impl Witness {
+impl RecordingDriver {
     pub fn new(world: SimWorld, pools: SimPools) -> Self {
         let driver = SimHypervisor::new(world.clone());
-        Self { driver, world, pools, seen: Mutex::default(), gate: Gate::default(), blind: false }
+        Self {
+            driver,
+            world,
+            pools,
+            seen: Mutex::default(),
+            gate: Gate::default(),
+            forgets_guests: false,
+        }
     }
 
-    /// The machine has no rights to use bridges.
+    /// Removes the machine's privileges for bridges.
     pub fn deny_bridges(&mut self) {
         self.world.deny_bridges();
         self.driver = SimHypervisor::new(self.world.clone());
     }
 
-    /// What must never be asked of a driver and was.
+    /// Driver calls that broke an invariant.
     pub fn violations(&self) -> Vec<String> {
         self.seen().violations.clone()
     }
@@ -117,31 +124,31 @@ impl Witness {
 }
 
 #[async_trait]
-impl Hypervisor for Witness {
+impl Hypervisor for RecordingDriver {
     fn capabilities(&self) -> &Capabilities {
         self.driver.capabilities()
     }
 
     async fn ensure(&self, machine: &Machine) -> Result<Handle> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.gate.pass().await;
         self.note_start(machine);
         let handle = self.driver.ensure(machine).await;
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.gate.pass().await;
         handle
     }
 
     async fn observe(&self, handle: &Handle) -> Result<Observed> {
-        // What is seen may be old when it is decided upon.
-        sleep(2 * TAKES).await;
+        // An observation may be stale by the time it is used.
+        sleep(2 * LATENCY).await;
         self.gate.pass().await;
-        // The world's clock is not the stage's.
+        // The simulated host's clock differs from the fixture's.
         Ok(Observed { started: None, ..self.driver.observe(handle).await? })
     }
 
     async fn find(&self, uid: Uuid) -> Result<Option<Handle>> {
-        if self.blind { Ok(None) } else { self.driver.find(uid).await }
+        if self.forgets_guests { Ok(None) } else { self.driver.find(uid).await }
     }
 
     async fn guests(&self) -> Result<Vec<Handle>> {
@@ -149,17 +156,17 @@ impl Hypervisor for Witness {
     }
 
     async fn stop(&self, handle: &Handle, how: Stop) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         *self.seen().presses.entry(handle.uid).or_default() += 1;
         self.driver.stop(handle, how).await?;
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         Ok(())
     }
 
     async fn destroy(&self, handle: &Handle) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.driver.destroy(handle).await?;
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         Ok(())
     }
 
@@ -225,28 +232,28 @@ impl Hypervisor for Witness {
 }
 
 #[async_trait]
-impl Hotplug for Witness {
+impl Hotplug for RecordingDriver {
     async fn attach(&self, handle: &Handle, drive: &Drive) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.driver.attach(handle, drive).await?;
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         Ok(())
     }
 
     async fn detach(&self, handle: &Handle, path: &Path) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.driver.detach(handle, path).await?;
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         Ok(())
     }
 
     async fn limit(&self, handle: &Handle, path: &Path, limits: IoLimits) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.driver.limit(handle, path, limits).await
     }
 
     async fn change_medium(&self, handle: &Handle, cdrom: &CdromDrive) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.driver.change_medium(handle, cdrom).await
     }
 
@@ -257,27 +264,27 @@ impl Hotplug for Witness {
         ends: &[Forward],
         begins: &[Forward],
     ) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         self.driver.change_forwards(handle, nic, ends, begins).await
     }
 }
 
 #[async_trait]
-impl Control for Witness {
+impl Control for RecordingDriver {
     async fn pause(&self, handle: &Handle) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         Control::pause(&self.driver, handle).await
     }
 
     async fn resume(&self, handle: &Handle) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         Control::resume(&self.driver, handle).await?;
         self.gate.pass().await;
         Ok(())
     }
 
     async fn reset(&self, handle: &Handle) -> Result<()> {
-        sleep(TAKES).await;
+        sleep(LATENCY).await;
         *self.seen().resets.entry(handle.uid).or_default() += 1;
         Control::reset(&self.driver, handle).await
     }

@@ -1,4 +1,4 @@
-//! VMs at rest cost their agent nothing.
+//! Idle VMs cost their agent nothing.
 
 use std::time::Duration;
 
@@ -6,13 +6,13 @@ use novacron_model::compute::vm::{Run, VmSpec, VmState};
 use novacron_model::{Bytes, Vm};
 use tokio::time::sleep;
 
-use crate::fixture::{Stage, spec};
+use crate::fixture::{Fixture, spec};
 
 const MANY: usize = 300;
 
 #[tokio::test(start_paused = true)]
-async fn vms_at_rest_have_no_actors() {
-    let mut stage = Stage::new().await;
+async fn idle_vms_have_no_actors() {
+    let mut fixture = Fixture::new().await;
     for n in 0..MANY {
         let spec = VmSpec {
             run: Run::Stopped,
@@ -21,25 +21,25 @@ async fn vms_at_rest_have_no_actors() {
             disks: Vec::new(),
             ..spec()
         };
-        // More than one machine's CPUs: the rest waits for room and is no work either.
-        stage.hand.create::<Vm>(&format!("vm-{n}"), spec).await.unwrap();
+        // These exceed the machine's CPUs; unscheduled VMs need no actor either.
+        fixture.user.create::<Vm>(&format!("vm-{n}"), spec).await.unwrap();
     }
-    let stopped = |stage: &Stage| {
+    let stopped = |fixture: &Fixture| {
         let vms = novacron_store::object::list::<Vm>(
-            &novacron_store::Store::snapshot(&*stage.store),
+            &novacron_store::Store::snapshot(&*fixture.store),
             None,
         );
         vms.iter().filter(|vm| vm.status.state == VmState::Stopped).count()
     };
-    stage.wait_until("room to be used up", |stage| stopped(stage) >= 16 * 4).await;
-    let agent = stage.agent.clone().unwrap();
-    stage.wait_until("rest", |_| agent.busy() == 0).await;
-    // A new daemon looks at all of them and finds nothing to do.
-    stage.kill_agent().await;
-    stage.start_agent();
-    let agent = stage.agent.clone().unwrap();
+    fixture.wait_until("capacity to be used up", |fixture| stopped(fixture) >= 16 * 4).await;
+    let agent = fixture.agent.clone().unwrap();
+    fixture.wait_until("rest", |_| agent.active_actors() == 0).await;
+    // A new daemon lists them all and finds nothing to do.
+    fixture.kill_agent().await;
+    fixture.start_agent();
+    let agent = fixture.agent.clone().unwrap();
     for _ in 0..100 {
         sleep(Duration::from_millis(5)).await;
-        assert_eq!(agent.busy(), 0);
+        assert_eq!(agent.active_actors(), 0);
     }
 }

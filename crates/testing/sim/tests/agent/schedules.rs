@@ -9,45 +9,45 @@ use novacron_model::storage::snapshot::{Consistency, SnapshotState};
 use novacron_model::{Object, Snapshot};
 use novacron_store::object;
 
-use crate::fixture::Stage;
+use crate::fixture::Fixture;
 
 const DAY: Duration = Duration::from_hours(24);
 
-async fn keep_daily(stage: &Stage, daily: u32) {
+async fn keep_daily(fixture: &Fixture, daily: u32) {
     let schedule = SnapshotSchedule { daily, ..SnapshotSchedule::default() };
     let keep = |request: &mut novacron_control::Request<'_>, vm: &Object<Vm>| {
         let mut new = vm.clone();
         new.spec.snapshots = Some(schedule);
         Vm::update(request, vm, new)
     };
-    stage.hand.act::<Vm>("web", keep).await.unwrap();
-    stage.wait_until("a schedule", |stage| daily_run(stage).is_some()).await;
+    fixture.user.act::<Vm>("web", keep).await.unwrap();
+    fixture.wait_until("a schedule", |fixture| daily_run(fixture).is_some()).await;
 }
 
-fn daily_run(stage: &Stage) -> Option<ScheduledRun> {
-    stage.vm("web").status.schedule?.runs.pop()
+fn daily_run(fixture: &Fixture) -> Option<ScheduledRun> {
+    fixture.vm("web").status.schedule?.runs.pop()
 }
 
-fn snapshots(stage: &Stage) -> Vec<Object<Snapshot>> {
-    object::list::<Snapshot>(&novacron_store::Store::snapshot(&*stage.store), None)
+fn snapshots(fixture: &Fixture) -> Vec<Object<Snapshot>> {
+    object::list::<Snapshot>(&novacron_store::Store::snapshot(&*fixture.store), None)
 }
 
 /// The clock jumps to the moment at which the next run is due.
-async fn until_due(stage: &Stage) -> novacron_model::Time {
-    let due = daily_run(stage).unwrap().next;
-    tokio::time::advance(Duration::from_millis(due.since(stage.hand.clock.now()))).await;
+async fn until_due(fixture: &Fixture) -> novacron_model::Time {
+    let due = daily_run(fixture).unwrap().next;
+    tokio::time::advance(Duration::from_millis(due.since(fixture.user.clock.now()))).await;
     due
 }
 
 /// The run of `due` has ended well, and the oldest have gone.
-async fn settled(stage: &Stage, due: novacron_model::Time, kept: usize) {
-    stage
-        .wait_until("the day's snapshot", |stage| {
-            let run = daily_run(stage).unwrap();
-            run.due >= due && !run.open && run.error.is_none() && snapshots(stage).len() == kept
+async fn settled(fixture: &Fixture, due: novacron_model::Time, kept: usize) {
+    fixture
+        .wait_until("the day's snapshot", |fixture| {
+            let run = daily_run(fixture).unwrap();
+            run.due >= due && !run.open && run.error.is_none() && snapshots(fixture).len() == kept
         })
         .await;
-    for snapshot in snapshots(stage) {
+    for snapshot in snapshots(fixture) {
         assert_eq!(snapshot.status.state, SnapshotState::Ready);
         let data = snapshot.status.data.unwrap();
         assert_eq!(data.consistency, Some(Consistency::Filesystem));
@@ -56,19 +56,19 @@ async fn settled(stage: &Stage, due: novacron_model::Time, kept: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn wherever_the_daemon_dies_each_day_has_its_snapshot() {
-    let mut stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    keep_daily(&stage, 3).await;
+    let mut fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    keep_daily(&fixture, 3).await;
     for day in 0_usize..60 {
-        let due = until_due(&stage).await;
+        let due = until_due(&fixture).await;
         tokio::time::sleep(Duration::from_millis(day as u64 * 7)).await;
-        stage.kill_agent().await;
-        stage.restart_planners();
-        stage.start_agent();
-        settled(&stage, due, (day + 1).min(3)).await;
-        assert!(stage.machine.world.frozen().is_empty());
+        fixture.kill_agent().await;
+        fixture.restart_planners();
+        fixture.start_agent();
+        settled(&fixture, due, (day + 1).min(3)).await;
+        assert!(fixture.machine.world.frozen().is_empty());
     }
-    let mut names: Vec<_> = snapshots(&stage).iter().map(|it| it.name().to_owned()).collect();
+    let mut names: Vec<_> = snapshots(&fixture).iter().map(|it| it.name().to_owned()).collect();
     names.sort();
     names.dedup();
     assert_eq!(names.len(), 3, "{names:?}");
@@ -76,28 +76,28 @@ async fn wherever_the_daemon_dies_each_day_has_its_snapshot() {
 
 #[tokio::test(start_paused = true)]
 async fn a_daemon_that_was_down_for_days_takes_one() {
-    let mut stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    keep_daily(&stage, 7).await;
-    let due = until_due(&stage).await;
-    settled(&stage, due, 1).await;
-    stage.kill_agent().await;
-    stage.kill_planners();
+    let mut fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    keep_daily(&fixture, 7).await;
+    let due = until_due(&fixture).await;
+    settled(&fixture, due, 1).await;
+    fixture.kill_agent().await;
+    fixture.kill_planners();
     tokio::time::advance(DAY * 9).await;
-    stage.restart_planners();
-    stage.start_agent();
-    settled(&stage, due.plus(novacron_model::Seconds(9 * 24 * 3600)), 2).await;
+    fixture.restart_planners();
+    fixture.start_agent();
+    settled(&fixture, due.plus(novacron_model::Seconds(9 * 24 * 3600)), 2).await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_store_that_is_full_puts_the_snapshot_off() {
-    let stage = Stage::new().await;
-    stage.launch("web", RestartPolicy::OnFailure).await;
-    keep_daily(&stage, 2).await;
-    stage.store.set_full(true);
-    let due = until_due(&stage).await;
+async fn full_store_postpones_the_snapshot() {
+    let fixture = Fixture::new().await;
+    fixture.launch("web", RestartPolicy::OnFailure).await;
+    keep_daily(&fixture, 2).await;
+    fixture.store.set_full(true);
+    let due = until_due(&fixture).await;
     tokio::time::sleep(Duration::from_mins(5)).await;
-    assert!(snapshots(&stage).is_empty());
-    stage.store.set_full(false);
-    settled(&stage, due, 1).await;
+    assert!(snapshots(&fixture).is_empty());
+    fixture.store.set_full(false);
+    settled(&fixture, due, 1).await;
 }

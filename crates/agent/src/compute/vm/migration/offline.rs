@@ -7,50 +7,51 @@ use novacron_model::compute::vm::{MigrationStep, SideState};
 use super::super::view::{Decision, Disks, Effect, Step, View};
 use super::{POLL_INTERVAL, Reporter, unchanged};
 
-pub(super) fn source(view: &View<'_>, teller: &Reporter<'_>) -> Decision {
-    match teller.migration.step {
+pub(super) fn source(view: &View<'_>, reporter: &Reporter<'_>) -> Decision {
+    match reporter.migration.step {
         step if step.is_going() && view.guest.is_some() => {
-            teller.fails(Error::conflict("its guest was started"))
+            reporter.report_failure(Error::conflict("its guest was started"))
         }
-        MigrationStep::Release if view.memory.moving.carrying => {
-            unchanged(view, Step::Do(Effect::TakeBack))
+        MigrationStep::Release if view.local_state.migration.transferring => {
+            unchanged(view, Step::Do(Effect::RollBack))
         }
-        MigrationStep::Release => teller.is(SideState::Back),
-        MigrationStep::Prepare if teller.told.is_none() => {
-            unchanged(view, Step::Do(Effect::Measure))
+        MigrationStep::Release => reporter.report_state(SideState::Back),
+        MigrationStep::Prepare if reporter.report.is_none() => {
+            unchanged(view, Step::Do(Effect::MeasureMigration))
         }
-        MigrationStep::Copy => send_files(teller, SideState::Done),
+        MigrationStep::Copy => send_files(reporter, SideState::Done),
         _ => unchanged(view, Step::Wait(None)),
     }
 }
 
-/// Sends the files, then reports the state `shipped`.
-pub(super) fn send_files(teller: &Reporter<'_>, shipped: SideState) -> Decision {
-    let (view, moving) = (teller.view, &teller.view.memory.moving);
-    let ended = moving.ended.as_ref().filter(|ended| ended.task == teller.migration.task);
-    match ended.map(|ended| &ended.how) {
+/// Sends the files, then reports the state `done_state`.
+pub(super) fn send_files(reporter: &Reporter<'_>, done_state: SideState) -> Decision {
+    let (view, migration_state) = (reporter.view, &reporter.view.local_state.migration);
+    let ended =
+        migration_state.outcome.as_ref().filter(|ended| ended.task == reporter.migration.task);
+    match ended.map(|ended| &ended.result) {
         // The report is final: nothing is sent again once the target has everything.
-        _ if teller.has_reported(shipped) => unchanged(view, Step::Wait(None)),
-        _ if moving.carrying => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
-        Some(Ok(passage)) => teller.tells(shipped, None, Some(*passage)),
-        Some(Err(error)) => teller.fails(error.clone()),
+        _ if reporter.has_reported(done_state) => unchanged(view, Step::Wait(None)),
+        _ if migration_state.transferring => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
+        Some(Ok(statistics)) => reporter.report_with(done_state, None, Some(*statistics)),
+        Some(Err(error)) => reporter.report_failure(error.clone()),
         // After a daemon crash, this also restarts the transfer from the beginning.
-        None => unchanged(view, Step::Do(Effect::Ship)),
+        None => unchanged(view, Step::Do(Effect::SendDiskFiles)),
     }
 }
 
-pub(super) fn target(view: &View<'_>, teller: &Reporter<'_>) -> Decision {
-    match teller.migration.step {
+pub(super) fn target(view: &View<'_>, reporter: &Reporter<'_>) -> Decision {
+    match reporter.migration.step {
         MigrationStep::Resume => unchanged(view, Step::Wait(None)),
         // Wait for writes in progress to stop.
-        MigrationStep::Undo | MigrationStep::Release if view.memory.moving.carrying => {
+        MigrationStep::Undo | MigrationStep::Release if view.local_state.migration.transferring => {
             unchanged(view, Step::Wait(Some(POLL_INTERVAL)))
         }
-        MigrationStep::Undo | MigrationStep::Release => teller.is(SideState::Back),
+        MigrationStep::Undo | MigrationStep::Release => reporter.report_state(SideState::Back),
         _ => match view.disks() {
-            Disks::Ready => teller.is(SideState::Ready),
+            Disks::Ready => reporter.report_state(SideState::Ready),
             Disks::Waiting(_) => unchanged(view, Step::Wait(None)),
-            Disks::Failed(reason) => teller.fails(Error::unavailable(reason.clone())),
+            Disks::Failed(reason) => reporter.report_failure(Error::unavailable(reason.clone())),
         },
     }
 }

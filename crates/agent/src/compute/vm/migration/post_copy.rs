@@ -16,21 +16,25 @@ use novacron_model::compute::vm::{MigrationMode, MigrationStep, Passage, SideSta
 use novacron_model::{Code, Error};
 
 use super::super::view::{Decision, Effect, Step, View};
-use super::{POLL_INTERVAL, Reporter, ended, transfer, unchanged, with_guest, within};
+use super::{POLL_INTERVAL, Reporter, cap_wait, guest_exited, transfer, unchanged, with_guest};
 
 /// How long a guest waits for memory without a stream. That is enough for a daemon restart and for
 /// most network outages.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Decides on the source while the guest still runs; `passage` is the progress so far.
-pub(super) fn approach(teller: &Reporter<'_>, passage: Passage) -> Decision {
-    let Reporter { view, migration, .. } = *teller;
-    let moving = &view.memory.moving;
-    let is_due = migration.mode == MigrationMode::PostCopy || passage.passes > 1;
+/// Decides on the source while the guest still runs; `statistics` is the progress so far.
+pub(super) fn before_halt(reporter: &Reporter<'_>, statistics: Passage) -> Decision {
+    let Reporter { view, migration, .. } = *reporter;
+    let migration_state = &view.local_state.migration;
+    let is_due = migration.mode == MigrationMode::PostCopy || statistics.passes > 1;
     match migration.step {
-        MigrationStep::Copy if is_due => within(teller.is(SideState::Behind), POLL_INTERVAL),
-        MigrationStep::PostCopy if moving.prepared && moving.tried != Some(migration.task) => {
-            unchanged(view, Step::Do(Effect::Split))
+        MigrationStep::Copy if is_due => {
+            cap_wait(reporter.report_state(SideState::Behind), POLL_INTERVAL)
+        }
+        MigrationStep::PostCopy
+            if migration_state.prepared && migration_state.tried != Some(migration.task) =>
+        {
+            unchanged(view, Step::Do(Effect::StartPostCopy))
         }
         _ => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
     }
@@ -38,61 +42,63 @@ pub(super) fn approach(teller: &Reporter<'_>, passage: Passage) -> Decision {
 
 /// Decides on the source once the guest can no longer resume there. Actions that need no leader
 /// come before reports.
-pub(super) fn source(teller: &Reporter<'_>) -> Decision {
-    let Reporter { view, migration, .. } = *teller;
-    let Some(guest) = view.guest else { return teller.tells(SideState::Done, Some(ended()), None) };
-    let in_vain = teller.failure().is_some_and(|error| error.code == Code::Timeout);
-    let does = |effect| unchanged(view, Step::Do(effect));
+pub(super) fn source(reporter: &Reporter<'_>) -> Decision {
+    let Reporter { view, migration, .. } = *reporter;
+    let Some(guest) = view.guest else {
+        return reporter.report_with(SideState::Done, Some(guest_exited()), None);
+    };
+    let timed_out = reporter.failure().is_some_and(|error| error.code == Code::Timeout);
+    let run_effect = |effect| unchanged(view, Step::Do(effect));
     match transfer(guest, migration).map(|transfer| (&transfer.state, transfer.passage)) {
         // The process no longer serves memory, and may have reactivated its disks.
-        None | Some((TransferState::Failed(_), _)) => does(Effect::Destroy),
+        None | Some((TransferState::Failed(_), _)) => run_effect(Effect::Destroy),
         // The process has not released its disks yet.
         Some((TransferState::Active, _)) => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
-        Some((TransferState::PostCopy { .. }, _)) if in_vain => does(Effect::Destroy),
+        Some((TransferState::PostCopy { .. }, _)) if timed_out => run_effect(Effect::Destroy),
         // The lease exists to kill guests that could run, and this one cannot.
-        _ if view.lease.guarded => does(Effect::Release),
-        Some((TransferState::PostCopy { .. }, _)) if !view.memory.moving.carrying => {
-            does(Effect::Serve)
+        _ if view.lease.guarded => run_effect(Effect::UnregisterFromWatchdog),
+        Some((TransferState::PostCopy { .. }, _)) if !view.local_state.migration.transferring => {
+            run_effect(Effect::ResumePostCopy)
         }
-        Some((TransferState::Done, passage)) if migration.step == MigrationStep::Resume => {
-            teller.tells(SideState::Whole, None, Some(passage))
+        Some((TransferState::Done, statistics)) if migration.step == MigrationStep::Resume => {
+            reporter.report_with(SideState::Whole, None, Some(statistics))
         }
-        _ => within(teller.is(SideState::Done), POLL_INTERVAL),
+        _ => cap_wait(reporter.report_state(SideState::Done), POLL_INTERVAL),
     }
 }
 
 /// Decides on the target once it owns the VM; `None` when the normal VM decisions apply.
-pub(super) fn target(teller: &Reporter<'_>) -> Option<Decision> {
-    let (view, moving) = (teller.view, &teller.view.memory.moving);
-    if teller.has_reported(SideState::Whole) {
+pub(super) fn target(reporter: &Reporter<'_>) -> Option<Decision> {
+    let (view, migration_state) = (reporter.view, &reporter.view.local_state.migration);
+    if reporter.has_reported(SideState::Whole) {
         return None;
     }
-    if teller.told.is_some_and(|told| told.error.is_some()) {
+    if reporter.report.is_some_and(|report| report.error.is_some()) {
         return Some(unchanged(view, Step::Wait(None)));
     }
     let Some(guest) = view.guest else {
-        let why = moving.trouble.clone().map_or_else(ended, |(_, why)| why);
-        return Some(teller.fails(why));
+        let why = migration_state.local_error.clone().map_or_else(guest_exited, |(_, why)| why);
+        return Some(reporter.report_failure(why));
     };
-    if let Some(error) = starved(teller) {
-        return Some(unchanged(view, Step::Do(Effect::GiveUp(error))));
+    if let Some(error) = starved(reporter) {
+        return Some(unchanged(view, Step::Do(Effect::AbortPostCopy(error))));
     }
-    if !guest.observed.partial && !moving.carrying {
-        return Some(teller.tells(SideState::Whole, None, migration_stats(teller)));
+    if !guest.observed.partial && !migration_state.transferring {
+        return Some(reporter.report_with(SideState::Whole, None, migration_stats(reporter)));
     }
     Some(match guest.observed.phase {
-        Phase::Running | Phase::Paused => within(with_guest(view, guest), POLL_INTERVAL),
+        Phase::Running | Phase::Paused => cap_wait(with_guest(view, guest), POLL_INTERVAL),
         _ => unchanged(view, Step::Wait(Some(POLL_INTERVAL))),
     })
 }
 
 /// The reason why the target's guest will never get all its memory, once that is certain or the
 /// wait has timed out.
-pub(super) fn starved(teller: &Reporter<'_>) -> Option<Error> {
-    let (view, from) = (teller.view, &teller.migration.from);
-    let waited = view.uptime.saturating_sub(view.memory.moving.starving?);
+pub(super) fn starved(reporter: &Reporter<'_>) -> Option<Error> {
+    let (view, from) = (reporter.view, &reporter.migration.from);
+    let waited = view.uptime.saturating_sub(view.local_state.migration.starved_since?);
     // The source's last data may not have been read yet.
-    if teller.other().is_some_and(|source| source.error.is_some()) && waited >= TIMEOUT / 10 {
+    if reporter.other().is_some_and(|source| source.error.is_some()) && waited >= TIMEOUT / 10 {
         return Some(Error::unavailable(format!("node \"{from}\" stopped serving guest memory")));
     }
     let message = format!("no data received from node \"{from}\" for {} s", TIMEOUT.as_secs());
@@ -101,18 +107,18 @@ pub(super) fn starved(teller: &Reporter<'_>) -> Option<Error> {
 
 /// Kills a guest that still lacks memory after its migration has ended, because none will arrive.
 pub(super) fn abandoned(view: &View<'_>) -> Option<Decision> {
-    let waited = view.uptime.saturating_sub(view.memory.moving.starving?);
+    let waited = view.uptime.saturating_sub(view.local_state.migration.starved_since?);
     // The hypervisor may just be slow to report that the memory is complete.
-    let is_sure = waited >= TIMEOUT || view.guest?.observed.phase != Phase::Arriving;
+    let is_certain = waited >= TIMEOUT || view.guest?.observed.phase != Phase::Arriving;
     Some(unchanged(
         view,
-        if is_sure { Step::Do(Effect::Destroy) } else { Step::Wait(Some(POLL_INTERVAL)) },
+        if is_certain { Step::Do(Effect::Destroy) } else { Step::Wait(Some(POLL_INTERVAL)) },
     ))
 }
 
 /// The source's statistics, with the downtime measured until the guest resumed here.
-fn migration_stats(teller: &Reporter<'_>) -> Option<Passage> {
-    let whole = teller.view.memory.moving.heard?.passage;
-    let switched = teller.told.and_then(|told| told.passage).unwrap_or(whole);
+fn migration_stats(reporter: &Reporter<'_>) -> Option<Passage> {
+    let whole = reporter.view.local_state.migration.halt_notice?.passage;
+    let switched = reporter.report.and_then(|report| report.passage).unwrap_or(whole);
     Some(Passage { downtime_ms: switched.downtime_ms, ..whole })
 }

@@ -14,9 +14,9 @@ use crate::compute::migration_transport::TransferResult;
 const TASK: Uuid = Uuid::from_u128(9);
 
 /// A VM at this step of a migration from n1 to n2, as n1 sees it.
-fn on_its_way(step: MigrationStep) -> Fixture {
-    let mut scene = running();
-    scene.vm.status.migration = Some(Migration {
+fn on_source(step: MigrationStep) -> Fixture {
+    let mut fixture = running();
+    fixture.vm.status.migration = Some(Migration {
         task: TASK,
         from: Name::new("n1").unwrap(),
         to: Name::new("n2").unwrap(),
@@ -39,14 +39,14 @@ fn on_its_way(step: MigrationStep) -> Fixture {
         pause_ms: None,
         failure: None,
     });
-    scene
+    fixture
 }
 
 /// The same as n2 sees it.
-fn expected(step: MigrationStep, phase: Option<Phase>) -> Fixture {
-    let mut scene = Fixture { node: "n2", ..on_its_way(step) };
-    scene.guest = phase.map(|phase| Guest { handle: handle(4), ..guest(phase) });
-    scene
+fn on_target(step: MigrationStep, phase: Option<Phase>) -> Fixture {
+    let mut fixture = Fixture { node: "n2", ..on_source(step) };
+    fixture.guest = phase.map(|phase| Guest { handle: handle(4), ..guest(phase) });
+    fixture
 }
 
 fn sent(state: TransferState, phase: Phase) -> Guest {
@@ -57,199 +57,212 @@ fn sent(state: TransferState, phase: Phase) -> Guest {
     guest
 }
 
-fn told(scene: &Fixture) -> Option<(Side, SideState, bool)> {
-    match scene.step() {
-        Step::Do(Effect::Tell(side, told)) => Some((side, told.state, told.error.is_some())),
+fn reported(fixture: &Fixture) -> Option<(Side, SideState, bool)> {
+    match fixture.step() {
+        Step::Do(Effect::ReportMigration(side, side_report)) => {
+            Some((side, side_report.state, side_report.error.is_some()))
+        }
         _ => None,
     }
 }
 
 #[test]
-fn the_source_does_first_what_it_was_asked_before() {
-    let mut scene = on_its_way(MigrationStep::Prepare);
-    scene.vm.status.orders.reset = 1;
-    assert_eq!(scene.step(), Step::Do(Effect::Reset));
-    scene.runtime.done.reset = 1;
-    assert_eq!(scene.step(), Step::Do(Effect::Measure));
-    scene.guest = Some(guest(Phase::PausedOnIoError));
-    assert_eq!(told(&scene), Some((Side::Source, SideState::Ready, true)), "it cannot be sent so");
+fn source_completes_earlier_requests_first() {
+    let mut fixture = on_source(MigrationStep::Prepare);
+    fixture.vm.status.orders.reset = 1;
+    assert_eq!(fixture.step(), Step::Do(Effect::Reset));
+    fixture.runtime.done.reset = 1;
+    assert_eq!(fixture.step(), Step::Do(Effect::MeasureMigration));
+    fixture.guest = Some(guest(Phase::PausedOnIoError));
+    assert_eq!(reported(&fixture), Some((Side::Source, SideState::Ready, true)), "not migratable");
 }
 
 #[test]
 fn a_guest_is_sent_once() {
-    let mut scene = on_its_way(MigrationStep::Copy);
-    assert_eq!(scene.step(), Step::Do(Effect::Send));
-    scene.memory.moving.carrying = true;
-    assert!(matches!(scene.step(), Step::Wait(Some(_))), "it has only begun");
-    scene.guest = Some(sent(TransferState::Active, Phase::Paused));
-    assert!(matches!(scene.step(), Step::Wait(Some(_))), "halted for a moment, not by a user");
-    scene.memory.moving.carrying = false;
-    assert_eq!(told(&scene), Some((Side::Source, SideState::Ready, true)), "its daemon has died");
-    scene.guest = Some(sent(TransferState::Done, Phase::Sent));
-    assert_eq!(told(&scene), Some((Side::Source, SideState::Done, false)));
-    scene.guest = Some(sent(TransferState::Failed("the line broke".into()), Phase::Running));
-    assert_eq!(told(&scene), Some((Side::Source, SideState::Ready, true)));
-    scene.guest = None;
-    assert_eq!(told(&scene), Some((Side::Source, SideState::Ready, true)), "it crashed");
+    let mut fixture = on_source(MigrationStep::Copy);
+    assert_eq!(fixture.step(), Step::Do(Effect::SendGuest));
+    fixture.local_state.migration.transferring = true;
+    assert!(matches!(fixture.step(), Step::Wait(Some(_))), "it has only begun");
+    fixture.guest = Some(sent(TransferState::Active, Phase::Paused));
+    assert!(matches!(fixture.step(), Step::Wait(Some(_))), "halted for a moment, not by a user");
+    fixture.local_state.migration.transferring = false;
+    assert_eq!(
+        reported(&fixture),
+        Some((Side::Source, SideState::Ready, true)),
+        "its daemon has died"
+    );
+    fixture.guest = Some(sent(TransferState::Done, Phase::Sent));
+    assert_eq!(reported(&fixture), Some((Side::Source, SideState::Done, false)));
+    fixture.guest =
+        Some(sent(TransferState::Failed("the connection broke".into()), Phase::Running));
+    assert_eq!(reported(&fixture), Some((Side::Source, SideState::Ready, true)));
+    fixture.guest = None;
+    assert_eq!(reported(&fixture), Some((Side::Source, SideState::Ready, true)), "it crashed");
 }
 
 #[test]
-fn a_guest_that_was_sent_goes_on_only_when_it_is_released() {
-    let mut scene = on_its_way(MigrationStep::Undo);
-    scene.guest = Some(sent(TransferState::Done, Phase::Sent));
-    assert_eq!(scene.step(), Step::Wait(None), "the target may have it still");
-    scene.vm.status.migration = on_its_way(MigrationStep::Release).vm.status.migration;
-    assert_eq!(scene.step(), Step::Do(Effect::TakeBack));
-    scene.guest = Some(sent(TransferState::Failed(String::new()), Phase::Running));
-    assert_eq!(told(&scene), Some((Side::Source, SideState::Back, false)));
+fn sent_guest_rolls_back_only_after_release() {
+    let mut fixture = on_source(MigrationStep::Undo);
+    fixture.guest = Some(sent(TransferState::Done, Phase::Sent));
+    assert_eq!(fixture.step(), Step::Wait(None), "the target may have it still");
+    fixture.vm.status.migration = on_source(MigrationStep::Release).vm.status.migration;
+    assert_eq!(fixture.step(), Step::Do(Effect::RollBack));
+    fixture.guest = Some(sent(TransferState::Failed(String::new()), Phase::Running));
+    assert_eq!(reported(&fixture), Some((Side::Source, SideState::Back, false)));
     // The migration was rolled back while this node was lost.
-    scene.vm.status.migration = None;
-    scene.guest = Some(sent(TransferState::Done, Phase::Sent));
-    assert_eq!(scene.step(), Step::Do(Effect::TakeBack));
-    scene.guest = Some(sent(TransferState::Active, Phase::Paused));
-    assert_eq!(scene.step(), Step::Do(Effect::TakeBack), "it was halted for the last of its disks");
-    scene.guest = Some(sent(TransferState::Failed(String::new()), Phase::Running));
-    assert_eq!(scene.step(), Step::Wait(None));
+    fixture.vm.status.migration = None;
+    fixture.guest = Some(sent(TransferState::Done, Phase::Sent));
+    assert_eq!(fixture.step(), Step::Do(Effect::RollBack));
+    fixture.guest = Some(sent(TransferState::Active, Phase::Paused));
+    assert_eq!(fixture.step(), Step::Do(Effect::RollBack), "halted for the final disk sync");
+    fixture.guest = Some(sent(TransferState::Failed(String::new()), Phase::Running));
+    assert_eq!(fixture.step(), Step::Wait(None));
 }
 
 #[test]
-fn the_target_holds_still_until_the_vm_is_its_own() {
-    let mut scene = expected(MigrationStep::Prepare, None);
-    assert_eq!(scene.step(), Step::Do(Effect::Expect));
-    scene = expected(MigrationStep::Prepare, Some(Phase::Arriving));
-    assert_eq!(told(&scene), Some((Side::Target, SideState::Ready, false)));
-    scene = expected(MigrationStep::Copy, Some(Phase::Paused));
-    assert_eq!(told(&scene), Some((Side::Target, SideState::Done, false)));
-    scene.memory.moving.carrying = true;
-    assert!(matches!(scene.step(), Step::Wait(Some(_))), "the source is about to say more");
-    let placement = scene.vm.status.placement.as_mut().unwrap();
+fn target_stays_paused_until_the_switchover() {
+    let mut fixture = on_target(MigrationStep::Prepare, None);
+    assert_eq!(fixture.step(), Step::Do(Effect::StartIncoming));
+    fixture = on_target(MigrationStep::Prepare, Some(Phase::Arriving));
+    assert_eq!(reported(&fixture), Some((Side::Target, SideState::Ready, false)));
+    fixture = on_target(MigrationStep::Copy, Some(Phase::Paused));
+    assert_eq!(reported(&fixture), Some((Side::Target, SideState::Done, false)));
+    fixture.local_state.migration.transferring = true;
+    assert!(matches!(fixture.step(), Step::Wait(Some(_))), "the halt notice is pending");
+    let placement = fixture.vm.status.placement.as_mut().unwrap();
     (placement.node, placement.epoch) = (Name::new("n2").ok(), 4);
-    assert_eq!(scene.step(), Step::Do(Effect::Resume));
-    scene.vm.spec.run = Run::Paused;
-    assert_eq!(scene.step(), Step::Wait(None), "as its user wants it");
+    assert_eq!(fixture.step(), Step::Do(Effect::Resume));
+    fixture.vm.spec.run = Run::Paused;
+    assert_eq!(fixture.step(), Step::Wait(None), "the spec says paused");
 }
 
 #[test]
-fn an_undone_migration_leaves_nothing_on_the_target() {
+fn rolled_back_migration_leaves_nothing_on_the_target() {
     for phase in [Phase::Arriving, Phase::Paused] {
-        assert_eq!(expected(MigrationStep::Undo, Some(phase)).step(), destroy());
+        assert_eq!(on_target(MigrationStep::Undo, Some(phase)).step(), destroy());
     }
-    let scene = expected(MigrationStep::Undo, None);
-    assert_eq!(told(&scene), Some((Side::Target, SideState::Back, false)));
+    let fixture = on_target(MigrationStep::Undo, None);
+    assert_eq!(reported(&fixture), Some((Side::Target, SideState::Back, false)));
 }
 
 #[test]
-fn what_could_not_be_done_is_told_once() {
-    let mut scene = expected(MigrationStep::Prepare, None);
-    scene.memory.moving.trouble = Some((TASK, Error::conflict("no bridge")));
-    assert_eq!(told(&scene), Some((Side::Target, SideState::Ready, true)));
-    let Step::Do(Effect::Tell(_, told)) = scene.step() else { panic!() };
-    scene.vm.status.arrival = Some(told);
-    assert_eq!(scene.step(), Step::Wait(None));
+fn migration_failure_is_reported_once() {
+    let mut fixture = on_target(MigrationStep::Prepare, None);
+    fixture.local_state.migration.local_error = Some((TASK, Error::conflict("no bridge")));
+    assert_eq!(reported(&fixture), Some((Side::Target, SideState::Ready, true)));
+    let Step::Do(Effect::ReportMigration(_, side_report)) = fixture.step() else { panic!() };
+    fixture.vm.status.arrival = Some(side_report);
+    assert_eq!(fixture.step(), Step::Wait(None));
 }
 
 #[test]
-fn a_node_that_the_vm_has_left_ends_its_process_and_cleans_up() {
-    let mut scene = running();
-    let placement = scene.vm.status.placement.as_mut().unwrap();
+fn source_kills_its_process_and_cleans_up_after_the_switchover() {
+    let mut fixture = running();
+    let placement = fixture.vm.status.placement.as_mut().unwrap();
     (placement.node, placement.epoch) = (Name::new("n2").ok(), 4);
-    scene.vm.status.left = vec![Left { node: Name::new("n1").unwrap(), files: Vec::new() }];
-    assert_eq!(scene.step(), destroy());
-    scene.guest = None;
-    assert_eq!(scene.step(), Step::Do(Effect::LetGo));
-    scene.memory.moving.carrying = true;
-    assert!(matches!(scene.step(), Step::Wait(Some(_))), "its last words are on their way");
-    scene.vm.status.left.clear();
-    assert_eq!(scene.step(), Step::Leave);
+    fixture.vm.status.left = vec![Left { node: Name::new("n1").unwrap(), files: Vec::new() }];
+    assert_eq!(fixture.step(), destroy());
+    fixture.guest = None;
+    assert_eq!(fixture.step(), Step::Do(Effect::CleanUpSource));
+    fixture.local_state.migration.transferring = true;
+    assert!(matches!(fixture.step(), Step::Wait(Some(_))), "the transfer is still closing");
+    fixture.vm.status.left.clear();
+    assert_eq!(fixture.step(), Step::Leave);
 }
 
 #[test]
-fn a_guest_whose_disks_are_mirrored_has_to_be_taken_back() {
-    let mut scene = on_its_way(MigrationStep::Copy);
-    scene.guest = Some(sent(TransferState::Disks { alike: true }, Phase::Running));
-    assert_eq!(told(&scene), Some((Side::Source, SideState::Ready, true)), "nobody carries them");
-    let mut guest = sent(TransferState::Failed("the line broke".into()), Phase::Running);
+fn guest_with_active_mirrors_is_rolled_back() {
+    let mut fixture = on_source(MigrationStep::Copy);
+    fixture.guest = Some(sent(TransferState::Disks { alike: true }, Phase::Running));
+    assert_eq!(
+        reported(&fixture),
+        Some((Side::Source, SideState::Ready, true)),
+        "no transfer is active"
+    );
+    let mut guest = sent(TransferState::Failed("the connection broke".into()), Phase::Running);
     guest.observed.transfer.as_mut().unwrap().mirrors = 1;
-    let mut scene = on_its_way(MigrationStep::Release);
-    scene.guest = Some(guest);
-    assert_eq!(scene.step(), Step::Do(Effect::TakeBack));
+    let mut fixture = on_source(MigrationStep::Release);
+    fixture.guest = Some(guest);
+    assert_eq!(fixture.step(), Step::Do(Effect::RollBack));
 }
 
 #[test]
-fn what_is_undone_waits_for_no_image_and_is_told_once() {
-    let there = Name::new("n2").unwrap();
-    let is_awaited = |step| migration::is_awaited(&there, &on_its_way(step).vm);
-    assert!(is_awaited(MigrationStep::Prepare) && is_awaited(MigrationStep::Copy));
-    assert!(!is_awaited(MigrationStep::Undo) && !is_awaited(MigrationStep::Release));
-    let mut scene = expected(MigrationStep::Undo, None);
-    let Step::Do(Effect::Tell(_, mut told)) = scene.step() else { panic!() };
+fn rollback_waits_for_no_image_and_is_reported_once() {
+    let target = Name::new("n2").unwrap();
+    let is_incoming = |step| migration::is_incoming(&target, &on_source(step).vm);
+    assert!(is_incoming(MigrationStep::Prepare) && is_incoming(MigrationStep::Copy));
+    assert!(!is_incoming(MigrationStep::Undo) && !is_incoming(MigrationStep::Release));
+    let mut fixture = on_target(MigrationStep::Undo, None);
+    let Step::Do(Effect::ReportMigration(_, mut side_report)) = fixture.step() else { panic!() };
     // The target could not remove its files.
-    told.error = Some(Error::unavailable("read-only"));
-    scene.vm.status.arrival = Some(told);
-    assert_eq!(scene.step(), Step::Wait(None));
+    side_report.error = Some(Error::unavailable("read-only"));
+    fixture.vm.status.arrival = Some(side_report);
+    assert_eq!(fixture.step(), Step::Wait(None));
 }
 
 /// The same VM, stopped, in an offline migration.
-fn still(step: MigrationStep, node: &'static str) -> Fixture {
-    let mut scene = Fixture { node, guest: None, ..on_its_way(step) };
-    scene.vm.status.migration.as_mut().unwrap().still = true;
-    scene
+fn offline(step: MigrationStep, node: &'static str) -> Fixture {
+    let mut fixture = Fixture { node, guest: None, ..on_source(step) };
+    fixture.vm.status.migration.as_mut().unwrap().still = true;
+    fixture
 }
 
 #[test]
 fn disks_of_a_stopped_vm_are_copied_until_the_target_has_them() {
-    assert_eq!(still(MigrationStep::Prepare, "n1").step(), Step::Do(Effect::Measure));
-    let there = still(MigrationStep::Prepare, "n2");
-    assert_eq!(told(&there), Some((Side::Target, SideState::Ready, false)));
-    let mut scene = still(MigrationStep::Copy, "n1");
-    assert_eq!(scene.step(), Step::Do(Effect::Ship));
-    scene.memory.moving.carrying = true;
-    assert!(matches!(scene.step(), Step::Wait(Some(_))));
-    scene.memory.moving.carrying = false;
-    let how = Ok(Passage::default());
-    scene.memory.moving.ended = Some(TransferResult { task: TASK, how });
-    let Step::Do(Effect::Tell(Side::Source, done)) = scene.step() else { panic!() };
+    assert_eq!(offline(MigrationStep::Prepare, "n1").step(), Step::Do(Effect::MeasureMigration));
+    let target = offline(MigrationStep::Prepare, "n2");
+    assert_eq!(reported(&target), Some((Side::Target, SideState::Ready, false)));
+    let mut fixture = offline(MigrationStep::Copy, "n1");
+    assert_eq!(fixture.step(), Step::Do(Effect::SendDiskFiles));
+    fixture.local_state.migration.transferring = true;
+    assert!(matches!(fixture.step(), Step::Wait(Some(_))));
+    fixture.local_state.migration.transferring = false;
+    let result = Ok(Passage::default());
+    fixture.local_state.migration.outcome = Some(TransferResult { task: TASK, result });
+    let Step::Do(Effect::ReportMigration(Side::Source, done)) = fixture.step() else { panic!() };
     assert_eq!(done.state, SideState::Done);
     // A new daemon, which has no memory of the transfer.
-    scene.vm.status.departure = Some(done);
-    scene.memory.moving.ended = None;
-    assert_eq!(scene.step(), Step::Wait(None), "the target may be writing to them by now");
+    fixture.vm.status.departure = Some(done);
+    fixture.local_state.migration.outcome = None;
+    assert_eq!(fixture.step(), Step::Wait(None), "the target may be writing to them by now");
 }
 
 #[test]
-fn what_is_being_written_ends_before_a_target_is_back() {
-    let mut scene = still(MigrationStep::Undo, "n2");
-    scene.memory.moving.carrying = true;
-    assert!(matches!(scene.step(), Step::Wait(Some(_))));
-    scene.memory.moving.carrying = false;
-    assert_eq!(told(&scene), Some((Side::Target, SideState::Back, false)));
+fn target_finishes_writes_before_it_reports_the_rollback() {
+    let mut fixture = offline(MigrationStep::Undo, "n2");
+    fixture.local_state.migration.transferring = true;
+    assert!(matches!(fixture.step(), Step::Wait(Some(_))));
+    fixture.local_state.migration.transferring = false;
+    assert_eq!(reported(&fixture), Some((Side::Target, SideState::Back, false)));
 }
 
 #[test]
-fn a_guest_halts_for_good_after_one_pass_and_only_once_that_is_stored() {
-    let mut scene = on_its_way(MigrationStep::Copy);
-    scene.vm.status.migration.as_mut().unwrap().method.post_copy = true;
-    scene.memory.moving.carrying = true;
-    for (passes, tells) in [(1, None), (2, Some((Side::Source, SideState::Behind, false)))] {
+fn post_copy_starts_after_one_pass_once_the_switchover_is_prepared() {
+    let mut fixture = on_source(MigrationStep::Copy);
+    fixture.vm.status.migration.as_mut().unwrap().method.post_copy = true;
+    fixture.local_state.migration.transferring = true;
+    for (passes, expected_report) in
+        [(1, None), (2, Some((Side::Source, SideState::Behind, false)))]
+    {
         let mut guest = sent(TransferState::Active, Phase::Running);
         guest.observed.transfer.as_mut().unwrap().passage.passes = passes;
-        scene.guest = Some(guest);
-        assert_eq!(told(&scene), tells);
+        fixture.guest = Some(guest);
+        assert_eq!(reported(&fixture), expected_report);
     }
-    scene.vm.status.migration.as_mut().unwrap().step = MigrationStep::PostCopy;
-    assert!(matches!(scene.step(), Step::Wait(_)), "no switch lies ready");
-    scene.memory.moving.prepared = true;
-    assert_eq!(scene.step(), Step::Do(Effect::Split));
+    fixture.vm.status.migration.as_mut().unwrap().step = MigrationStep::PostCopy;
+    assert!(matches!(fixture.step(), Step::Wait(_)), "the switchover is not prepared");
+    fixture.local_state.migration.prepared = true;
+    assert_eq!(fixture.step(), Step::Do(Effect::StartPostCopy));
 }
 
 #[test]
 fn a_process_that_serves_memory_outlives_its_lease_and_never_runs_again() {
-    let mut scene = on_its_way(MigrationStep::PostCopy);
-    scene.guest = Some(sent(TransferState::PostCopy { broken: true }, Phase::Serving));
-    scene.lease.guarded = true;
-    assert_eq!(scene.step(), Step::Do(Effect::Release));
-    scene.lease.guarded = false;
-    assert_eq!(scene.step(), Step::Do(Effect::Serve));
-    scene.vm.status.migration = None;
-    assert_eq!(scene.step(), Step::Do(Effect::Destroy));
+    let mut fixture = on_source(MigrationStep::PostCopy);
+    fixture.guest = Some(sent(TransferState::PostCopy { broken: true }, Phase::Serving));
+    fixture.lease.guarded = true;
+    assert_eq!(fixture.step(), Step::Do(Effect::UnregisterFromWatchdog));
+    fixture.lease.guarded = false;
+    assert_eq!(fixture.step(), Step::Do(Effect::ResumePostCopy));
+    fixture.vm.status.migration = None;
+    assert_eq!(fixture.step(), Step::Do(Effect::Destroy));
 }

@@ -1,13 +1,12 @@
-//! What clients asked and heard, in the order in which it happened, held
-//! against the one order that the store has in the end. Every write appends its id to a stream, so
-//! the stream is that order, and a read tells how much of it there was.
+//! A linearizability checker. It compares the clients' operations with the store's final order of
+//! writes. Every write appends its id to a stream, and a read returns the stream's length.
 //!
-//! That is linearizability of a list that only grows (Herlihy and Wing, 1990): each operation seems to
-//! happen at one moment between question and answer.
+//! This is linearizability of an append-only list (Herlihy and Wing, 1990): each operation takes
+//! effect at one point between its invocation and its response.
 
 use std::collections::BTreeMap;
 
-/// A moment: how many questions and answers there were before it.
+/// Logical time: the number of earlier invocations and responses.
 type Moment = u64;
 
 #[derive(Debug, Default)]
@@ -19,23 +18,23 @@ pub struct History {
 
 #[derive(Debug)]
 struct Write {
-    asked: Moment,
+    invoked: Moment,
     outcome: Outcome,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// Not known to the client: it may come to pass at any time, or never.
+    /// Unknown to the client: it may take effect at any time, or never.
     Open,
     Done(Moment),
-    /// Certainly nothing came of it.
+    /// It certainly had no effect.
     Refused,
 }
 
 #[derive(Debug)]
 struct Read {
-    asked: Moment,
-    answered: Moment,
+    invoked: Moment,
+    returned: Moment,
     /// How many writes it saw.
     length: usize,
 }
@@ -46,27 +45,27 @@ impl History {
         self.now
     }
 
-    pub fn asks(&mut self, id: u64) {
-        let asked = self.moment();
-        self.writes.insert(id, Write { asked, outcome: Outcome::Open });
+    pub fn invoke(&mut self, id: u64) {
+        let invoked = self.moment();
+        self.writes.insert(id, Write { invoked, outcome: Outcome::Open });
     }
 
     pub fn done(&mut self, id: u64) {
         let now = self.moment();
-        self.settle(id, Outcome::Done(now));
+        self.set_outcome(id, Outcome::Done(now));
     }
 
     pub fn refused(&mut self, id: u64) {
-        self.settle(id, Outcome::Refused);
+        self.set_outcome(id, Outcome::Refused);
     }
 
-    fn settle(&mut self, id: u64, outcome: Outcome) {
+    fn set_outcome(&mut self, id: u64, outcome: Outcome) {
         self.writes.get_mut(&id).expect("was asked").outcome = outcome;
     }
 
-    pub fn read(&mut self, asked: Moment, length: usize) {
-        let answered = self.moment();
-        self.reads.push(Read { asked, answered, length });
+    pub fn read(&mut self, invoked: Moment, length: usize) {
+        let returned = self.moment();
+        self.reads.push(Read { invoked, returned, length });
     }
 
     pub fn done_writes(&self) -> usize {
@@ -74,14 +73,14 @@ impl History {
         self.writes.values().filter(done).count()
     }
 
-    /// Whether this order of writes explains all that clients heard.
+    /// Checks that this order of writes explains every response.
     pub fn check(&self, order: &[u64]) -> Result<(), String> {
         self.check_writes(order)?;
         self.reads.iter().try_for_each(|read| self.check_read(read, order))?;
         let mut reads: Vec<&Read> = self.reads.iter().collect();
-        reads.sort_by_key(|read| read.answered);
+        reads.sort_by_key(|read| read.returned);
         for (n, later) in reads.iter().enumerate() {
-            let before = reads[..n].iter().filter(|earlier| earlier.answered < later.asked);
+            let before = reads[..n].iter().filter(|earlier| earlier.returned < later.invoked);
             if let Some(earlier) = before.max_by_key(|earlier| earlier.length)
                 && earlier.length > later.length
             {
@@ -92,19 +91,21 @@ impl History {
     }
 
     fn check_writes(&self, order: &[u64]) -> Result<(), String> {
-        let mut places = BTreeMap::new();
-        let mut latest_asked = 0;
-        for (place, id) in order.iter().enumerate() {
+        let mut positions = BTreeMap::new();
+        let mut latest_invoked = 0;
+        for (position, id) in order.iter().enumerate() {
             let write = self.writes.get(id).ok_or_else(|| format!("nobody asked for {id}"))?;
-            if let Some(first) = places.insert(*id, place) {
-                return Err(format!("write {id} stands at {first} and at {place}"));
+            if let Some(first) = positions.insert(*id, position) {
+                return Err(format!("write {id} appears at {first} and at {position}"));
             }
             match write.outcome {
                 Outcome::Refused => return Err(format!("write {id} was refused and is there")),
-                Outcome::Done(answered) if answered < latest_asked => {
-                    return Err(format!("write {id} stands behind one asked for after its answer"));
+                Outcome::Done(returned) if returned < latest_invoked => {
+                    return Err(format!(
+                        "write {id} is ordered after one invoked after it returned"
+                    ));
                 }
-                _ => latest_asked = latest_asked.max(write.asked),
+                _ => latest_invoked = latest_invoked.max(write.invoked),
             }
         }
         self.check_kept(order)
@@ -123,9 +124,9 @@ impl History {
         let (seen, unseen) = order
             .split_at_checked(read.length)
             .ok_or_else(|| format!("{read:?} saw more than there is"))?;
-        let early = seen.iter().find(|id| self.writes[*id].asked > read.answered);
+        let early = seen.iter().find(|id| self.writes[*id].invoked > read.returned);
         let missed = unseen.iter().find(|id| {
-            matches!(self.writes[*id].outcome, Outcome::Done(answered) if answered < read.asked)
+            matches!(self.writes[*id].outcome, Outcome::Done(returned) if returned < read.invoked)
         });
         match (early, missed) {
             (None, None) => Ok(()),
@@ -136,30 +137,30 @@ impl History {
 }
 
 #[test]
-fn the_oracle_tells_truth_from_lies() {
+fn checker_rejects_non_linearizable_histories() {
     let mut history = History::default();
-    history.asks(1);
+    history.invoke(1);
     history.done(1);
-    history.asks(2);
-    let asked = history.moment();
-    history.read(asked, 1);
+    history.invoke(2);
+    let invoked = history.moment();
+    history.read(invoked, 1);
     history.done(2);
-    history.asks(3);
+    history.invoke(3);
     history.refused(3);
-    history.asks(4);
+    history.invoke(4);
     assert_eq!(history.check(&[1, 2]), Ok(()));
     assert_eq!(history.check(&[1, 2, 4]), Ok(()), "what is open may have happened");
     for (order, why) in [
-        (vec![2, 1], "behind one asked for after"),
+        (vec![2, 1], "ordered after one invoked after"),
         (vec![1], "acknowledged and is lost"),
         (vec![1, 2, 3], "refused and is there"),
-        (vec![1, 2, 1], "stands at 0 and at 2"),
+        (vec![1, 2, 1], "appears at 0 and at 2"),
         (vec![1, 2, 9], "nobody asked"),
     ] {
-        let said = history.check(&order).unwrap_err();
-        assert!(said.contains(why), "{order:?}: {said}");
+        let message = history.check(&order).unwrap_err();
+        assert!(message.contains(why), "{order:?}: {message}");
     }
-    let asked = history.moment();
-    history.read(asked, 1);
+    let invoked = history.moment();
+    history.read(invoked, 1);
     assert!(history.check(&[1, 2]).unwrap_err().contains("stale"));
 }

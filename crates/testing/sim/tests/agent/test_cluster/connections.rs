@@ -1,4 +1,5 @@
-//! An agent's ways to its store, to the leader and to other agents. They suffer what Raft's lines suffer.
+//! An agent's connections to its store, the leader and other agents. They have the same faults as
+//! Raft's links.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,25 +20,25 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, spli
 use tokio::time::{Instant, sleep, timeout};
 use uuid::Uuid;
 
-use super::{Lab, name, number};
+use super::{TestCluster, name, number};
 use crate::recording_driver::Gate;
 
-/// A connection that shows no sign of life for so long is given up.
-const SILENCE: Duration = Duration::from_secs(8);
+/// A connection that is idle for this long is closed.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(8);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Bytes that are on their way in a stream.
+/// Bytes in flight per stream.
 const WINDOW: usize = 64 << 10;
 
-/// Who answers for each member.
-pub type Lessors = Arc<Mutex<BTreeMap<u64, Arc<Leases>>>>;
+/// Each member's lease service.
+pub type LeaseServices = Arc<Mutex<BTreeMap<u64, Arc<Leases>>>>;
 
-/// A daemon may stand still before a commit, or before it hears of it.
-pub struct ToStore {
+/// A store whose daemon can be paused before a commit, or before it sees the result.
+pub struct PausableStore {
     pub store: Arc<RaftStore>,
     pub gate: Gate,
 }
 
-impl Store for ToStore {
+impl Store for PausableStore {
     fn snapshot(&self) -> Snapshot {
         self.store.snapshot()
     }
@@ -58,59 +59,73 @@ impl Store for ToStore {
     }
 }
 
-pub struct ToLeader {
+pub struct SimLeaseClient {
     pub store: Arc<RaftStore>,
-    line: SimTransport,
-    board: SimNetwork,
-    lessors: Lessors,
+    transport: SimTransport,
+    network: SimNetwork,
+    lease_services: LeaseServices,
 }
 
-impl ToLeader {
-    pub fn of(lab: &Lab, own: u64) -> Self {
-        let (board, lessors) = (lab.board.clone(), lab.lessors.clone());
-        Self { store: board.member(own).unwrap(), line: board.line(own), board, lessors }
+impl SimLeaseClient {
+    pub fn of(cluster: &TestCluster, member_id: u64) -> Self {
+        let (network, lease_services) = (cluster.network.clone(), cluster.lease_services.clone());
+        Self {
+            store: network.member(member_id).unwrap(),
+            transport: network.transport(member_id),
+            network,
+            lease_services,
+        }
     }
 
     fn leases(&self, of: u64) -> Arc<Leases> {
-        self.lessors.lock().unwrap()[&of].clone()
+        self.lease_services.lock().unwrap()[&of].clone()
     }
 
-    async fn ask(&self, leader: Peer) -> Option<LeaseResponse> {
+    async fn call_leader(&self, leader: Peer) -> Option<LeaseResponse> {
         let (leases, node) = (self.leases(leader.number), name(self.store.number()));
-        let answer =
-            |there: Arc<RaftStore>| async move { leases.answer(&there, node.as_str()).await };
-        self.line.carry(leader.number, SILENCE, answer).await.ok()
+        let handler = |store: Arc<RaftStore>| async move {
+            leases.handle_renewal(&store, node.as_str()).await
+        };
+        self.transport.call_member(leader.number, IDLE_TIMEOUT, handler).await.ok()
     }
 }
 
 #[async_trait]
-impl LeaseClient for ToLeader {
+impl LeaseClient for SimLeaseClient {
     async fn renew(&self) -> RenewResponse {
-        let own = self.store.number();
-        self.board.awake(own).await;
-        self.leases(own).renew(&self.store, |leader| self.ask(leader)).await
+        let member_id = self.store.number();
+        self.network.wait_unpaused(member_id).await;
+        self.leases(member_id).renew(&self.store, |leader| self.call_leader(leader)).await
     }
 }
 
-pub struct ToNeighbours {
-    own: u64,
-    board: SimNetwork,
+pub struct SimPeerClient {
+    member_id: u64,
+    network: SimNetwork,
     direct: Arc<dyn PeerClient>,
 }
 
-impl ToNeighbours {
-    pub fn of(lab: &Lab, own: u64) -> Self {
-        Self { own, board: lab.board.clone(), direct: lab.options.neighbours.of(&name(own)) }
+impl SimPeerClient {
+    pub fn of(cluster: &TestCluster, member_id: u64) -> Self {
+        Self {
+            member_id,
+            network: cluster.network.clone(),
+            direct: cluster.options.peers.of(&name(member_id)),
+        }
     }
 
     async fn connect(&self, node: &Name) -> Result<()> {
-        let met = self.board.line(self.own).carry(number(node), SILENCE, |_| async {}).await;
-        met.map_err(|error| Error::unavailable(error.to_string()))
+        let connected = self
+            .network
+            .transport(self.member_id)
+            .call_member(number(node), IDLE_TIMEOUT, |_| async {})
+            .await;
+        connected.map_err(|error| Error::unavailable(error.to_string()))
     }
 }
 
 #[async_trait]
-impl PeerClient for ToNeighbours {
+impl PeerClient for SimPeerClient {
     async fn image(&self, node: &Name, pool: &str, image: Uuid) -> Result<ByteStream> {
         self.connect(node).await?;
         self.direct.image(node, pool, image).await
@@ -118,19 +133,19 @@ impl PeerClient for ToNeighbours {
 
     async fn call(&self, node: &Name) -> Result<Box<dyn Duplex>> {
         self.connect(node).await?;
-        let (ours, near) = duplex(WINDOW);
+        let (local, near) = duplex(WINDOW);
         let (near, far) = (split(near), split(self.direct.call(node).await?));
-        let stream = Stream { board: self.board.clone(), ends: [self.own, number(node)] };
+        let stream = Stream { network: self.network.clone(), ends: [self.member_id, number(node)] };
         tokio::spawn(async move {
             tokio::try_join!(stream.pump(near.0, far.1), stream.pump(far.0, near.1))
         });
-        Ok(Box::new(ours))
+        Ok(Box::new(local))
     }
 }
 
-/// As TCP has it: it stalls while its line is cut, and breaks if that lasts.
+/// A TCP-like stream: it stalls while its link is cut, and breaks if that lasts.
 struct Stream {
-    board: SimNetwork,
+    network: SimNetwork,
     ends: [u64; 2],
 }
 
@@ -143,9 +158,9 @@ impl Stream {
         let (mut piece, mut last) = (vec![0; WINDOW], None);
         loop {
             let length = from.read(&mut piece).await?;
-            // What follows at once has travelled with what came before.
+            // Data that follows immediately shares the latency of the previous chunk.
             if last != Some(Instant::now()) {
-                timeout(SILENCE, self.travel()).await?;
+                timeout(IDLE_TIMEOUT, self.simulate_latency()).await?;
             }
             if length == 0 {
                 return to.shutdown().await;
@@ -155,12 +170,12 @@ impl Stream {
         }
     }
 
-    async fn travel(&self) {
+    async fn simulate_latency(&self) {
         let [one, other] = self.ends;
-        self.board.travel().await;
-        self.board.awake(one).await;
-        self.board.awake(other).await;
-        while self.board.is_cut(one, other) {
+        self.network.simulate_latency().await;
+        self.network.wait_unpaused(one).await;
+        self.network.wait_unpaused(other).await;
+        while self.network.is_cut(one, other) {
             sleep(POLL_INTERVAL).await;
         }
     }

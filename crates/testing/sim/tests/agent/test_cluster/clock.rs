@@ -1,4 +1,4 @@
-//! A machine's clocks: they run too fast or too slow, and somebody may set the one on the wall.
+//! A machine's clocks: they drift, and the wall clock can be stepped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -9,33 +9,33 @@ use novacron_leader::Clocks;
 use novacron_model::Time;
 use tokio::time::Instant;
 
-pub struct OwnClock {
-    /// Its seconds in a true one.
+pub struct SkewedClock {
+    /// The clock's speed relative to real time.
     pub rate: f64,
     true_time: Arc<dyn Clock>,
     ahead_ms: AtomicI64,
-    born: Instant,
+    started_at: Instant,
 }
 
-impl OwnClock {
+impl SkewedClock {
     pub fn new(true_time: Arc<dyn Clock>, rate: f64) -> Self {
-        Self { rate, true_time, ahead_ms: AtomicI64::new(0), born: Instant::now() }
+        Self { rate, true_time, ahead_ms: AtomicI64::new(0), started_at: Instant::now() }
     }
 
-    /// So many milliseconds before the true time, or behind it.
+    /// Sets the offset from the true time, in milliseconds.
     pub fn set(&self, ahead_ms: i64) {
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
 }
 
-impl Clock for OwnClock {
+impl Clock for SkewedClock {
     fn now(&self) -> Time {
         Time(self.true_time.now().0 + self.ahead_ms.load(Ordering::Relaxed))
     }
 }
 
-impl Clocks for OwnClock {
+impl Clocks for SkewedClock {
     fn monotonic(&self) -> Duration {
-        self.born.elapsed().mul_f64(self.rate)
+        self.started_at.elapsed().mul_f64(self.rate)
     }
 }

@@ -1,4 +1,5 @@
-//! The store as somebody sees it whom no line holds up: the newest that any member has had, and the way to the leader.
+//! A view of the store that ignores network faults: it reads the newest state of any member and
+//! commits on the leader.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -16,25 +17,25 @@ use tokio::time::timeout;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-pub struct Overview {
-    board: SimNetwork,
+pub struct ClusterStore {
+    network: SimNetwork,
     newest: Mutex<Snapshot>,
 }
 
-impl Overview {
-    pub fn of(board: SimNetwork) -> Self {
-        Self { board, newest: Mutex::new(Snapshot::new(Arc::default())) }
+impl ClusterStore {
+    pub fn of(network: SimNetwork) -> Self {
+        Self { network, newest: Mutex::new(Snapshot::new(Arc::default())) }
     }
 
-    /// Of those who think that they lead, the one that was elected last.
+    /// The most recently elected of the members that believe they are the leader.
     pub fn leader(&self) -> Option<Arc<RaftStore>> {
-        self.board.members().into_iter().filter(|it| leads(it)).max_by_key(|it| it.term())
+        self.network.members().into_iter().filter(|it| leads(it)).max_by_key(|it| it.term())
     }
 
-    /// Those who should be members, and those whom one of these takes for one still.
+    /// The desired members, plus those still in a desired member's Raft membership.
     pub fn members(&self) -> BTreeSet<u64> {
         let listed: Vec<u64> = self.listed().iter().map(|member| member.number).collect();
-        let running = listed.iter().filter_map(|number| self.board.member(*number));
+        let running = listed.iter().filter_map(|number| self.network.member(*number));
         let known = running.flat_map(|store| store.known_members()).map(|peer| peer.number);
         known.chain(listed.iter().copied()).collect()
     }
@@ -43,8 +44,8 @@ impl Overview {
         object::list::<Member>(&self.snapshot(), None).into_iter().map(|it| it.spec).collect()
     }
 
-    /// Each member runs, and knows those as members and voters who should be.
-    pub fn has_members_wanted(&self) -> bool {
+    /// Whether every member runs and has the desired members and voters.
+    pub fn has_desired_members(&self) -> bool {
         let listed = self.listed();
         let numbers: BTreeSet<u64> = listed.iter().map(|member| member.number).collect();
         let candidate = |it: &MemberSpec| Candidate {
@@ -58,21 +59,21 @@ impl Overview {
             let known: BTreeSet<u64> = store.known_members().iter().map(|it| it.number).collect();
             known == numbers && voters(&candidates, &store.known_voters()) == store.known_voters()
         };
-        numbers.iter().all(|number| self.board.member(*number).is_some_and(knows))
+        numbers.iter().all(|number| self.network.member(*number).is_some_and(knows))
     }
 }
 
-/// Whether a member thinks so.
+/// Whether a member believes it is the leader.
 pub fn leads(store: &RaftStore) -> bool {
     *store.leader().borrow() == Some(store.number())
 }
 
-impl Store for Overview {
+impl Store for ClusterStore {
     fn snapshot(&self) -> Snapshot {
         let mut newest = self.newest.lock().unwrap();
-        for at in self.board.members().iter().map(|store| store.snapshot()) {
-            if at.revision() > newest.revision() {
-                *newest = at;
+        for state in self.network.members().iter().map(|store| store.snapshot()) {
+            if state.revision() > newest.revision() {
+                *newest = state;
             }
         }
         newest.clone()

@@ -1,0 +1,69 @@
+//! Applies `node stop-guests`, which is stored as a [`Hold`]: all guests of the node must shut down
+//! and stay stopped. Each VM's actor stops its own guest; this module wakes the actors when the
+//! request changes.
+
+use std::sync::Arc;
+
+use novacron_model::cluster::node::Hold;
+use novacron_model::{Kind, Node as NodeKind, Vm, key};
+use novacron_store::{Precondition, Selection, Snapshot};
+
+use crate::node::Node;
+use crate::{assignments, report};
+
+/// The node's status section, written by admission.
+const SECTION: &str = "hold";
+
+/// The hold that applies to this node in the host's current boot.
+pub(crate) fn active_hold(node: &Node, state: &Snapshot) -> Option<Hold> {
+    let key = key::object::<NodeKind>(None, node.name());
+    let record = state.get(&key::section(&key, SECTION))?;
+    let hold = serde_json::from_str::<Hold>(record.value.get());
+    if let Err(error) = &hold {
+        tracing::warn!(key = %record.key, %error, "the hold cannot be read by this version");
+    }
+    hold.ok().filter(|hold| hold.holds(&node.config.host.boot_id))
+}
+
+/// A precondition that the hold has not changed since `state`.
+pub(crate) fn unchanged(node: &Node, state: &Snapshot) -> Precondition {
+    report::unchanged(state, &key::section(&key::object::<NodeKind>(None, node.name()), SECTION))
+}
+
+/// Wakes all VMs whenever the hold changes.
+pub(crate) async fn watch_hold(node: Arc<Node>) {
+    let key = key::object::<NodeKind>(None, node.name());
+    loop {
+        let state = node.store.snapshot();
+        let mut watch = node.store.watch(Selection::Prefix(key.clone()), state.revision());
+        let mut known = active_hold(&node, &state);
+        wake_all_vms(&node, &state);
+        loop {
+            let changes = tokio::select! {
+                () = node.shutdown.cancelled() => return,
+                changes = watch.next() => changes,
+            };
+            match changes {
+                None => return,
+                // The watch fell behind: read the state again and start a new watch.
+                Some(Err(_)) => break,
+                Some(Ok(_)) => {}
+            }
+            let state = node.store.snapshot();
+            let current = active_hold(&node, &state);
+            if current != known {
+                wake_all_vms(&node, &state);
+                known = current;
+            }
+        }
+    }
+}
+
+/// Wakes the actor of every VM on the node.
+pub(crate) fn wake_all_vms(node: &Arc<Node>, state: &Snapshot) {
+    let prefix = format!("{}/", Vm::KIND);
+    let keys = state.indexed(key::NODE_INDEX, node.name(), "");
+    for key in keys.iter().filter(|key| key.as_str().starts_with(&prefix)) {
+        assignments::wake(node, key);
+    }
+}
